@@ -1,0 +1,235 @@
+//! Serves the supervisor's port: the reports of other supervisors, and the requests of `quorate machines`. A
+//! request only changes the supervisor's state. The main loop then starts or stops the servers.
+
+mod restore;
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_basis::clock::now_ms;
+use quorate_basis::wording::Bytes;
+use quorate_layout::MACHINES_MAX;
+use quorate_layout::founding::may_found_empty;
+use quorate_layout::holding::{Holdings, NotAdmitted};
+use quorate_resp::Frame;
+use quorate_sockets::listener::{ACCEPT_PAUSE, prepare};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use crate::http::Newest;
+use crate::protocol::{ANSWER_WAIT, Connection, Founders, Reply, Request};
+use crate::servers::{self, Found, Owner};
+use crate::store::{Discard, State};
+use crate::supervisor::Supervisor;
+
+/// A connection without a request for this long is closed.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The most connections that have not proved yet that they belong to the cluster. A further connection closes
+/// the oldest one.
+const HANDSHAKES_MAX: usize = 2 * MACHINES_MAX;
+
+/// Accepts connections as long as the supervisor runs.
+pub(crate) async fn accept(supervisor: Rc<Supervisor>, listener: TcpListener) {
+    let mut handshakes = Newest::new(HANDSHAKES_MAX);
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => handshakes.spawn(welcome(Rc::clone(&supervisor), stream)),
+            Err(_) => sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+async fn welcome(supervisor: Rc<Supervisor>, stream: TcpStream) {
+    let tls = supervisor.tls.borrow().peers.clone();
+    // A failure is not logged, because the other side reports it.
+    if let (Ok(()), Ok(Ok(stream))) = (prepare(&stream), timeout(ANSWER_WAIT, tls.accept(stream)).await) {
+        tokio::task::spawn_local(serve(supervisor, Connection(Box::new(stream))));
+    }
+}
+
+async fn serve(supervisor: Rc<Supervisor>, mut connection: Connection) -> io::Result<()> {
+    loop {
+        let request: Request = timeout(IDLE_MAX, connection.receive()).await??;
+        let changes_state =
+            !matches!(request, Request::Exchange(_) | Request::Look(_) | Request::Members(..));
+        let reply = answer(&supervisor, request, &mut connection).await.unwrap_or_else(|refusal| refusal);
+        connection.send(&reply).await?;
+        if changes_state {
+            supervisor.changed.notify_one();
+        }
+    }
+}
+
+async fn answer(
+    supervisor: &Rc<Supervisor>,
+    request: Request,
+    connection: &mut Connection,
+) -> Result<Reply, Reply> {
+    let check = |group: u8| match supervisor.slots.contains_key(&group) {
+        true => Ok(group),
+        false => Err(Reply::Refused(format!(
+            "there is no group {group}: the cluster has {}",
+            supervisor.slots.len()
+        ))),
+    };
+    match request {
+        Request::Exchange(report) => {
+            supervisor.neighbours.hear(supervisor, *report);
+            return Ok(Reply::Report(Box::new(supervisor.report())));
+        }
+        Request::Look(map) => {
+            supervisor.learn(&map);
+            servers::ask(supervisor).await;
+            return Ok(Reply::Report(Box::new(supervisor.report())));
+        }
+        Request::Admit(group, bytes) => admit(supervisor, check(group)?, bytes)?,
+        Request::Clear(group) => clear(supervisor, check(group)?)?,
+        Request::Leave(is_leaving) => promise(supervisor, |state| state.is_leaving = is_leaving)?,
+        Request::Pause(group, is_paused) => pause(supervisor, check(group)?, is_paused)?,
+        Request::Members(group, words) => members(supervisor, check(group)?, &words).await?,
+        Request::Found(founders) => found(supervisor, founders, false)?,
+        Request::Restore(group, bytes) => {
+            restore::restore(supervisor, check(group)?, bytes, connection).await?;
+        }
+        Request::FoundRestored(founders) => found(supervisor, founders, true)?,
+    }
+    Ok(Reply::Done)
+}
+
+fn promise(supervisor: &Supervisor, change: impl FnOnce(&mut State)) -> Result<(), Reply> {
+    supervisor.promise(change).map_err(|error| Reply::Refused(format!("{error:#}")))
+}
+
+fn admit(supervisor: &Supervisor, group: u8, bytes: u64) -> Result<(), Reply> {
+    check_directory(supervisor, group)?;
+    let holdings = holdings(supervisor, group)?;
+    holdings.admit(group, bytes).map_err(|why| match why {
+        NotAdmitted::Leaving => Reply::NotYet("it is leaving the cluster".to_owned()),
+        NotAdmitted::Busy(other) => Reply::NotYet(format!("it is receiving group {other}")),
+        NotAdmitted::NoRoom => Reply::Refused(format!(
+            "it has no room for group {group}, which has {}, beside its other groups. Its memory for data is {}",
+            Bytes(bytes),
+            Bytes(holdings.room.bytes)
+        )),
+    })?;
+    let needed = bytes.saturating_mul(2).saturating_add(supervisor.own.settings.disk_reserve);
+    if let Some(free) = supervisor.store.free_bytes().filter(|free| *free < needed) {
+        return Err(Reply::Refused(format!(
+            "its disk has {} free, and group {group} needs {}. Delete files, such as those in {}",
+            Bytes(free),
+            Bytes(needed),
+            supervisor.store.set_aside_folder().display()
+        )));
+    }
+    promise(supervisor, |state| _ = state.admitted.insert(group))?;
+    let mut slot = supervisor.slots[&group].borrow_mut();
+    (slot.admitted, slot.is_wanted) = (Some(Instant::now()), true);
+    Ok(())
+}
+
+/// Fails if the group's directory on this machine is in the way of an empty server.
+fn check_directory(supervisor: &Supervisor, group: u8) -> Result<(), Reply> {
+    let (state, slot) = (supervisor.state(), supervisor.slots[&group].borrow());
+    let Some(known) = state.map.groups.get(&group) else {
+        return Err(Reply::NotYet(format!("it does not know group {group} yet")));
+    };
+    let is_former = slot.admitted.is_none() && !known.members.contains_key(&supervisor.own.id);
+    match slot.found.cluster() {
+        _ if slot.is_paused => Err(Reply::Refused(format!(
+            "its server of group {group} is stopped: run `quorate machines start --group {group}` there"
+        ))),
+        Some(cluster) if cluster != known.cluster && !state.map.retired.contains_key(cluster) => Err(
+            Reply::Refused(format!("its directory of group {group} belongs to another cluster, {cluster}")),
+        ),
+        cluster if state.discarding.contains_key(&group) || cluster.is_some() && is_former => {
+            Err(Reply::NotYet(format!("it is setting its earlier data of group {group} aside")))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// What this machine holds besides the group `asked`.
+fn holdings(supervisor: &Supervisor, asked: u8) -> Result<Holdings, Reply> {
+    let state = supervisor.state();
+    let room = supervisor.own.settings.room;
+    let mut holdings = Holdings { is_leaving: state.is_leaving, room, ..Holdings::default() };
+    for (group, slot) in supervisor.slots.iter().filter(|(group, _)| **group != asked) {
+        let slot = slot.borrow();
+        if slot.is_incoming(supervisor.own.id, state.map.groups.get(group), state.admitted.contains(group)) {
+            holdings.incoming = Some(*group);
+        }
+        let is_loading =
+            slot.running.is_some() && slot.found.cluster().is_some() && !slot.restarts.is_failing();
+        match slot.report() {
+            None if is_loading => return Err(Reply::NotYet(format!("it is loading group {group}"))),
+            report if slot.is_wanted => {
+                holdings.sizes.insert(*group, report.map_or(0, |it| it.memory_bytes));
+            }
+            _ => {}
+        }
+    }
+    Ok(holdings)
+}
+
+/// Sets the directory of a server aside that cannot start.
+fn clear(supervisor: &Supervisor, group: u8) -> Result<(), Reply> {
+    let slot = supervisor.slots[&group].borrow();
+    if !slot.restarts.is_failing() || slot.report().is_some() {
+        return Ok(());
+    }
+    let discard = Discard { only: None, time_ms: now_ms() };
+    promise(supervisor, |state| _ = state.discarding.entry(group).or_insert(discard))
+}
+
+fn pause(supervisor: &Supervisor, group: u8, is_paused: bool) -> Result<(), Reply> {
+    let mut slot = supervisor.slots[&group].borrow_mut();
+    if !supervisor.is_sharded() {
+        return Err(Reply::Refused("it has only one server: stop or start its service instead".to_owned()));
+    }
+    if is_paused && !slot.is_wanted {
+        return Err(Reply::Refused(format!("it does not hold group {group}")));
+    }
+    info!("an operator {} the server of group {group}", if is_paused { "stops" } else { "starts" });
+    slot.is_paused = is_paused;
+    slot.restarts.forgive();
+    Ok(())
+}
+
+/// Passes a change of the members on to the server of this group. The leader may refuse a change only because
+/// another command came first, so every error is worth a new plan.
+pub(crate) async fn members(supervisor: &Supervisor, group: u8, words: &[String]) -> Result<(), Reply> {
+    let command: Vec<&str> = ["MEMBERS"].into_iter().chain(words.iter().map(String::as_str)).collect();
+    let ask = async { Owner::connect(&supervisor.store.folder(group)).await?.call(&command).await };
+    match ask.await {
+        Ok(Frame::Error(text)) => Err(Reply::NotYet(String::from_utf8_lossy(&text).into_owned())),
+        Ok(_) => Ok(()),
+        Err(error) => Err(Reply::NotYet(format!("its server of group {group} does not answer: {error}"))),
+    }
+}
+
+/// Stores who founds which group. A machine keeps to the first plan that it hears, so two commands at once
+/// cannot create a group twice.
+fn found(supervisor: &Supervisor, mut founders: Founders, is_restored: bool) -> Result<(), Reply> {
+    let state = supervisor.state().clone();
+    founders.retain(|group, _| supervisor.slots.contains_key(group) && !state.map.groups.contains_key(group));
+    for (group, planned) in &founders {
+        let found = Found::read(&supervisor.store, *group);
+        let is_repeated = state.founders.get(group) == Some(planned);
+        let is_founder = planned.contains_key(&supervisor.own.id);
+        let why = match is_restored {
+            _ if is_repeated => continue,
+            true if is_founder && !found.is_restored() => "has no restored data on it",
+            false if state.founders.contains_key(group) => "is being created on other machines",
+            false if !may_found_empty(&state.map, *group) => "has existed before, so it must be restored",
+            false if found.cluster().is_some() || found.is_restored() || found == Found::Unreadable => {
+                "has data on it"
+            }
+            true | false => continue,
+        };
+        warn!("refused to create group {group}, which {why}");
+        return Err(Reply::Refused(format!("group {group} {why}")));
+    }
+    promise(supervisor, |state| state.founders.extend(founders))
+}

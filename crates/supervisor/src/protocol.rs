@@ -1,0 +1,215 @@
+//! The supervisor's port. Both sides prove with TLS that they belong to the cluster, as servers do. Then each
+//! request gets one reply. A message is a length of 4 bytes (big-endian), and that many bytes of JSON.
+//!
+//! Supervisors of different versions talk to each other, so a missing field has a default, and an unknown
+//! field is ignored.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use quorate::{PeerTls, ServerReport};
+use quorate_basis::address::Address;
+use quorate_client::upstream::Socket;
+use quorate_layout::holding::Room;
+use quorate_layout::map::Map;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// The most bytes of one message.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// How long a supervisor may take to accept a connection, and again to answer a request.
+pub const ANSWER_WAIT: Duration = Duration::from_secs(3);
+
+/// For each group, its founders: their node ids, and their addresses for the other servers of that group.
+pub type Founders = BTreeMap<u8, BTreeMap<u64, String>>;
+
+/// A request to a supervisor. Each request can be repeated safely.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Request {
+    /// The report of another supervisor. The reply is this machine's report.
+    Exchange(Box<MachineReport>),
+    /// Learn this map, ask the servers for their state, and reply with the machine's report.
+    Look(Map),
+    /// Start an empty server for this group, which has this size in bytes.
+    Admit(u8, u64),
+    /// Set the directory of this group aside if its server cannot start, and start an empty server.
+    Clear(u8),
+    /// Take no more groups (true), or take groups again (false).
+    Leave(bool),
+    /// Stop the server of this group until further notice (true), or start it again (false).
+    Pause(u8, bool),
+    /// Send `MEMBERS` with these arguments to the server of this group.
+    Members(u8, Vec<String>),
+    /// Create these groups without data.
+    Found(Founders),
+    /// Create the directory of this group from a backup of this size. After the first reply, the bytes of the
+    /// backup follow, and a second reply reports the result.
+    Restore(u8, u64),
+    /// Create these groups from the directories that `Restore` has written.
+    FoundRestored(Founders),
+}
+
+/// The reply of a supervisor.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reply {
+    /// The request was carried out.
+    Done,
+    /// The machine's report.
+    Report(Box<MachineReport>),
+    /// The request may succeed shortly. The text says what the machine waits for.
+    NotYet(String),
+    /// The operator has to do something first.
+    Refused(String),
+}
+
+/// The state of one machine.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct MachineReport {
+    /// The machine's node id.
+    pub id: u64,
+    /// The machine's host name.
+    pub name: String,
+    /// The address of its supervisor.
+    pub address: String,
+    /// Its address for other servers, without the offset of a group.
+    pub peer: String,
+    /// Its address for clients.
+    pub client: String,
+    /// The address of its HTTP port; empty if it has none.
+    pub http: String,
+    /// The version of its binary.
+    pub version: String,
+    /// Its setting `--groups`.
+    pub groups: u8,
+    /// Seconds since its supervisor started.
+    pub uptime_s: u64,
+    /// Its memory for data.
+    pub room: Room,
+    /// An operator is emptying the machine.
+    pub is_leaving: bool,
+    /// The machine's service is stopping.
+    pub is_stopping: bool,
+    /// Its proxy does not answer.
+    pub is_proxy_down: bool,
+    /// The groups that its proxy serves.
+    pub proxy_serves: Vec<u8>,
+    /// The servers of the groups that the machine holds.
+    pub servers: BTreeMap<u8, GroupServer>,
+    /// The founders of the groups that are being created.
+    pub founders: Founders,
+    /// The directory with data that was set aside; `None` if there is no such data.
+    pub set_aside: Option<String>,
+    /// Where the machine believes the groups to be.
+    pub map: Map,
+    /// The addresses of the supervisors from which it has heard in the last seconds.
+    pub neighbours: Vec<String>,
+}
+
+/// The server of one group on a machine.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct GroupServer {
+    /// The state of the process.
+    pub state: ProcessState,
+    /// What the server says about itself. Unless it is running, only its cluster and incarnation are set.
+    pub report: ServerReport,
+    /// The members of the group, if this server leads.
+    pub members: Option<LeaderView>,
+}
+
+/// The state of a server's process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ProcessState {
+    /// The server answers its supervisor.
+    Running,
+    /// The server has ended several times in a row.
+    Failing,
+    /// `quorate machines stop` has stopped the server.
+    Stopped,
+    /// The server is loading its data, or hangs.
+    #[default]
+    #[serde(other)]
+    Silent,
+}
+
+/// The part of a leader's reply to `MEMBERS LIST` that plans need.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+#[allow(missing_docs, reason = "docs/reference/quorate-commands.md describes the reply")]
+pub struct LeaderView {
+    pub term: u64,
+    pub commit: u64,
+    pub index: u64,
+    pub change: String,
+    pub members: Vec<MemberView>,
+}
+
+/// One member in a [`LeaderView`].
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "kebab-case")]
+#[allow(missing_docs, reason = "docs/reference/quorate-commands.md describes the reply")]
+pub struct MemberView {
+    pub id: u64,
+    pub standing: String,
+    pub health: String,
+    pub replaces: u64,
+    pub lag: u64,
+    pub snapshot_sent: u64,
+    pub snapshot_bytes: u64,
+}
+
+/// A connection on the supervisor's port.
+pub struct Connection(pub Box<dyn Socket>);
+
+impl Connection {
+    /// Connects to a supervisor.
+    pub async fn open(tls: PeerTls, address: &Address) -> io::Result<Self> {
+        let connect = async {
+            let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+            quorate_sockets::listener::prepare(&stream)?;
+            tls.connect(stream).await.map_err(io::Error::other)
+        };
+        Ok(Self(Box::new(timeout(ANSWER_WAIT, connect).await.map_err(|_| late())??)))
+    }
+
+    /// Sends a request, and waits for its reply.
+    pub async fn ask(&mut self, request: &Request) -> io::Result<Reply> {
+        let exchange = async {
+            self.send(request).await?;
+            self.receive().await
+        };
+        timeout(ANSWER_WAIT, exchange).await.map_err(|_| late())?
+    }
+
+    pub(crate) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
+        let json = serde_json::to_vec(message)?;
+        let length = u32::try_from(json.len()).map_err(io::Error::other)?;
+        self.0.write_all(&[&length.to_be_bytes()[..], &json].concat()).await?;
+        self.0.flush().await
+    }
+
+    /// Waits for the next message, without a time limit.
+    pub async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+        let length = self.0.read_u32().await? as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "a message has {length} bytes; the limit is {MESSAGE_BYTES_MAX}"
+            )));
+        }
+        let mut json = vec![0; length];
+        self.0.read_exact(&mut json).await?;
+        Ok(serde_json::from_slice(&json)?)
+    }
+}
+
+fn late() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
+}

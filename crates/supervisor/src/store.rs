@@ -1,0 +1,199 @@
+//! What a supervisor keeps in the data directory.
+//!
+//! | path inside `--data` | content |
+//! |---|---|
+//! | `machine/state.json` | the [`State`] |
+//! | `group-N/` | the data directory of group N. With one group, `--data` itself is that directory |
+//! | `set-aside/group-N-TIME/` | a directory that its group no longer uses. Only the operator deletes it |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use quorate::MachineSettings;
+use quorate_basis::file_disk::FileDisk;
+use quorate_basis::groups::folder_of;
+use quorate_layout::map::Map;
+use quorate_storage::Identity;
+use quorate_storage::disk::LOCK_FILE;
+use quorate_storage::identity::{self, IDENTITY_FILE};
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::Founders;
+
+const OWN_FOLDER: &str = "machine";
+const STATE_FILE: &str = "state.json";
+const SET_ASIDE_FOLDER: &str = "set-aside";
+/// A server gives this prefix to its old files when it starts again without its data.
+const OLD_FILES: &str = "before-";
+
+/// What a supervisor remembers across restarts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct State {
+    /// An operator is emptying this machine, so it takes no group.
+    pub(crate) is_leaving: bool,
+    /// Where the groups are. With it, the machine finds its cluster when all of `--machines` are gone.
+    pub(crate) map: Map,
+    /// The founders of the groups that are being created.
+    pub(crate) founders: Founders,
+    /// The groups that this machine has admitted, and that have not accepted its server yet.
+    pub(crate) admitted: BTreeSet<u8>,
+    /// For each group, a committed membership that has named the directory here.
+    pub(crate) named: BTreeMap<u8, Named>,
+    /// The directories that are being set aside. A restart finishes the job.
+    pub(crate) discarding: BTreeMap<u8, Discard>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Named {
+    pub(crate) incarnation: u64,
+    pub(crate) index: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Discard {
+    /// The directory for which the decision was made: its incarnation, and whether a cluster had accepted it.
+    /// `None` if the decision holds for any directory.
+    pub(crate) only: Option<(u64, bool)>,
+    /// The time of the decision in milliseconds since 1970, which names the new directory.
+    pub(crate) time_ms: u64,
+}
+
+/// The data directory of a machine.
+pub(crate) struct Store {
+    data: PathBuf,
+    groups: u8,
+}
+
+impl Store {
+    pub(crate) fn new(settings: &MachineSettings) -> Self {
+        Self { data: settings.data.clone(), groups: settings.groups }
+    }
+
+    pub(crate) fn own_folder(&self) -> PathBuf {
+        self.data.join(OWN_FOLDER)
+    }
+
+    pub(crate) fn folder(&self, group: u8) -> PathBuf {
+        if self.groups > 1 { self.data.join(folder_of(group)) } else { self.data.clone() }
+    }
+
+    pub(crate) fn set_aside_folder(&self) -> PathBuf {
+        self.data.join(SET_ASIDE_FOLDER)
+    }
+
+    pub(crate) fn load(&self) -> anyhow::Result<State> {
+        let path = self.own_folder().join(STATE_FILE);
+        let state = match fs::read(&path) {
+            Ok(json) => serde_json::from_slice(&json).map_err(anyhow::Error::from),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(State::default()),
+            Err(error) => Err(error.into()),
+        };
+        state.with_context(|| {
+            format!("{} cannot be read. It holds no data of clients, so you can delete it", path.display())
+        })
+    }
+
+    /// Replaces the file, durably and all at once.
+    pub(crate) fn save(&self, state: &State) -> anyhow::Result<()> {
+        let folder = self.own_folder();
+        let (draft, path) = (folder.join(format!("{STATE_FILE}.new")), folder.join(STATE_FILE));
+        let write = || {
+            create(&folder)?;
+            let mut file = File::create(&draft)?;
+            file.write_all(&serde_json::to_vec_pretty(state)?)?;
+            file.sync_all()?;
+            fs::rename(&draft, &path)?;
+            sync(&folder).and_then(|()| sync(&self.data))
+        };
+        write().with_context(|| format!("{} cannot be written", path.display()))
+    }
+
+    /// The owner of a group's directory; `None` if there is no such directory.
+    pub(crate) fn identity(&self, group: u8) -> anyhow::Result<Option<Identity>> {
+        let folder = self.folder(group);
+        if !folder.join(IDENTITY_FILE).try_exists()? {
+            return Ok(None);
+        }
+        Ok(identity::load(&FileDisk::open_existing(&folder)?)?)
+    }
+
+    /// Locks a group's directory. Fails if a server or a tool is using the directory.
+    pub(crate) fn lock(&self, group: u8) -> Result<Option<File>, TryLockError> {
+        let Ok(file) = File::open(self.folder(group).join(LOCK_FILE)) else { return Ok(None) };
+        file.try_lock().map(|()| Some(file))
+    }
+
+    /// Moves the files of a group out of the way, and returns their new place. A directory that has never had
+    /// data is deleted instead. Can be repeated after a crash.
+    pub(crate) fn set_aside(&self, group: u8, time_ms: u64) -> io::Result<Option<PathBuf>> {
+        let folder = self.folder(group);
+        let Ok(entries) = fs::read_dir(&folder) else { return Ok(None) };
+        let mut names = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            names.extend(Some(entry.file_name()).filter(|_| !entry.path().is_dir()));
+        }
+        // The identity goes last. Without it, the remaining files would look like a damaged directory.
+        names.sort_by_key(|name| name == IDENTITY_FILE);
+        let is_new = |identity: Identity| identity.cluster().is_none() && identity.origin.is_none();
+        let is_empty = self.identity(group).ok().flatten().is_some_and(is_new)
+            && !names.iter().any(|name| name.to_string_lossy().starts_with(OLD_FILES));
+        let target = self.set_aside_folder().join(format!("{}-{time_ms}", folder_of(group)));
+        let target = Some(target).filter(|_| !is_empty && !names.is_empty());
+        target.as_deref().map(create).transpose()?;
+        for name in names {
+            match &target {
+                Some(target) => fs::rename(folder.join(&name), target.join(&name))?,
+                None => fs::remove_file(folder.join(&name))?,
+            }
+        }
+        target.as_deref().map(sync).transpose()?;
+        sync(&folder)?;
+        if self.groups > 1 {
+            // This fails if the operator keeps something of their own there, which does no harm.
+            let _ = fs::remove_dir(&folder);
+        }
+        Ok(target)
+    }
+
+    /// The number of directories that were set aside, and that the operator has not deleted yet.
+    pub(crate) fn count_set_aside(&self) -> usize {
+        fs::read_dir(self.set_aside_folder()).map_or(0, Iterator::count)
+    }
+
+    /// The free bytes on the disk; `None` if they are unknown.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        rustix::fs::statvfs(&self.data).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+}
+
+pub(crate) fn create(folder: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_a_single_group_are_set_aside_without_the_supervisors_own() {
+        let data = tempfile::tempdir().unwrap();
+        let store = Store { data: data.path().to_owned(), groups: 1 };
+        let state = State { is_leaving: true, ..State::default() };
+        store.save(&state).unwrap();
+        fs::write(data.path().join(IDENTITY_FILE), "damaged").unwrap();
+        let target = store.set_aside(1, 7).unwrap().unwrap();
+        assert_eq!(fs::read(target.join(IDENTITY_FILE)).unwrap(), b"damaged");
+        assert_eq!((store.set_aside(1, 8).unwrap(), store.count_set_aside()), (None, 1));
+        assert_eq!((store.load().unwrap(), store.identity(1).unwrap()), (state, None));
+    }
+}

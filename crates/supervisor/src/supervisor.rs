@@ -1,0 +1,188 @@
+//! The state that the tasks of a supervisor share. All tasks run on one thread, and nothing may stay borrowed
+//! across an `await`.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use quorate::{MachineTls, ServeConfig};
+use quorate_basis::address::Address;
+use quorate_layout::MACHINES_MAX;
+use quorate_layout::map::Map;
+use quorate_layout::service::{ServerCondition, delays_readiness};
+use tokio::sync::{Mutex, Notify};
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::neighbours::Neighbours;
+use crate::own::Own;
+use crate::protocol::MachineReport;
+use crate::proxy::OwnProxy;
+use crate::servers::Slot;
+use crate::store::{State, Store};
+use crate::view::View;
+
+pub(crate) struct Supervisor {
+    pub(crate) own: Own,
+    pub(crate) store: Store,
+    pub(crate) tls: RefCell<MachineTls>,
+    state: RefCell<State>,
+    /// The state in the file. It differs from `state` while the disk cannot be written.
+    saved: RefCell<State>,
+    /// One slot for each group of the cluster, whether or not this machine holds the group.
+    pub(crate) slots: BTreeMap<u8, RefCell<Slot>>,
+    pub(crate) proxy: RefCell<OwnProxy>,
+    pub(crate) neighbours: Neighbours,
+    /// Held while the servers are asked for their state.
+    pub(crate) asking: Mutex<()>,
+    /// Signals that a server or the proxy may have to be started or stopped.
+    pub(crate) changed: Rc<Notify>,
+    pub(crate) has_been_ready: Cell<bool>,
+    pub(crate) is_stopping: Cell<bool>,
+    pub(crate) started: Instant,
+}
+
+impl Supervisor {
+    pub(crate) fn new(config: &ServeConfig, own: Own) -> anyhow::Result<Self> {
+        let server = config.assigned(own.assignment(1)).map_err(anyhow::Error::msg)?;
+        let store = Store::new(&own.settings);
+        let state = store.load()?;
+        Ok(Self {
+            tls: RefCell::new(MachineTls::read(&server)?),
+            saved: RefCell::new(state.clone()),
+            state: RefCell::new(state),
+            slots: (1..=own.settings.groups).map(|group| (group, RefCell::default())).collect(),
+            proxy: RefCell::default(),
+            neighbours: Neighbours::default(),
+            asking: Mutex::default(),
+            changed: Rc::default(),
+            has_been_ready: Cell::new(false),
+            is_stopping: Cell::new(false),
+            started: Instant::now(),
+            store,
+            own,
+        })
+    }
+
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.own.settings.groups > 1
+    }
+
+    pub(crate) fn state(&self) -> std::cell::Ref<'_, State> {
+        self.state.borrow()
+    }
+
+    /// Changes the state and stores it. If the disk fails, the state stays as it was, so that no promise is
+    /// made that a restart would forget.
+    pub(crate) fn promise(&self, change: impl FnOnce(&mut State)) -> anyhow::Result<()> {
+        let mut state = self.state.borrow().clone();
+        change(&mut state);
+        if state != *self.saved.borrow() {
+            self.store.save(&state)?;
+            self.saved.replace(state.clone());
+        }
+        self.state.replace(state);
+        Ok(())
+    }
+
+    /// Changes the state, even if it cannot be stored. A full disk must not stop the machine from following
+    /// its cluster.
+    pub(crate) fn note(&self, change: impl FnOnce(&mut State)) {
+        let before = self.state.borrow().clone();
+        change(&mut self.state.borrow_mut());
+        if *self.state.borrow() != before {
+            self.changed.notify_one();
+            self.promise(|_| {}).unwrap_or_else(|error| warn!("{error:#}"));
+        }
+    }
+
+    /// Learns the map of another supervisor, or of `quorate machines`.
+    pub(crate) fn learn(&self, other: &Map) {
+        self.note(|state| {
+            // A group that was restored or recovered is no longer founded as it was planned before.
+            let retired =
+                other.retired.iter().filter(|(cluster, _)| !state.map.retired.contains_key(*cluster));
+            retired.for_each(|(_, group)| drop(state.founders.remove(group)));
+            state.map.merge_trusted(other);
+        });
+    }
+
+    /// The map with the machines that answer.
+    pub(crate) fn map(&self) -> Map {
+        let mut machines = self.neighbours.each(|report| report.client.clone());
+        machines.truncate(MACHINES_MAX - 1);
+        machines.push(self.own.client().to_string());
+        Map { machines, ..self.state().map.clone() }
+    }
+
+    pub(crate) fn report(&self) -> MachineReport {
+        let (Own { id, name, settings }, state) = (&self.own, self.state());
+        let servers = self.slots.iter().filter_map(|(group, slot)| Some((*group, slot.borrow().describe()?)));
+        let set_aside = (self.store.count_set_aside() > 0).then(|| self.store.set_aside_folder());
+        MachineReport {
+            id: *id,
+            name: name.clone(),
+            address: self.own.supervisor_at(name).to_string(),
+            peer: Address { host: name.clone(), port: settings.peer_port }.to_string(),
+            client: self.own.client().to_string(),
+            http: settings
+                .http_listen
+                .as_ref()
+                .map(|http| self.own.reachable(http).to_string())
+                .unwrap_or_default(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            groups: settings.groups,
+            uptime_s: self.started.elapsed().as_secs(),
+            room: settings.room,
+            is_leaving: state.is_leaving,
+            is_stopping: self.is_stopping.get(),
+            is_proxy_down: self.is_proxy_down(),
+            proxy_serves: self.proxy.borrow().serving(),
+            servers: servers.collect(),
+            founders: state.founders.clone(),
+            set_aside: set_aside.map(|folder| folder.display().to_string()),
+            map: state.map.clone(),
+            neighbours: self.neighbours.each(|report| report.address.clone()),
+        }
+    }
+
+    /// The whole cluster, as far as this machine knows it.
+    pub(crate) fn view(&self) -> View {
+        let mut machines = vec![self.report()];
+        machines.extend(self.neighbours.each(MachineReport::clone));
+        View::new(self.own.settings.groups, machines)
+    }
+
+    pub(crate) fn is_proxy_down(&self) -> bool {
+        self.is_sharded() && self.proxy.borrow().is_down(self.started)
+    }
+
+    /// The condition of each server on this machine.
+    pub(crate) fn conditions(&self) -> BTreeMap<u8, ServerCondition> {
+        let state = self.state();
+        let condition = |(group, slot): (&u8, &RefCell<Slot>)| {
+            Some((*group, slot.borrow().condition(self.own.id, state.map.groups.get(group))?))
+        };
+        self.slots.iter().filter_map(condition).collect()
+    }
+
+    /// Why this machine is not ready, one reason on each line; empty if it is ready.
+    pub(crate) fn why_not_ready(&self) -> String {
+        if self.is_stopping.get() {
+            return "stopping\n".to_owned();
+        }
+        let (conditions, serving) = (self.conditions(), self.proxy.borrow().serving());
+        // Later on, a group that the proxy cannot reach is a problem of that group, not of this machine.
+        let is_unserved = |(group, server): (&u8, &ServerCondition)| {
+            !self.has_been_ready.get()
+                && server.has_caught_up
+                && !server.lacks_majority
+                && !serving.contains(group)
+        };
+        let is_starting = !self.proxy.borrow().has_answered() || conditions.iter().any(is_unserved);
+        let lacks_proxy = self.is_sharded() && (is_starting || self.is_proxy_down());
+        let late = conditions.into_iter().filter(|(_, condition)| delays_readiness(condition));
+        let late = late.map(|(group, _)| format!("group {group} has not caught up\n"));
+        lacks_proxy.then(|| "the proxy does not answer\n".to_owned()).into_iter().chain(late).collect()
+    }
+}

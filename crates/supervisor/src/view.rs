@@ -1,0 +1,290 @@
+//! The whole cluster, combined from the reports of its machines. The console, `quorate machines` and its
+//! plans all use this view.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate::{Kind, ServerReport};
+use quorate_basis::address::Address;
+use quorate_basis::groups::{NOT_SERVING, verdict};
+use quorate_layout::map::Map;
+use quorate_layout::plan::{Group, Health, Host, Layout, Member, Vote};
+
+use crate::protocol::{GroupServer, LeaderView, MachineReport, MemberView, ProcessState};
+
+/// The reports of the machines that answer.
+#[derive(Clone, Debug)]
+pub struct View {
+    /// The number of groups.
+    pub groups: u8,
+    /// The reports, in the order of the machines' names.
+    pub machines: Vec<MachineReport>,
+    /// The newest memberships that any of the machines knows.
+    pub map: Map,
+}
+
+/// The leader of one group.
+#[derive(Clone, Copy, Debug)]
+pub struct Leader<'a> {
+    /// The leader's machine.
+    pub machine: &'a MachineReport,
+    /// The leader's report about itself.
+    pub report: &'a ServerReport,
+    /// The leader's report about the members.
+    pub members: &'a LeaderView,
+}
+
+/// One line of a table of machines.
+#[derive(Clone, Debug)]
+pub struct MachineRow<'a> {
+    /// The machine's node id.
+    pub id: u64,
+    /// The machine's host name.
+    pub name: String,
+    /// `up`, `empty`, `leaving`, `stopping` or `down`.
+    pub state: &'static str,
+    /// The groups that have a member on the machine.
+    pub groups: Vec<u8>,
+    /// The groups that the machine leads.
+    pub leads: Vec<u8>,
+    /// The bytes of data on the machine.
+    pub memory_bytes: u64,
+    /// The machine's report, unless it is down.
+    pub report: Option<&'a MachineReport>,
+}
+
+impl View {
+    /// Combines these reports. If they name different clusters for one group, the earlier report wins.
+    pub fn new(groups: u8, mut machines: Vec<MachineReport>) -> Self {
+        let mut map = Map::default();
+        // The second pass learns the clusters that have replaced those which a later report has retired.
+        machines.iter().chain(&machines).for_each(|machine| map.merge_trusted(&machine.map));
+        machines.sort_by(|one, other| order(&one.name).cmp(&order(&other.name)));
+        Self { groups, machines, map }
+    }
+
+    /// The report of the machine with this node id, if it answers.
+    pub fn machine(&self, id: u64) -> Option<&MachineReport> {
+        self.machines.iter().find(|machine| machine.id == id)
+    }
+
+    /// The host name of a machine, also if it is down.
+    pub fn name(&self, id: u64) -> String {
+        let mut places = self.map.groups.values().filter_map(|members| members.members.get(&id));
+        let in_map =
+            || places.find_map(|place| place.peer.parse::<Address>().ok()).map(|address| address.host);
+        self.machine(id)
+            .map(|machine| machine.name.clone())
+            .or_else(in_map)
+            .unwrap_or_else(|| format!("server {id}"))
+    }
+
+    /// The servers of this group, each with its machine.
+    pub fn servers(&self, group: u8) -> impl Iterator<Item = (&MachineReport, &GroupServer)> {
+        self.machines.iter().filter_map(move |machine| Some((machine, machine.servers.get(&group)?)))
+    }
+
+    /// The leader of this group. If two servers claim to lead, the one with the lower term has been replaced.
+    pub fn leader(&self, group: u8) -> Option<Leader<'_>> {
+        let known =
+            self.servers(group).filter(|(_, it)| it.report.cluster.as_deref() == self.map.cluster_of(group));
+        let leaders = known.filter_map(|(machine, server)| {
+            Some(Leader { machine, report: &server.report, members: server.members.as_ref()? })
+        });
+        leaders.max_by_key(|leader| leader.members.term)
+    }
+
+    /// The machines whose data of this group belongs to another cluster than that in the map, each with that
+    /// cluster id.
+    pub fn rivals(&self, group: u8) -> Vec<(&MachineReport, &str)> {
+        let clusters =
+            self.servers(group).filter_map(|(machine, it)| Some((machine, it.report.cluster.as_deref()?)));
+        let is_rival = |cluster: &str| {
+            self.map.cluster_of(group).is_some_and(|known| known != cluster)
+                && !self.map.retired.contains_key(cluster)
+        };
+        clusters.filter(|(_, cluster)| is_rival(cluster)).collect()
+    }
+
+    /// The input for a plan.
+    pub fn layout(&self) -> Layout {
+        let host = |machine: &MachineReport| {
+            (machine.id, Host { is_leaving: machine.is_leaving, room: machine.room })
+        };
+        Layout {
+            machines: self.machines.iter().filter(|machine| !machine.is_stopping).map(host).collect(),
+            groups: (1..=self.groups).map(|group| (group, self.group(group))).collect(),
+        }
+    }
+
+    fn group(&self, group: u8) -> Group {
+        let Some(Leader { report, members: list, .. }) = self.leader(group) else {
+            let known = self.map.groups.get(&group).into_iter().flat_map(|known| &known.members);
+            let vote = |is_voter| if is_voter { Vote::Voter } else { Vote::Learner };
+            let members = known
+                .map(|(id, place)| (*id, Member { vote: vote(place.is_voter), health: Health::Missing }));
+            return Group { index: None, bytes: 0, members: members.collect() };
+        };
+        let member = |member: &MemberView| {
+            let server = self.machine(member.id).and_then(|machine| machine.servers.get(&group));
+            let is_empty =
+                self.machine(member.id).is_some() && server.is_none_or(|it| it.report.cluster.is_none());
+            let health = match &*member.health {
+                // The leader needs a second to notice that.
+                _ if is_empty && member.standing != "joining" => Health::Lost,
+                "up" => Health::Up,
+                "refused" => Health::Lost,
+                _ if server.is_some_and(|server| server.state == ProcessState::Failing) => Health::Lost,
+                _ => Health::Missing,
+            };
+            let vote = match &*member.standing {
+                "voter" => Vote::Voter,
+                "joining" => Vote::Joining { replaces: Some(member.replaces).filter(|id| *id != 0) },
+                _ => Vote::Learner,
+            };
+            (member.id, Member { vote, health })
+        };
+        let has_joiner = list.members.iter().any(|member| member.standing == "joining");
+        let is_settled = list.change.is_empty() || has_joiner && list.index <= list.commit;
+        let members =
+            list.members.iter().filter(|member| member.standing != "outgoing").map(member).collect();
+        Group { index: is_settled.then_some(list.index), bytes: report.memory_bytes, members }
+    }
+
+    /// The machines that answer, and those that hold a group but do not answer.
+    pub fn rows(&self) -> Vec<MachineRow<'_>> {
+        let layout = self.layout();
+        let members = layout.groups.values().flat_map(|group| group.members.keys().copied());
+        let ids: BTreeSet<u64> = members.chain(self.machines.iter().map(|machine| machine.id)).collect();
+        let row = |id: u64| {
+            let held = layout.groups.iter().filter(|(_, group)| group.members.contains_key(&id));
+            let (groups, report): (Vec<u8>, _) =
+                (held.map(|(number, _)| *number).collect(), self.machine(id));
+            let leads = groups
+                .iter()
+                .copied()
+                .filter(|group| self.leader(*group).is_some_and(|it| it.machine.id == id));
+            let state = match report {
+                None => "down",
+                Some(report) if report.is_stopping => "stopping",
+                Some(report) if report.is_leaving => "leaving",
+                Some(_) if groups.is_empty() => "empty",
+                Some(_) => "up",
+            };
+            let memory_bytes =
+                report.iter().flat_map(|it| it.servers.values()).map(|it| it.report.memory_bytes).sum();
+            MachineRow {
+                id,
+                name: self.name(id),
+                state,
+                leads: leads.collect(),
+                groups,
+                memory_bytes,
+                report,
+            }
+        };
+        let mut rows: Vec<MachineRow<'_>> = ids.into_iter().map(row).collect();
+        rows.sort_by(|one, other| order(&one.name).cmp(&order(&other.name)));
+        rows
+    }
+
+    /// The health of one group in a word or three, such as `Healthy` or `Not serving`.
+    pub fn state_of(&self, group: u8) -> &str {
+        self.leader(group).and_then(|leader| leader.report.verdict.split(':').next()).unwrap_or(NOT_SERVING)
+    }
+
+    /// The health of the whole cluster in one sentence.
+    pub fn verdict(&self) -> String {
+        if self.map.groups.is_empty() && self.map.retired.is_empty() {
+            return format!("{NOT_SERVING}: the cluster has not been created yet.");
+        }
+        let of_groups = match self.leader(1) {
+            Some(leader) if self.groups == 1 => leader.report.verdict.clone(),
+            None if self.groups == 1 => format!("{NOT_SERVING}: there is no leader."),
+            Some(_) | None => verdict((1..=self.groups).map(|group| self.state_of(group))),
+        };
+        match self.problems().is_empty() || !of_groups.starts_with("Healthy") {
+            true => of_groups,
+            false => "Degraded: the cluster serves, but a machine has a problem.".to_owned(),
+        }
+    }
+
+    /// The progress of the member that is joining this group, such as `host4 replaces host1: 40 %`.
+    pub fn move_of(&self, group: u8) -> Option<String> {
+        let joiner =
+            self.leader(group)?.members.members.iter().find(|member| member.standing == "joining")?;
+        let what = match joiner.replaces {
+            0 => format!("{} joins", self.name(joiner.id)),
+            old => format!("{} replaces {}", self.name(joiner.id), self.name(old)),
+        };
+        Some(match joiner.snapshot_sent.saturating_mul(100).checked_div(joiner.snapshot_bytes) {
+            Some(percent) => format!("{what}: {percent} % of the snapshot"),
+            None => format!("{what}: {} log entries behind", joiner.lag),
+        })
+    }
+
+    /// What is wrong with the machines, and what to do about it.
+    pub fn problems(&self) -> Vec<String> {
+        let (layout, mut problems) = (self.layout(), Vec::new());
+        for MachineRow { id, name: host, report, .. } in self.rows() {
+            let Some(report) = report else {
+                problems.push(format!(
+                    "{host} is down: start it, or run `quorate machines replace {host} NEW-HOST`"
+                ));
+                continue;
+            };
+            if report.is_proxy_down {
+                problems.push(format!("The proxy of {host} does not answer: see the log of that machine"));
+            }
+            let is_lost = |group: &Group| group.members.get(&id).is_some_and(|it| it.health == Health::Lost);
+            if layout.groups.values().any(is_lost) {
+                problems.push(format!(
+                    "{host} has lost data, or cannot start with it: see its log, and run `quorate machines rebuild {host}`"
+                ));
+            }
+            for (group, _) in
+                report.servers.iter().filter(|(_, server)| server.state == ProcessState::Stopped)
+            {
+                problems.push(format!(
+                    "Group {group} is stopped on {host}: `quorate machines start {host} --group {group}`"
+                ));
+            }
+        }
+        for group in 1..=self.groups {
+            problems.extend(self.rivals(group).first().map(|(machine, _)| {
+                let host = &machine.name;
+                format!(
+                    "{host} has another cluster as group {group}. If it was recovered there, run `quorate machines \
+                     accept {host} --group {group}`"
+                )
+            }));
+        }
+        problems
+    }
+
+    /// The problems that the servers report about their groups, each once. Problems that follow from those of
+    /// a machine are left out.
+    pub fn problems_of_groups(&self) -> Vec<String> {
+        const OF_MACHINES: [Kind; 3] = [Kind::ServersMissing, Kind::ProxyDown, Kind::WaitsToJoin];
+        let mut problems = BTreeMap::new();
+        for group in 1..=self.groups {
+            for (machine, server) in self.servers(group) {
+                let own = server
+                    .report
+                    .problems
+                    .iter()
+                    .filter(|(name, _)| OF_MACHINES.iter().all(|it| it.name() != name));
+                for (name, text) in own {
+                    problems
+                        .entry((group, name))
+                        .or_insert_with(|| format!("Group {group} on {}: {name}: {text}", machine.name));
+                }
+            }
+        }
+        problems.into_values().collect()
+    }
+}
+
+/// Sorts `host2` before `host10`.
+fn order(name: &str) -> (usize, &str) {
+    (name.len(), name)
+}
