@@ -9,6 +9,9 @@
 //! | `demo` | `demo`: three servers on this machine |
 //! | `keys` | `put`, `append`, `get` and `del` |
 //! | `status` | `status`: the health of the cluster |
+//! | `init`, `machines` | the settings of a new cluster, and which machines hold which groups |
+//! | `installation` | the settings file of this machine, from which the tools take their defaults |
+//! | `config` | `config set`: changes a setting on all servers |
 //! | `members`, `upgrade` | membership changes and rolling upgrades |
 //! | `proxy`, `check` | `proxy`, and `--check` of the server and the proxy |
 //! | `snapshot`, `restore` | snapshots on demand, restores and point-in-time recovery |
@@ -28,7 +31,6 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use quorate::ServeConfig;
-use quorate_basis::log_output;
 use quorate_basis::settings::{self, Notes};
 
 use cli::{demo, recover, restore};
@@ -51,7 +53,9 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a server
+    /// Writes the settings, the key and the first password of a new cluster, for all its machines
+    Init(cli::InitArgs),
+    /// Runs a server. In a sharded cluster, runs all servers of this machine and a proxy
     Serve(Box<ServeConfig>),
     /// Runs a proxy that looks like one Redis server to an application, and keeps each write exactly-once
     /// when servers fail
@@ -69,9 +73,13 @@ enum Command {
     /// Shows whether the cluster serves, and the state of each server. Exits with 1 if the cluster does not
     /// serve
     Status(cli::StatusArgs),
-    /// Lists, adds, removes and replaces the servers of the cluster
+    /// Creates the cluster, and lists, adds, replaces and removes its machines
+    Machines(cli::MachinesArgs),
+    /// Lists, adds, removes and replaces the servers of one group
     Members(cli::MembersArgs),
-    /// Guides a rolling upgrade of the servers, one after another
+    /// Changes a setting on all running servers
+    Config(cli::ConfigArgs),
+    /// Guides a rolling upgrade of the machines, one after another
     Upgrade(cli::UpgradeArgs),
     /// Makes servers take a snapshot, and waits until it is durable
     Snapshot(cli::SnapshotArgs),
@@ -114,10 +122,10 @@ fn main() -> ExitCode {
     }
     match command {
         Command::Serve(config) if config.check => cli::exit(cli::check(&config)),
-        Command::Serve(config) => {
-            log_output::start(config.log_format);
-            quorate::serve(*config)
-        }
+        Command::Serve(config) => quorate_supervisor::run(*config),
+        Command::Init(args) => cli::exit(cli::init(&args)),
+        Command::Machines(args) => cli::exit(cli::machines(&args)),
+        Command::Config(args) => cli::exit(cli::config(&args)),
         Command::Proxy(args) => cli::exit(cli::proxy(args, &notes)),
         Command::Status(args) => cli::status(&args),
         Command::Demo(args) => cli::exit(demo::demo(&args)),
@@ -145,9 +153,14 @@ fn main() -> ExitCode {
     }
 }
 
-fn parse(arguments: Vec<OsString>) -> Result<(Command, Notes), clap::Error> {
+fn parse(mut arguments: Vec<OsString>) -> Result<(Command, Notes), clap::Error> {
     let mut cli = Cli::command();
-    let (matches, notes) = settings::read(&cli, arguments)?;
+    let (mut matches, mut notes) = settings::read(&cli, arguments.clone())?;
+    if let Some(defaults) = cli::installation::defaults(&matches) {
+        let end = arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
+        arguments.splice(end..end, defaults);
+        (matches, notes) = settings::read(&cli, arguments)?;
+    }
     let mut command = Cli::from_arg_matches(&matches)?.command;
     if let (Command::Restore(args), Some(given)) = (&mut command, matches.subcommand_matches("restore")) {
         args.has_servers = given.value_source("servers") != Some(ValueSource::DefaultValue);

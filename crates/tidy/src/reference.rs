@@ -79,7 +79,13 @@ fn the_reference_has_every_setting() {
 fn the_reference_has_every_metric() {
     let server = matches(r#"(?:\bone\(|\bgauge\(|\bname:)\s*"(\w+)""#, &code(&["server/src/watch/metrics"]));
     let proxy = matches(r#"\.register\(\s*"(\w+)""#, &code(&["proxy/"]));
-    let defined = server.into_iter().chain(proxy.iter().map(|name| format!("proxy_{name}"))).collect();
+    let machine = matches(r#"\.register\(\s*"(\w+)""#, &code(&["supervisor/"]));
+    let of_proxy = proxy.iter().map(|name| format!("proxy_{name}"));
+    let defined = server
+        .into_iter()
+        .chain(of_proxy)
+        .chain(machine.iter().map(|name| format!("machine_{name}")))
+        .collect();
     let listed =
         matches(r"(?m)^\| `quorate_(\w+?)(?:_total)?` \| (?:counter|gauge|histogram) ", &page("metrics.md"));
     let different: Vec<_> = listed.symmetric_difference(&defined).collect();

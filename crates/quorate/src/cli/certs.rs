@@ -116,7 +116,7 @@ fn read(cluster_key: &Path) -> anyhow::Result<ClusterKey> {
     ClusterKey::parse(&text).with_context(of_file)
 }
 
-fn authorities(key: &ClusterKey) -> String {
+pub(super) fn authorities(key: &ClusterKey) -> String {
     let pem = |authority: &CertificateDer<'_>| Pem::new("CERTIFICATE", authority.to_vec());
     pem::encode_many(&key.authorities.iter().map(pem).collect::<Vec<_>>())
 }
@@ -138,7 +138,7 @@ fn write_certificate(
 }
 
 /// Writes a file that no other user can read. Fails if the file exists.
-fn create(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(super) fn create(path: &Path, text: &str) -> anyhow::Result<()> {
     let name = path.display();
     let mut file = OpenOptions::new()
         .write(true)

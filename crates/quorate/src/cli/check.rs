@@ -1,5 +1,7 @@
 //! The report of `quorate serve --check` and `quorate proxy --check`.
 
+mod machine;
+
 use std::io;
 
 use quorate::ServeConfig;
@@ -11,6 +13,8 @@ use super::{Failed, print};
 pub(crate) fn check(config: &ServeConfig) -> Result<(), Failed> {
     let mut report = CheckReport::begin(&config.notes)?;
     report.environment(true)?;
+    let first_server = config.is_whole_machine().then(|| machine::check(config, &mut report)).transpose()?;
+    let config = first_server.as_ref().unwrap_or(config);
     report.warnings("addresses", &config.port_warnings())?;
     for (name, result) in quorate::check(config) {
         report.result(name, result)?;

@@ -115,9 +115,20 @@ enum Goal {
 }
 
 pub(crate) fn members(args: MembersArgs) -> Result<(), Failed> {
-    let MembersArgs { target, force, command } = args;
+    let MembersArgs { target, force, mut command } = args;
     target.read_secrets()?;
-    let mut leader = Leader::new(target.access.servers, target.timeout);
+    let mut leader = Leader::new(target.access.located().servers, target.timeout);
+    if let (
+        MembersCommand::Add { id, address } | MembersCommand::Replace { new: id, address, .. },
+        Some(group),
+    ) = (&mut command, target.access.group)
+    {
+        // `--servers` takes the ports of the settings, so the operator may have typed such a port here too.
+        let announced = leader.report()?.announced(id.get());
+        *address = announced
+            .filter(|announced| address.of_group(group).as_ref() == Ok(announced))
+            .unwrap_or(address.clone());
+    }
     if matches!(command, MembersCommand::List { json: true }) {
         return Ok(print(format!("{}\n", leader.report()?.to_json()))?);
     }

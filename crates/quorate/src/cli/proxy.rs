@@ -16,7 +16,7 @@ use quorate_basis::settings::Notes;
 use quorate_basis::units::{parse_bytes, parse_duration};
 use quorate_basis::{open_files, text_file};
 use quorate_client::upstream::Upstream;
-use quorate_proxy::{Address as Listen, Secrets, Settings};
+use quorate_proxy::{Address as Listen, PlainClients, Secrets, Settings};
 use rustls::ServerConfig;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::warn;
@@ -26,9 +26,9 @@ use super::{Access, Failed, LOGIN, TLS};
 /// The number of clients that stands for no limit. The limit of open files is reached earlier.
 const CLIENTS_MAX: usize = 1 << 24;
 
-/// The help of `--servers`. Unlike the tools, the proxy uses only the servers that are named.
-const SERVERS_HELP: &str = "Client addresses of all servers: the proxy uses no other addresses. The proxy starts even if no server \
-     is up, and then waits";
+/// The help of `--servers`, which differs from that of the tools.
+const SERVERS_HELP: &str = "Client addresses of servers, or of machines in a sharded cluster. The proxy learns the other \
+     addresses from them. It starts even if no server is up, and then waits";
 
 /// The arguments of `quorate proxy`.
 #[derive(Args, Debug)]
@@ -78,6 +78,9 @@ pub(crate) struct ProxyArgs {
     /// With --check, also fails if there are warnings
     #[arg(long, requires = "check")]
     strict: bool,
+    /// TOML file with settings, whose keys are named like the flags: wait = "30s"
+    #[arg(long, value_name = "FILE", env = "QUORATE_PROXY_CONFIG")]
+    config: Option<PathBuf>,
     /// Stops when standard input ends. `quorate demo` sets this flag so that its proxies never outlive it
     #[arg(long, hide = true)]
     exit_on_stdin_close: bool,
@@ -139,6 +142,8 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
         groups: several.collect::<anyhow::Result<_>>()?,
         cluster_listen: args.cluster_listen.clone(),
         for_clients: args.tls_certs.as_deref().map(for_clients).transpose()?,
+        plain_clients: PlainClients::Local,
+        discovers: args.access.discovers,
         upstream: Upstream {
             servers: names(&args.access.servers),
             tls: TLS.get().cloned(),

@@ -94,6 +94,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
     };
     let of_group = |group| {
         let access = if access.group.is_some() { access.clone() } else { access.of_group(group)? };
+        let access = if args.has_servers || args.only.is_some() { access.located() } else { access };
         let target = Target { access, timeout: args.target.timeout };
         // With --group, the path may also name the backup of that group directly.
         Part { args, target, group: (count > 1).then_some((group, count)) }.restore()
@@ -109,7 +110,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
         return Ok(());
     };
     Ok(print(format!(
-        "All groups have their backup. On each machine: `quorate restore --from {out} --data DIR --id 1`\n"
+        "All groups have their backup. To restore the cluster from it: `quorate machines restore --from {out}`\n"
     ))?)
 }
 

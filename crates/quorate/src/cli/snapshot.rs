@@ -22,7 +22,7 @@ pub(crate) struct SnapshotArgs {
 pub(crate) fn snapshot(args: &SnapshotArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
     let mut failed: Option<Failed> = None;
-    for server in &args.target.access.servers {
+    for server in &args.target.access.located().servers {
         let taken = take(server, args.target.timeout);
         let printed = taken.and_then(|index| Ok(print(format!("{server} snapshot index={index}\n"))?));
         let Err(Failed { text, mut code }) = printed else { continue };

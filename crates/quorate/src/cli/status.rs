@@ -1,5 +1,6 @@
 //! `quorate status`: whether the cluster serves, in one sentence, then one line for each server.
 
+pub(super) mod overview;
 mod sharded;
 mod users;
 
@@ -148,7 +149,7 @@ fn has_answered(infos: &[Result<Info, String>], id: u64) -> bool {
 
 /// The text to print, and whether the cluster serves.
 fn look(args: &StatusArgs, wait: Duration) -> (String, bool) {
-    let Target { access, .. } = &args.target;
+    let access = &args.target.access.located();
     // Unless the cluster is sharded, these replies are all that is needed.
     let infos = access.groups.is_none().then(|| ask_infos(&access.servers, wait));
     let are_several = infos

@@ -18,6 +18,7 @@ fn sample(placeholder: &str) -> &'static str {
         "source" => "redis://h1:6",
         "scan" => " --scan",
         "servers" => " --servers h1:6",
+        "config" => " --config quorate.toml",
         "key" => " --cluster-key cluster.key",
         other => panic!("a suggested command contains {{{other}}}: name it as the others do, or add it here"),
     }

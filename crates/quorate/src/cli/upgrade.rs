@@ -1,5 +1,6 @@
-//! `quorate upgrade`: guides a rolling upgrade. The operator installs the new binary on one server after
-//! another. This command names the next server, and waits until that server is back.
+//! `quorate upgrade`: guides a rolling upgrade. The operator restarts one server after another with the new
+//! binary. This command names the next server, and waits until that server is back. In a sharded cluster, it
+//! takes all servers of a machine together: they have the same node id.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +10,15 @@ use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_resp::Frame;
 use serde_json::Value;
 
+use super::groups::of_group;
 use super::members::{Begun, Leader, Member, Report, transfer};
 use super::{Failed, Target, complain, pause, print};
 
 /// How long the leader may take to answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The longest wait for a new leader to learn how much of the log its followers have.
+const SETTLING_MAX: Duration = Duration::from_secs(2);
 
 /// The longest wait for servers to stop reporting a problem that is over.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -33,8 +38,11 @@ pub(crate) struct UpgradeArgs {
 #[derive(Debug, Subcommand)]
 enum UpgradeCommand {
     /// Names the next server to upgrade, transfers the leadership away from that server, and waits until the
-    /// server is back
+    /// server is back. In a sharded cluster, does so for all servers of a machine
     Next {
+        /// Continues with the next server until all servers are upgraded
+        #[arg(long)]
+        all: bool,
         /// The version to install [default: the newest version of any server or of this binary]
         #[arg(long, value_name = "VERSION")]
         to: Option<String>,
@@ -47,54 +55,106 @@ enum UpgradeCommand {
 pub(crate) fn upgrade(args: UpgradeArgs) -> Result<(), Failed> {
     let UpgradeArgs { target, command } = args;
     target.read_secrets()?;
-    let mut leader = Leader::new(target.access.servers, target.timeout.min(ANSWER_WAIT_MAX));
+    let connect = |group: Target| Leader::new(group.access.servers, target.timeout.min(ANSWER_WAIT_MAX));
+    let mut leaders: Vec<Leader> = target.each_group()?.into_iter().map(connect).collect();
     match command {
-        UpgradeCommand::Next { to } => next(&mut leader, to, target.timeout),
-        UpgradeCommand::Finish => finish(&mut leader, target.timeout),
+        UpgradeCommand::Next { mut to, all } => {
+            while next(&mut leaders, &mut to, all, target.timeout)? && all {}
+            Ok(())
+        }
+        UpgradeCommand::Finish => finish_all(&mut leaders, target.timeout),
     }
 }
 
-fn next(leader: &mut Leader, to: Option<String>, patience: Duration) -> Result<(), Failed> {
-    let report = leader.report()?;
-    if let Some(member) = report.members.iter().find(|member| member.health != "up") {
-        let (id, health) = (member.id, &member.health);
-        let text = format!("server {id} is {health}: upgrade another server when all are up");
-        return Err(Failed::not_executed(text));
+/// Runs `work` for one group after the other. In a sharded cluster, an error names its group.
+fn in_each<T>(
+    leaders: &mut [Leader],
+    mut work: impl FnMut(usize, &mut Leader) -> Result<T, Failed>,
+) -> Result<Vec<T>, Failed> {
+    let is_sharded = leaders.len() > 1;
+    let name = |at: usize, failed| if is_sharded { of_group(at as u8 + 1, failed) } else { failed };
+    leaders
+        .iter_mut()
+        .enumerate()
+        .map(|(at, leader)| work(at, leader).map_err(|failed| name(at, failed)))
+        .collect()
+}
+
+/// The leader's report, if all members of its group are up.
+fn all_up(leader: &mut Leader) -> Result<Report, Failed> {
+    let begun = Instant::now();
+    loop {
+        let report = leader.report()?;
+        let Some(Member { id, health, .. }) = report.members.iter().find(|member| member.health != "up")
+        else {
+            return Ok(report);
+        };
+        // A new leader needs a moment to learn how much of the log its followers have.
+        if health != "behind" || begun.elapsed() >= SETTLING_MAX {
+            let text = format!("server {id} is {health}: upgrade another server when all are up");
+            return Err(Failed::not_executed(text));
+        }
+        pause();
     }
-    let to = to.unwrap_or_else(|| newest(&report));
-    let Some(member) = choose(&report, &to) else {
+}
+
+/// Guides the upgrade of the next server or machine. Returns false if none is left.
+fn next(
+    leaders: &mut [Leader],
+    to: &mut Option<String>,
+    continues: bool,
+    patience: Duration,
+) -> Result<bool, Failed> {
+    let reports = in_each(leaders, |_, leader| all_up(leader))?;
+    let to = &*to.get_or_insert_with(|| newest(&reports));
+    let Some(member) = choose(&reports, to) else {
         let text = "If the cluster works well, run `quorate upgrade finish`. Until then, you can go back to the \
              older version";
-        return Ok(print(format!("All servers run quorate {to}. {text}\n"))?);
+        print(format!("All servers run quorate {to}. {text}\n"))?;
+        return Ok(false);
     };
     let id = member.id;
-    let begun = Instant::now();
-    // The other servers report a restarted server as missing until they have heard from it.
-    let problem = loop {
-        match problem_of_others(leader, id)? {
-            Some(_) if begun.elapsed() < REPORTS_WAIT_MAX => pause(),
-            problem => break problem,
+    in_each(leaders, |at, leader| reports[at].member(id).map_or(Ok(()), |_| check_others(leader, id)))?;
+    in_each(leaders, |_, leader| {
+        let report = leader.report()?;
+        if id == report.leader && report.members.len() > 1 {
+            transfer(leader, ANSWER_WAIT_MAX)
+        } else {
+            Ok(())
         }
+    })?;
+    let (name, address) = match member.client() {
+        Some(client) if leaders.len() > 1 => (format!("Machine {}", client.host), format!(" (server {id})")),
+        client => (format!("Server {id}"), client.map_or_else(String::new, |client| format!(" ({client})"))),
     };
-    if let Some(problem) = problem {
-        let text = format!(
-            "{problem}. Solve this first: otherwise, the restart of server {id} could stop the cluster"
-        );
-        return Err(Failed::not_executed(text));
-    }
-    if id == report.leader && report.members.len() > 1 {
-        transfer(leader, ANSWER_WAIT_MAX)?;
-    }
-    let address = member.client().map_or_else(String::new, |client| format!(" ({client})"));
-    let older = if member.version == to { " with an older format level" } else { "" };
+    let older = if member.version == *to { " with an older format level" } else { "" };
     print(format!(
-        "Server {id}{address} is next. It runs quorate {}{older}. Install quorate {to} there and restart the service\n",
+        "{name}{address} is next. It runs quorate {}{older}. Install quorate {to} there and restart the service\n",
         member.version
     ))?;
-    let installed = wait_for(leader, member, patience)?;
-    Ok(print(format!(
-        "Server {id} runs quorate {installed} and has caught up. Continue with `quorate upgrade next`\n"
-    ))?)
+    let installed = in_each(leaders, |at, leader| {
+        let before = reports[at].member(id).filter(|member| is_outdated(member, &reports, to));
+        before.map(|before| wait_for(leader, before, patience)).transpose()
+    })?;
+    let installed = installed.into_iter().flatten().next().unwrap_or_default();
+    let advice = if continues { "" } else { ". Continue with `quorate upgrade next`" };
+    print(format!("{name} runs quorate {installed} and has caught up{advice}\n"))?;
+    Ok(true)
+}
+
+/// Fails if the restart of server `id` could stop its group.
+fn check_others(leader: &mut Leader, id: u64) -> Result<(), Failed> {
+    let begun = Instant::now();
+    // The other servers report a restarted server as missing until they have heard from it.
+    while let Some(problem) = problem_of_others(leader, id)? {
+        if begun.elapsed() >= REPORTS_WAIT_MAX {
+            return Err(Failed::not_executed(format!(
+                "{problem}. Solve this first: otherwise, the restart of server {id} could stop the cluster"
+            )));
+        }
+        pause();
+    }
+    Ok(())
 }
 
 /// Checks whether another voter has a problem that could stop the cluster while server `id` restarts, and
@@ -117,9 +177,13 @@ fn problem_of_others(leader: &mut Leader, id: u64) -> Result<Option<String>, Fai
 }
 
 /// The newest version of any server or of this binary.
-fn newest(report: &Report) -> String {
-    let versions = report.members.iter().map(|member| &*member.version).chain([env!("CARGO_PKG_VERSION")]);
+fn newest(reports: &[Report]) -> String {
+    let versions = members(reports).map(|member| &*member.version).chain([env!("CARGO_PKG_VERSION")]);
     versions.max_by_key(|version| numbers(version)).unwrap_or_default().to_owned()
+}
+
+fn members(reports: &[Report]) -> impl Iterator<Item = &Member> {
+    reports.iter().flat_map(|report| &report.members)
 }
 
 /// The numbers of a version, for comparisons: `0.10.2` is newer than `0.9.0`.
@@ -127,15 +191,20 @@ fn numbers(version: &str) -> Vec<u64> {
     version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
 }
 
-/// The next server to upgrade: a server whose version is not `to`, or that supports a lower format level than
-/// another binary of that version. The leader comes last, so that the leadership moves only once.
-fn choose<'a>(report: &'a Report, to: &str) -> Option<&'a Member> {
+/// Whether the member's version is not `to`, or supports a lower format level than another binary of that
+/// version.
+fn is_outdated(member: &Member, reports: &[Report], to: &str) -> bool {
     let own_level = (to == env!("CARGO_PKG_VERSION")).then_some(u64::from(LEVEL_MAX));
-    let upgraded = report.members.iter().filter(|member| member.version == to);
+    let upgraded = members(reports).filter(|member| member.version == to);
     let level = upgraded.map(|member| member.level_max).fold(own_level, Option::max);
-    let is_older = |member: &Member| member.level_max.is_some() && member.level_max < level;
-    let others = report.members.iter().filter(|member| member.version != to || is_older(member));
-    others.min_by_key(|member| (member.id == report.leader, member.id))
+    member.version != to || member.level_max.is_some() && member.level_max < level
+}
+
+/// The next server to upgrade. Leaders come last, so that leadership moves as rarely as possible.
+fn choose<'a>(reports: &'a [Report], to: &str) -> Option<&'a Member> {
+    let leads = |member: &Member| reports.iter().filter(|report| report.leader == member.id).count();
+    let outdated = members(reports).filter(|member| is_outdated(member, reports, to));
+    outdated.min_by_key(|member| (leads(member), member.id))
 }
 
 /// Waits until this server is back with another binary, and returns the version of that binary.
@@ -169,13 +238,31 @@ fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<
     }
 }
 
-fn finish(leader: &mut Leader, patience: Duration) -> Result<(), Failed> {
+/// Raises the format level of all groups. In a sharded cluster, no group begins unless all servers are up and
+/// run one version: otherwise a machine could neither go back nor finish.
+fn finish_all(leaders: &mut [Leader], patience: Duration) -> Result<(), Failed> {
+    let is_sharded = leaders.len() > 1;
+    if is_sharded {
+        let reports = in_each(leaders, |_, leader| all_up(leader))?;
+        let newest = members(&reports).map(|member| &*member.version).max_by_key(|version| numbers(version));
+        if let Some(Member { id, version, .. }) = choose(&reports, newest.unwrap_or_default()) {
+            let text = format!("server {id} still runs quorate {version}: run `quorate upgrade next` first");
+            return Err(Failed::not_executed(text));
+        }
+    }
+    let name = |at: usize| if is_sharded { format!("group {}: ", at + 1) } else { String::new() };
+    in_each(leaders, |at, leader| Ok(print(format!("{}done: {}\n", name(at), finish(leader, patience)?))?))
+        .map(drop)
+}
+
+/// Raises the format level of one group, and returns what its leader says about that.
+fn finish(leader: &mut Leader, patience: Duration) -> Result<String, Failed> {
     let begun = Instant::now();
     loop {
         let reply = leader.ask(&["MEMBERS", "FINISH-UPGRADE"])?;
         let Begun { state, says, .. } = Begun::parse(&reply).map_err(Failed::unknown)?;
         if state == "done" {
-            return Ok(print(format!("done: {}\n", says.join("\n")))?);
+            return Ok(says.join("\n"));
         }
         if begun.elapsed() >= patience {
             return Err(Failed::unknown(
@@ -201,7 +288,7 @@ mod tests {
 
     #[test]
     fn the_followers_are_upgraded_first_in_their_order() {
-        let next = |versions: &[&str], to: &str| choose(&report(versions), to).map(|member| member.id);
+        let next = |versions: &[&str], to: &str| choose(&[report(versions)], to).map(|member| member.id);
         assert_eq!(next(&["1.9.0", "1.9.0", "1.9.0"], "1.10.0"), Some(2));
         assert_eq!(next(&["1.9.0", "1.10.0", "1.9.0"], "1.10.0"), Some(3));
         assert_eq!(next(&["1.9.0", "1.10.0", "1.10.0"], "1.10.0"), Some(1));
@@ -214,7 +301,7 @@ mod tests {
         let next = |version: &str, levels: [Option<u64>; 3]| {
             let mut report = report(&[version; 3]);
             report.members.iter_mut().zip(levels).for_each(|(member, level)| member.level_max = level);
-            choose(&report, version).map(|member| member.id)
+            choose(&[report], version).map(|member| member.id)
         };
         assert_eq!(next("0.2.0", [Some(11), Some(11), Some(10)]), Some(3));
         assert_eq!(
@@ -228,7 +315,7 @@ mod tests {
 
     #[test]
     fn the_newest_version_is_found_by_its_numbers() {
-        assert_eq!(newest(&report(&["1.9.0", "1.10.0", "1.9.12"])), "1.10.0");
-        assert_eq!(newest(&report(&["0.0.1"])), env!("CARGO_PKG_VERSION"));
+        assert_eq!(newest(&[report(&["1.9.0", "1.10.0", "1.9.12"])]), "1.10.0");
+        assert_eq!(newest(&[report(&["0.0.1"])]), env!("CARGO_PKG_VERSION"));
     }
 }

@@ -8,6 +8,7 @@ mod cluster;
 mod commands;
 mod failures;
 mod limits;
+mod machines;
 mod migration;
 mod operation;
 mod security;

@@ -149,6 +149,13 @@ impl Report {
         self.waiting.iter().find(|waiting| waiting.number("id") == id).map(|waiting| waiting.text("command"))
     }
 
+    /// The peer address of the server with this node id, as that server or the log names it.
+    pub(super) fn announced(&self, id: u64) -> Option<Address> {
+        let waiting =
+            self.waiting.iter().find(|waiting| waiting.number("id") == id).map(|it| it.text("address"));
+        waiting.or_else(|| Some(self.member(id)?.address.clone()))?.parse().ok()
+    }
+
     /// The members' addresses for clients.
     pub(super) fn clients(&self) -> Vec<Address> {
         self.members.iter().filter_map(Member::client).collect()

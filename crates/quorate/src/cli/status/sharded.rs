@@ -7,6 +7,7 @@ use quorate_basis::address::Address;
 use quorate_basis::groups::verdict;
 use serde_json::{Value, json};
 
+use super::overview::{self, Figures, Overview};
 use super::users::{self, Users};
 use super::{ask_infos, look_at_one};
 use crate::cli::Target;
@@ -21,23 +22,27 @@ struct Look {
     leader: Option<Address>,
     /// The node id and the machine of each follower.
     followers: Vec<(u64, Address)>,
+    figures: Vec<Figures>,
 }
 
 /// The text to print, and whether all groups serve.
 pub(super) fn look(target: &Target, count: u8, wait: Duration, is_json: bool) -> (String, bool) {
-    let groups = match target.each_of(count) {
+    let map = target.access.ask_map();
+    let groups = match target.each_in(&map, count) {
         Ok(groups) => groups,
         Err(error) => return (format!("Unknown: {error}\n"), false),
     };
-    let machines = &target.access.servers;
-    let looks: Vec<Look> = std::thread::scope(|scope| {
-        let look = |group: &Target| {
+    let (looks, proxies): (Vec<Look>, _) = std::thread::scope(|scope| {
+        let look = |(number, group): (u8, &Target)| {
             let servers = group.access.servers.clone();
-            scope.spawn(move || look_at(machines, servers, wait, is_json))
+            scope.spawn(move || look_at(number, servers, wait, is_json))
         };
-        let asked: Vec<_> = groups.iter().map(look).collect();
-        asked.into_iter().map(|asked| asked.join().expect("asking does not panic")).collect()
+        let asked: Vec<_> = (1..).zip(&groups).map(look).collect();
+        let proxies = overview::ask_proxies(&target.access.servers, &map, wait);
+        (asked.into_iter().map(|asked| asked.join().expect("asking does not panic")).collect(), proxies)
     });
+    let overview =
+        Overview { map: &map, proxies, groups: looks.iter().map(|look| &look.figures[..]).collect() };
     let is_serving = looks.iter().all(|look| look.is_serving);
     let objects: Vec<Value> =
         looks.iter().filter(|_| is_json).filter_map(|look| serde_json::from_str(&look.text).ok()).collect();
@@ -49,23 +54,37 @@ pub(super) fn look(target: &Target, count: u8, wait: Duration, is_json: bool) ->
     if users.differ() && verdict.starts_with("Healthy") {
         "Degraded: the groups have different users.".clone_into(&mut verdict);
     }
-    let notes: Vec<String> = users.notes().chain(busy_machine(&looks)).collect();
+    let problems = overview.problems();
+    if !problems.is_empty() && verdict.starts_with("Healthy") {
+        "Degraded: the groups serve, but a proxy has a problem.".clone_into(&mut verdict);
+    }
+    // Supervisors spread the leaders by themselves.
+    let busy = busy_machine(&looks).filter(|_| map.machines.is_empty());
+    let notes: Vec<String> = problems.into_iter().chain(users.notes()).chain(busy).collect();
     if is_json {
-        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "groups": objects });
+        let machines = overview.machines_in_json();
+        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "machines": machines, "groups": objects });
         return (format!("{status}\n"), is_serving);
     }
     let mut text: String = [verdict].into_iter().chain(notes).map(|line| line + "\n").collect();
+    text.push_str(&overview.tables(looks.iter().map(|look| look.text.split(':').next().unwrap_or_default())));
     for (group, look) in (1..).zip(&looks) {
         text.push_str(&format!("\nGroup {group}: {}", look.text));
     }
     (text, is_serving)
 }
 
-/// Gets the status of one group. `servers` are the addresses of that group on `machines`.
-fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_json: bool) -> Look {
+/// Gets the status of one group from these servers.
+fn look_at(group: u8, mut servers: Vec<Address>, wait: Duration, is_json: bool) -> Look {
     let mut infos = ask_infos(&servers, wait);
-    let answered =
-        || machines.iter().zip(&infos).filter_map(|(machine, info)| Some((machine, info.as_ref().ok()?)));
+    let machines: Vec<Option<Address>> = servers.iter().map(|server| server.machine_of(group)).collect();
+    let answered = || {
+        machines
+            .iter()
+            .zip(&infos)
+            .filter_map(|(machine, info)| Some((machine.as_ref()?, info.as_ref().ok()?)))
+    };
+    let figures = answered().map(|(machine, info)| Figures::of(machine.clone(), info)).collect();
     let leader =
         answered().find(|(_, info)| info.text("raft_role") == "leader").map(|(machine, _)| machine.clone());
     let followers = answered().filter(|(_, info)| info.text("raft_role") == "follower");
@@ -82,7 +101,7 @@ fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_j
     let first = servers.iter().zip(&infos).find(|(_, info)| info.is_ok()).map(|(server, _)| server.clone());
     let (text, is_serving) = look_at_one(&servers, infos, wait, is_json);
     let users = first.filter(|_| is_serving).and_then(|server| users::ask_for(&server, wait));
-    Look { text, is_serving, users, leader, followers }
+    Look { text, is_serving, users, leader, followers, figures }
 }
 
 /// Suggests a leadership transfer if one machine leads too many groups, because a leader has about twice the

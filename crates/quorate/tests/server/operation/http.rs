@@ -11,7 +11,11 @@ use crate::support::{Cluster, Plan, SOON, Server, ok, wait_for};
 
 /// The status and the text of the answer.
 fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    get_at("127.0.0.1", port, path, headers)
+}
+
+fn get_at(host: &str, port: u16, path: &str, headers: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect((host, port)).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nConnection: close\r\n{headers}\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
@@ -21,7 +25,11 @@ fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
 }
 
 pub(crate) fn ask(port: u16, path: &str) -> (u16, String) {
-    get(port, path, &format!("Host: localhost:{port}\r\n"))
+    ask_at("127.0.0.1", port, path)
+}
+
+pub(crate) fn ask_at(host: &str, port: u16, path: &str) -> (u16, String) {
+    get_at(host, port, path, &format!("Host: localhost:{port}\r\n"))
 }
 
 #[test]
@@ -61,11 +69,6 @@ fn metrics_and_health_of_a_server() {
     assert!(!metrics.contains("secret-key"), "{metrics}");
     assert_eq!(ask(metrics_port, "/metrics").0, 200);
     assert_eq!(["/", "/readyz", "/data?SERVERS"].map(|path| ask(metrics_port, path).0), [404; 3]);
-    let alerts = include_str!("../../../../../deploy/alerts.yml");
-    let names = alerts.split(|letter: char| letter != '_' && !letter.is_ascii_lowercase());
-    for name in names.filter(|name| name.starts_with("quorate_")) {
-        assert!(metrics.contains(name), "deploy/alerts.yml uses {name}, which does not exist");
-    }
 
     // The console runs commands that only read.
     let (status, data) = ask(port, "/data?SERVERS&SCAN+0+MATCH+secret-*&HISTORY");

@@ -9,7 +9,8 @@ use crate::clients::redis_clients::installed;
 use crate::support::ports::free_port;
 use crate::support::{Client, Plan, QUORATE, quorate};
 
-const HEALTHY: &str = "Healthy: 3 of 3 servers are up, 1 may fail.";
+const SECURED: &str = "A secured cluster on three machines";
+const EXPLICIT: &str = "Servers with explicit members";
 
 /// The blocks in this language in a section of the page.
 fn blocks(section: &str, language: &str) -> Vec<String> {
@@ -42,62 +43,50 @@ fn release(folder: &Path, program: &str) {
 
 #[test]
 fn the_manual_works_word_for_word_on_bare_machines() {
-    follow_on_bare_machines(&[], HEALTHY);
+    follow_on_bare_machines(&blocks(SECURED, "sh")[0], "Healthy: 3 of 3 servers are up, 1 may fail.");
 }
 
+/// `scripts/machines` follows the rest of that page, with the Debian package.
 #[test]
 fn the_page_about_groups_works_word_for_word_on_bare_machines() {
-    let blocks = |language| blocks_of("sharding.md", "Three machines in five minutes", language);
-    let ([settings], [proxy]) = (&blocks("toml")[..], &blocks("text")[..]) else { panic!("one block each") };
-    let [check, _, serve, connect] = &blocks("sh")[..] else { panic!("four blocks") };
-    let own = [
-        ("more-settings", &**settings),
-        ("proxy", proxy),
-        ("check", check),
-        ("serve", serve),
-        ("connect", connect),
-    ];
-    follow_on_bare_machines(&own, "Healthy: all 4 groups.");
+    let [commands] = &blocks_of("sharding.md", "Install three machines", "sh")[..] else {
+        panic!("one block")
+    };
+    let (_package, commands) = commands.split_once('\n').unwrap();
+    follow_on_bare_machines(commands, "Healthy: all 4 groups.");
 }
 
-/// `own` are blocks besides or in place of those of the page.
+/// Installs the release archive on three machines, and creates a cluster with these commands.
 #[expect(clippy::print_stdout, reason = "it is part of a test")]
-fn follow_on_bare_machines(own: &[(&str, &str)], verdict: &str) {
+fn follow_on_bare_machines(create: &str, verdict: &str) {
     if !rustix::process::geteuid().is_root() {
         return println!("only root can create such machines; nothing was tried");
     }
-    let debian = installed("debian", |folder| {
+    let debian = installed("debian-with-rsync", |folder| {
         let release = std::fs::read_to_string("/etc/os-release").unwrap();
         // The binary of these tests needs the C library of this machine.
         let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
         let mut command = Command::new("debootstrap");
-        command.args(["--variant=minbase", "--include=systemd", suite.unwrap_or("stable")]);
+        command.args(["--variant=minbase", "--include=systemd,rsync", suite.unwrap_or("stable")]);
         let output = command.arg(folder).output().expect("./check installs debootstrap");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     });
     let folder = TempDir::new().unwrap();
     let [program] = &blocks("Binary", "sh")[..] else { panic!("one block") };
     let [service] = &blocks("Other systems with systemd", "sh")[..] else { panic!("one block") };
-    let [settings] = &blocks("A secured cluster on three machines", "toml")[..] else { panic!("one block") };
-    let cluster = blocks("A secured cluster on three machines", "sh");
-    let [create, owner, check, serve, connect] = &cluster[..] else { panic!("five blocks") };
+    let [_, connect, elsewhere] = &blocks(SECURED, "sh")[..] else { panic!("three blocks") };
     release(folder.path(), program);
     // The demo has tests of its own.
     let program = program.lines().filter(|line| !line.starts_with("quorate demo"));
     let program = program.collect::<Vec<_>>().join("\n");
-    for (name, text) in [
-        ("program", &program),
+    let blocks = [
+        ("program", &*program),
         ("service", service),
-        ("settings", settings),
         ("create", create),
-        ("owner", owner),
-        ("check", check),
-        ("serve", serve),
         ("connect", connect),
-    ] {
-        std::fs::write(folder.path().join(name), text).unwrap();
-    }
-    for (name, text) in own {
+        ("elsewhere", elsewhere),
+    ];
+    for (name, text) in blocks {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server/operation/installed.sh");
@@ -105,11 +94,11 @@ fn follow_on_bare_machines(own: &[(&str, &str)], verdict: &str) {
     machines.args(["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
     let output = machines.args([&script, &debian, folder.path()]).output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success() && said.contains(verdict), "{said}");
+    assert!(output.status.success() && said.contains(verdict) && said.contains("hello"), "{said}");
 }
 
 #[test]
-fn the_manual_creates_a_secured_cluster() {
+fn the_manual_creates_a_secured_cluster_with_explicit_members() {
     let folder = TempDir::new().unwrap();
     let programs = folder.path().join("bin");
     std::fs::create_dir(&programs).unwrap();
@@ -129,11 +118,11 @@ fn the_manual_creates_a_secured_cluster() {
         assert!(output.status.success(), "{commands}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };
-    let commands = blocks("A secured cluster on three machines", "sh");
+    let commands = blocks(EXPLICIT, "sh");
     let [create, _owner, _check, _serve, connect] = &commands[..] else { panic!("five blocks") };
     run(create);
 
-    let [settings] = &blocks("A secured cluster on three machines", "toml")[..] else { panic!("one block") };
+    let [settings] = &blocks(EXPLICIT, "toml")[..] else { panic!("one block") };
     let mut servers = Vec::new();
     for plan in &plans {
         let settings = here(&settings.replace("host1:6379", &format!("host{}:6379", plan.id)))
@@ -159,7 +148,7 @@ fn the_manual_creates_a_secured_cluster() {
 
 #[test]
 fn a_password_of_the_manual_fits_into_a_url() {
-    let pages = ["A secured cluster on three machines", "Kubernetes"].map(|section| blocks(section, "sh"));
+    let pages = [EXPLICIT, "Kubernetes"].map(|section| blocks(section, "sh"));
     let lines = pages.iter().flatten().flat_map(|block| block.lines());
     let commands: Vec<&str> = lines.filter(|line| line.contains("/dev/urandom")).collect();
     assert_eq!(commands.len(), 2, "{commands:?}");

@@ -7,9 +7,10 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::run;
+use crate::machines::Fleet;
 use crate::operation::http::ask;
 use crate::support::ports::free_port;
-use crate::support::{Plan, ok, wait_for};
+use crate::support::{ok, wait_for};
 
 /// All values of this field in the dashboard.
 fn values<'a>(value: &'a serde_json::Value, field: &str, found: &mut Vec<&'a str>) {
@@ -33,15 +34,13 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
     run(Command::new("promtool").args(["check", "rules"]).arg(&alerts));
 
     let folder = TempDir::new().unwrap();
-    let (http, prometheus) = (free_port(), free_port());
-    let mut plan = Plan::alone(&folder.path().join("data"));
-    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{http}")];
-    let server = plan.start();
-    server.serving();
-    assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
+    // A machine has the metrics of its servers, of its proxy, and its own.
+    let (fleet, prometheus) = (Fleet::bootstrap(2), free_port());
+    let (host, http) = fleet.http_address(1);
+    assert_eq!(fleet.client(1).call(&["SET", "k", "v"]), ok());
     let settings = format!(
         "global: {{ scrape_interval: 1s, evaluation_interval: 1s }}\nrule_files: [{}]\nscrape_configs: [{{ job_name: quorate, \
-         static_configs: [{{ targets: ['127.0.0.1:{http}'] }}] }}]\n",
+         static_configs: [{{ targets: ['{host}:{http}'] }}] }}]\n",
         alerts.display()
     );
     std::fs::write(folder.path().join("prometheus.yml"), settings).unwrap();
@@ -57,29 +56,34 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
         ask(prometheus, &format!("/api/v1/query?query={encoded}"))
     };
     wait_for("Prometheus", || std::net::TcpStream::connect(("127.0.0.1", prometheus)).ok());
-    wait_for("the first metrics", || query("quorate_keys == 1").1.contains("127.0.0.1").then_some(()));
+    wait_for("the first metrics", || query("quorate_keys == 1").1.contains(&host).then_some(()));
 
     let dashboard = std::fs::read_to_string(deploy.join("grafana.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_str(&dashboard).unwrap();
     let mut queries = Vec::new();
     values(&dashboard, "expr", &mut queries);
     assert!(queries.len() > 10);
-    let metrics = ask(http, "/metrics").1;
+    let metrics = wait_for("the metrics of a leader", || {
+        (1..=3)
+            .map(|number| fleet.http(number, "/metrics").1)
+            .find(|page| page.contains("quorate_follower_lag_entries{"))
+    });
     let mut check =
         Command::new("promtool").args(["check", "metrics"]).stdin(Stdio::piped()).spawn().unwrap();
     check.stdin.take().unwrap().write_all(metrics.as_bytes()).unwrap();
     assert!(check.wait().unwrap().success());
-    for text in queries {
+    for text in &queries {
         let text = text.replace("$__rate_interval", "10s").replace("$server", ".*");
         let (status, answer) = query(&text);
         assert!(status == 200 && answer.contains(r#""status":"success""#), "{text}: {answer}");
-        let names = text.split(|letter: char| letter != '_' && !letter.is_ascii_lowercase());
-        for name in names.filter(|name| name.starts_with("quorate_")) {
-            assert!(metrics.contains(name), "{name} does not exist");
-        }
     }
     process.kill().unwrap();
     process.wait().unwrap();
+    let used = queries.join(" ") + &std::fs::read_to_string(alerts).unwrap();
+    let names = used.split(|letter: char| letter != '_' && !letter.is_ascii_lowercase());
+    for name in names.filter(|name| name.starts_with("quorate_")) {
+        assert!(metrics.contains(name), "{name} does not exist");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Generates `docs/reference/metrics.md` from a real server and a real proxy, and compares `info.md` with a
+//! Generates `docs/reference/metrics.md` from a real server, proxy and machine, and compares `info.md` with a
 //! real reply. A test in `crates/tidy` finds the metrics and fields that these states do not show.
 
 #[path = "../../../src/cli/reference/page.rs"]
@@ -11,6 +11,7 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::clients::proxy;
+use crate::machines::Fleet;
 use crate::operation::http::ask;
 use crate::support::ports::{free_port, free_ports};
 use crate::support::{Cluster, Plan, ok, text, wait_for};
@@ -39,6 +40,11 @@ fn metrics(port: u16) -> String {
     wait_for("the HTTP port", || TcpStream::connect(("127.0.0.1", port)).ok());
     let (status, text) = ask(port, "/metrics");
     assert_eq!(status, 200, "{text}");
+    table_of(&text, "quorate_")
+}
+
+/// A table of the metrics on this page whose names begin with `prefix`.
+fn table_of(text: &str, prefix: &str) -> String {
     let row = |metric: &str| {
         let (description, rest) = metric.split_once('\n').unwrap();
         let (name, help) = description.split_once(' ').unwrap();
@@ -48,7 +54,8 @@ fn metrics(port: u16) -> String {
         let ending = if kind == "counter" && !name.ends_with("_total") { "_total" } else { "" };
         vec![format!("`{name}{ending}`"), kind.to_owned(), labels(samples), sentence(help)]
     };
-    let rows: BTreeSet<Vec<String>> = text.split("# HELP ").skip(1).map(row).collect();
+    let rows: BTreeSet<Vec<String>> =
+        text.split("# HELP ").filter(|metric| metric.starts_with(prefix)).map(row).collect();
     table(&["metric", "type", "labels", "meaning"], rows)
 }
 
@@ -86,7 +93,12 @@ fn metrics_of_a_proxy() -> String {
 
 #[test]
 fn the_page_of_metrics_is_current() {
-    let text = format!("## Server\n\n{}\n## Proxy\n\n{}", metrics_of_a_server(), metrics_of_a_proxy());
+    let machine = table_of(&Fleet::bootstrap(2).http(1, "/metrics").1, "quorate_machine_");
+    let text = format!(
+        "## Server\n\n{}\n## Proxy\n\n{}\n## Machine\n\n{machine}",
+        metrics_of_a_server(),
+        metrics_of_a_proxy()
+    );
     assert_current("metrics.md", &text);
 }
 

@@ -1,0 +1,88 @@
+//! The settings file of this machine. On a machine of a cluster, the tools take the addresses, the authority
+//! and the login from it, so they need no flags there.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use anyhow::{anyhow, bail};
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use quorate::{ADMIN, ServeConfig};
+use quorate_basis::address::Address;
+use quorate_basis::settings::password_variable;
+use quorate_layout::map::GroupMap;
+use quorate_supervisor::own::Own;
+use quorate_tool::discovery::machines_in;
+
+use crate::Command;
+
+/// The directory in which the service looks for its settings.
+pub(super) const FOLDER: &str = "/etc/quorate";
+pub(super) const SETTINGS_FILE: &str = "quorate.toml";
+pub(super) const SETTINGS_PATH: &str = "/etc/quorate/quorate.toml";
+
+/// Reads a settings file as `quorate serve` would.
+pub(super) fn read(file: &Path) -> anyhow::Result<ServeConfig> {
+    let arguments = ["quorate", "serve", "--config"].map(OsStr::new).into_iter().chain([file.as_os_str()]);
+    match crate::parse(arguments.map(OsStr::to_owned).collect()) {
+        Ok((Command::Serve(config), _)) => Ok(*config),
+        Ok(_) => bail!("not the settings of a server"),
+        Err(error) => Err(anyhow!("{}", error.to_string().trim_start_matches("error: ").trim_end())),
+    }
+}
+
+/// The flags that this command line lacks to reach the cluster of this machine. `None` if the user has named
+/// servers, or if this machine has no settings with `machines`. Older settings thus change no tool's default.
+pub(crate) fn defaults(matches: &ArgMatches) -> Option<Vec<OsString>> {
+    let (name, given) = matches.subcommand()?;
+    let given = given.subcommand().map_or(given, |(_, inner)| inner);
+    let has = |id: &str| {
+        given.ids().any(|it| it == id) && given.value_source(id) != Some(ValueSource::DefaultValue)
+    };
+    // A proxy would give the rights of admin to all its clients. A restore into files needs no cluster.
+    let is_tool =
+        given.ids().any(|id| id == "servers") && name != "proxy" && (name != "restore" || has("only"));
+    let file = std::env::var_os("QUORATE_CONFIG").map_or(PathBuf::from(SETTINGS_PATH), PathBuf::from);
+    if !is_tool || has("servers") || !file.is_file() {
+        return None;
+    }
+    let own = Own::find(&read(&file).ok().filter(|config| !config.of_machine().machines.is_empty())?).ok()?;
+    let mut flags: Vec<OsString> = Vec::new();
+    let mut add = |flag: &str, value: &OsStr| flags.extend([flag.into(), value.to_owned()]);
+    add("--servers", servers(&own).join(",").as_ref());
+    if !has("groups") && own.settings.groups > 1 {
+        add("--groups", own.settings.groups.to_string().as_ref());
+    }
+    let readable = |path: &Option<PathBuf>| path.clone().filter(|path| File::open(path).is_ok());
+    if let Some(authority) = readable(&own.settings.authority).filter(|_| !has("ca")) {
+        add("--ca", authority.as_os_str());
+    }
+    let has_login = has("user") || has("password_file") || password_variable("QUORATE_PASSWORD").is_some();
+    if let Some(password) = readable(&own.settings.admin_password_file).filter(|_| !has_login) {
+        add("--user", ADMIN.as_ref());
+        add("--password-file", password.as_os_str());
+    }
+    Some(flags)
+}
+
+/// The client addresses of the machines in this machine's map, or else of those in the settings.
+fn servers(own: &Own) -> Vec<String> {
+    let (map, here) = (own.stored_map(), own.client());
+    let mut servers: Vec<Address> = match own.settings.groups {
+        1 => {
+            map.groups.values().flat_map(GroupMap::clients).filter_map(|client| client.parse().ok()).collect()
+        }
+        _ => machines_in(&map).into_iter().collect(),
+    };
+    if servers.is_empty() {
+        servers
+            .extend(own.settings.machines.iter().map(|host| Address { host: host.clone(), port: here.port }));
+    }
+    // The proxy of this machine works even if the machine holds no group.
+    if own.settings.groups > 1 {
+        servers.retain(|server| *server != here);
+        servers.insert(0, here);
+    }
+    servers.iter().map(Address::to_string).collect()
+}

@@ -1,0 +1,57 @@
+//! `quorate machines list`.
+
+use quorate_basis::wording::list as joined;
+use quorate_supervisor::view::MachineRow;
+use serde_json::json;
+
+use super::cluster::Cluster;
+use crate::cli::status::overview::{memory, with_headings};
+use crate::cli::{Failed, print};
+
+pub(super) async fn list(cluster: &mut Cluster, is_json: bool) -> Result<(), Failed> {
+    let view = cluster.look_at_some().await?;
+    let (rows, mut notes) = (view.rows(), [view.problems(), view.problems_of_groups()].concat());
+    notes.extend(
+        (1..=view.groups).filter_map(|group| Some(format!("Group {group}: {}", view.move_of(group)?))),
+    );
+    notes.extend(view.machines.iter().filter_map(|machine| {
+        let folder = machine.set_aside.as_ref()?;
+        Some(format!(
+            "{} has set data aside in {folder}: delete it when the cluster is healthy",
+            machine.name
+        ))
+    }));
+    if is_json {
+        let object = |row: &MachineRow<'_>| {
+            let MachineRow { id, name, state, groups, leads, memory_bytes, report } = row;
+            json!({
+                "name": name, "id": id, "state": state, "groups": groups, "leads": leads, "memory_bytes": memory_bytes,
+                "memory_bytes_max": report.map(|it| it.room.bytes), "version": report.map(|it| &it.version),
+            })
+        };
+        let machines: Vec<_> = rows.iter().map(object).collect();
+        return Ok(print(format!(
+            "{}\n",
+            json!({ "verdict": view.verdict(), "machines": machines, "notes": notes })
+        ))?);
+    }
+    let cells = |row: &MachineRow<'_>| {
+        let (room, version) = row.report.map(|it| (it.room.bytes, it.version.clone())).unwrap_or_default();
+        let (groups, leads) = (joined(&row.groups), joined(&row.leads));
+        vec![
+            row.name.clone(),
+            row.id.to_string(),
+            row.state.to_owned(),
+            groups,
+            leads,
+            memory(row.memory_bytes, room),
+            version,
+        ]
+    };
+    let table = with_headings(
+        &["MACHINE", "ID", "STATE", "GROUPS", "LEADS", "MEMORY", "VERSION"],
+        rows.iter().map(cells),
+    );
+    let notes: String = notes.into_iter().map(|note| note + "\n").collect();
+    Ok(print(format!("{}\n{table}{notes}", view.verdict()))?)
+}

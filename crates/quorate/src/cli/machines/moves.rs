@@ -1,0 +1,324 @@
+//! `add`, `replace`, `rebuild`, `remove` and `balance`: shows the plan, and then takes one step after the
+//! other. Each step is planned from a fresh look at the cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_basis::wording::{Bytes, list, plural};
+use quorate_layout::holding::Room;
+use quorate_layout::plan::{Change, Goal, Health, Layout, Next, NoMachine, Obstacle, Step, Wish};
+use quorate_supervisor::own::in_group;
+use quorate_supervisor::protocol::Request;
+use quorate_supervisor::view::View;
+use tokio::time::Instant;
+
+use super::MachinesArgs;
+use super::cluster::{Cluster, Setback};
+use super::patience::Patience;
+use crate::cli::{Failed, print};
+
+/// A machine may be down for this long, for example for a restart, before the command stops counting on it.
+const GRACE: Duration = Duration::from_secs(10);
+/// No progress is visible while a snapshot is written, verified or loaded. The command allows for these steps
+/// at this speed, in bytes per second.
+const SLOW_BYTES_PER_SECOND: u64 = 10_000_000;
+/// The command gives up after this many times the steps of its plan, because another command must be undoing
+/// them.
+const STEPS_FACTOR: usize = 8;
+
+pub(super) async fn add(cluster: &mut Cluster, args: &MachinesArgs, hosts: &[String]) -> Result<(), Failed> {
+    let (view, ids) = cluster.wait_for(hosts, &mut Patience::new(args.timeout)).await?;
+    Move::new(cluster, args, Goal::Add(ids.iter().copied().collect()), ids).run(&view).await
+}
+
+pub(super) async fn replace(
+    cluster: &mut Cluster,
+    args: &MachinesArgs,
+    old: &String,
+    new: &String,
+) -> Result<(), Failed> {
+    let (view, ids) = cluster.wait_for(std::slice::from_ref(new), &mut Patience::new(args.timeout)).await?;
+    let has_groups = view.rows().iter().any(|row| row.id == ids[0] && !row.groups.is_empty());
+    match cluster.find(&view, old)? {
+        Some(id) if id == ids[0] => {
+            let host = old;
+            Err(Failed::not_executed(format!(
+                "{host} cannot replace itself: run `quorate machines rebuild {host}`"
+            )))
+        }
+        Some(old) => Move::new(cluster, args, Goal::Replace { old, new: ids[0] }, ids).run(&view).await,
+        // This command has probably run before.
+        None if has_groups => {
+            Ok(print(format!("done: nothing to change. No machine named {old} holds a group\n"))?)
+        }
+        None => Err(unknown(&view, old)),
+    }
+}
+
+pub(super) async fn rebuild(cluster: &mut Cluster, args: &MachinesArgs, host: &String) -> Result<(), Failed> {
+    let (view, ids) = cluster.wait_for(std::slice::from_ref(host), &mut Patience::new(args.timeout)).await?;
+    Move::new(cluster, args, Goal::Rebuild(ids[0]), ids).run(&view).await
+}
+
+pub(super) async fn remove(
+    cluster: &mut Cluster,
+    args: &MachinesArgs,
+    hosts: &[String],
+) -> Result<(), Failed> {
+    let view = cluster.look_at_some().await?;
+    let ids = hosts.iter().map(|host| cluster.find(&view, host)?.ok_or_else(|| unknown(&view, host)));
+    let goal = Goal::Remove(ids.collect::<Result<_, _>>()?);
+    Move::new(cluster, args, goal, Vec::new()).run(&view).await
+}
+
+pub(super) async fn balance(cluster: &mut Cluster, args: &MachinesArgs) -> Result<(), Failed> {
+    let view = cluster.look_at_some().await?;
+    Move::new(cluster, args, Goal::Balance, Vec::new()).run(&view).await
+}
+
+fn unknown(view: &View, host: &str) -> Failed {
+    let names = list(view.rows().iter().map(|row| &row.name));
+    Failed::not_executed(format!("the cluster has no machine {host}. Its machines are {names}"))
+}
+
+/// One run of a command that moves groups.
+pub(super) struct Move<'a> {
+    cluster: &'a mut Cluster,
+    args: &'a MachinesArgs,
+    wish: Wish,
+    /// The machines that the operator has named to get groups.
+    named: Vec<u64>,
+    patience: Patience,
+    /// Since when a machine has been missing that the command needs.
+    in_trouble: Option<Instant>,
+    /// The latest progress of the member that is joining.
+    joining: String,
+    /// The steps that this command may still take.
+    steps_left: usize,
+}
+
+impl<'a> Move<'a> {
+    pub(super) fn new(cluster: &'a mut Cluster, args: &'a MachinesArgs, goal: Goal, named: Vec<u64>) -> Self {
+        let (wish, patience) = (Wish { goal, copies: args.copies }, Patience::new(args.timeout));
+        Self { cluster, args, wish, named, patience, in_trouble: None, joining: String::new(), steps_left: 0 }
+    }
+
+    fn layout(&self, view: &View) -> Layout {
+        let mut layout = view.layout();
+        if self.args.ignore_size {
+            layout.machines.values_mut().for_each(|host| host.room = Room::default());
+        }
+        layout
+    }
+
+    /// Shows the plan, asks, and carries the plan out.
+    async fn run(mut self, view: &View) -> Result<(), Failed> {
+        if view.map.groups.is_empty() {
+            return Err(Failed::not_executed(
+                "the cluster does not exist yet: run `quorate machines bootstrap`",
+            ));
+        }
+        let mut layout = self.layout(view);
+        layout.machines.iter_mut().for_each(|(id, host)| host.is_leaving &= !self.named.contains(id));
+        let steps = self.wish.steps(&layout).map_err(|why| Failed::not_executed(no_machine(view, why)))?;
+        if !steps.is_empty() {
+            let size = |step: &Step| Bytes(layout.groups[&step.group].bytes);
+            let lines: String =
+                steps.iter().map(|step| format!("  {} ({})\n", describe(view, *step), size(step))).collect();
+            print(format!("The plan has {}:\n{lines}", plural(steps.len() as u64, "step")))?;
+            self.args.confirm()?;
+        }
+        self.patience = Patience::new(self.args.timeout);
+        for id in self.named.clone() {
+            while let Err(setback) = self.cluster.ask(view, id, &Request::Leave(false)).await {
+                self.patience.bear(setback).await?;
+                self.cluster.look().await?;
+            }
+        }
+        self.carry_out(steps.len()).await
+    }
+
+    /// Takes steps until the goal is reached. `planned` is the expected number of steps.
+    pub(super) async fn carry_out(mut self, planned: usize) -> Result<(), Failed> {
+        self.steps_left = STEPS_FACTOR * (planned + 1);
+        loop {
+            let view = self.cluster.look().await?;
+            match self.advance(&view).await {
+                Ok(true) => return Ok(print(self.summary(&view))?),
+                Ok(false) => self.patience.progress(),
+                Err(setback) => self.patience.bear(setback).await?,
+            }
+        }
+    }
+
+    /// Does the next thing that is possible. Returns whether the goal is reached.
+    async fn advance(&mut self, view: &View) -> Result<bool, Setback> {
+        if let Some(machine) = view.machines.iter().find(|it| self.wish.empties(it.id) && !it.is_leaving) {
+            return self.cluster.ask(view, machine.id, &Request::Leave(true)).await.map(|()| false);
+        }
+        let layout = self.layout(view);
+        let next = self.wish.next(&layout);
+        let silent = self.named.iter().find(|id| !layout.machines.contains_key(id));
+        let trouble = match (next, silent) {
+            (Ok(Next::Take(Step { change: Change::Cancel(id), .. }, _)), _) => {
+                Some(format!("{} does not answer", view.name(id)))
+                    .filter(|_| !layout.machines.contains_key(&id))
+            }
+            (_, Some(id)) => Some(self.cluster.why_silent(&self.cluster.host_of(*id))),
+            (Err(why), None) => Some(no_machine(view, why)),
+            (Ok(_), None) => None,
+        };
+        self.in_trouble = trouble.as_ref().map(|_| self.in_trouble.unwrap_or_else(Instant::now));
+        let is_over = self.in_trouble.is_some_and(|since| since.elapsed() >= GRACE);
+        match (next, trouble) {
+            (_, Some(trouble)) if !is_over => Err(Setback::NotYet(trouble)),
+            (Ok(Next::Take(step @ Step { change: Change::Cancel(_), .. }, index)), _)
+            | (Ok(Next::Take(step, index)), None) => {
+                self.take(view, &layout, step, index).await.map(|()| false)
+            }
+            (Ok(Next::Wait(group, obstacle)), None) => Err(self.explain(view, &layout, group, obstacle)),
+            (Ok(Next::Done), None) => {
+                self.unfinished(view, &layout).map_or(Ok(true), |why| Err(Setback::NotYet(why)))
+            }
+            (_, trouble) => Err(Setback::Refused(trouble.unwrap_or_default())),
+        }
+    }
+
+    /// Lets the new machine admit the group, and then asks the group's leader for the change.
+    async fn take(&mut self, view: &View, layout: &Layout, step: Step, index: u64) -> Result<(), Setback> {
+        let Step { group, change } = step;
+        if self.steps_left == 0 {
+            return Err(Setback::Refused(
+                "the goal does not come nearer: another command may be undoing this one".to_owned(),
+            ));
+        }
+        let address = |id| {
+            let peer = view
+                .machine(id)
+                .and_then(|machine| in_group(&machine.peer.parse().ok()?, group, view.groups));
+            peer.map(|peer| peer.to_string()).unwrap_or_default()
+        };
+        let (words, new) = match change {
+            Change::Replace { old, new } => (format!("REPLACE {old} {new} {}", address(new)), Some(new)),
+            Change::Add(id) => (format!("ADD {id} {}", address(id)), Some(id)),
+            Change::Rebuild(id) => (format!("REBUILD {id}"), Some(id)),
+            Change::Remove(id) | Change::Cancel(id) => (format!("REMOVE {id}"), None),
+        };
+        if let Change::Rebuild(id) = change {
+            self.cluster.ask(view, id, &Request::Clear(group)).await?;
+        }
+        if let Some(new) = new {
+            let bytes = if self.args.ignore_size { 0 } else { layout.groups[&group].bytes };
+            self.cluster.ask(view, new, &Request::Admit(group, bytes)).await?;
+        }
+        let words = format!("{words} IF-INDEX {index}").split(' ').map(str::to_owned).collect();
+        let leader = view.leader(group).expect("only a leader reports an index").machine.id;
+        self.cluster.ask(view, leader, &Request::Members(group, words)).await.map_err(|setback| match (setback, new) {
+            // The leader's own advice is meant for servers that an operator starts by hand.
+            (Setback::NotYet(why), Some(new)) if why.contains("waits to be") => Setback::NotYet(format!(
+                "the leader of group {group} does not hear {}: check the log there, and that {} can be reached",
+                view.name(new),
+                address(new)
+            )),
+            (setback, _) => setback,
+        })?;
+        self.steps_left -= 1;
+        // The change goes on even if the output cannot be written.
+        let _ = print(format!("{}\n", describe(view, step)));
+        Ok(())
+    }
+
+    fn explain(&mut self, view: &View, layout: &Layout, group: u8, obstacle: Obstacle) -> Setback {
+        Setback::NotYet(match obstacle {
+            Obstacle::Unsettled if view.leader(group).is_some() => {
+                format!("group {group} is changing its members")
+            }
+            Obstacle::Unsettled => {
+                format!("group {group} has no leader on a machine that answers: see `quorate status`")
+            }
+            Obstacle::Missing(id) => {
+                let host = view.name(id);
+                format!("group {group} needs {host}, which is down or behind: start it, or replace it first")
+            }
+            Obstacle::Joining(_) => {
+                let text = format!("group {group}: {}", view.move_of(group).unwrap_or_default());
+                if std::mem::replace(&mut self.joining, text.clone()) != text {
+                    self.patience
+                        .allow(Duration::from_secs(layout.groups[&group].bytes / SLOW_BYTES_PER_SECOND));
+                }
+                let problems = view.servers(group).flat_map(|(_, server)| &server.report.problems);
+                let causes =
+                    problems.filter(|(name, _)| ["cannot-catch-up", "snapshot-failed"].contains(&&**name));
+                causes.fold(text, |text, (_, cause)| format!("{text}; {cause}"))
+            }
+        })
+    }
+
+    /// What is still missing although no step is left.
+    fn unfinished(&self, view: &View, layout: &Layout) -> Option<String> {
+        if let Some(machine) =
+            view.machines.iter().find(|it| self.wish.empties(it.id) && !it.servers.is_empty())
+        {
+            return Some(format!(
+                "{} still runs the servers of group {}",
+                machine.name,
+                list(machine.servers.keys())
+            ));
+        }
+        let is_missing = |id: &&u64| {
+            layout
+                .groups
+                .values()
+                .filter_map(|group| group.members.get(id))
+                .any(|it| it.health == Health::Missing)
+        };
+        self.named
+            .iter()
+            .find(is_missing)
+            .map(|id| format!("{} has not caught up in all its groups", view.name(*id)))
+    }
+
+    fn summary(&self, view: &View) -> String {
+        let rows = view.rows();
+        let mut text = String::new();
+        for row in rows.iter().filter(|row| self.named.contains(&row.id) && row.groups.is_empty()) {
+            let advice = "To use it, remove another machine or raise --copies";
+            text += &format!(
+                "{} stays empty, because moving a group there would not spread the load. {advice}\n",
+                row.name
+            );
+        }
+        for row in rows.iter().filter(|row| self.wish.empties(row.id)) {
+            text += &format!("{} holds no group any more, and can be switched off\n", row.name);
+        }
+        let holders: BTreeSet<&str> =
+            rows.iter().filter(|row| !row.groups.is_empty()).map(|row| &*row.name).collect();
+        text + &format!("done: the groups are on {}\n", plural(holders.len() as u64, "machine"))
+    }
+}
+
+fn describe(view: &View, Step { group, change }: Step) -> String {
+    match change {
+        Change::Replace { old, new } => {
+            format!("group {group}: {} replaces {}", view.name(new), view.name(old))
+        }
+        Change::Add(id) => format!("group {group}: {} gets a copy", view.name(id)),
+        Change::Remove(id) => format!("group {group}: {} gives up its copy", view.name(id)),
+        Change::Rebuild(id) => format!("group {group}: {} receives the data again", view.name(id)),
+        Change::Cancel(id) => format!("group {group}: the move to {} is cancelled", view.name(id)),
+    }
+}
+
+fn no_machine(view: &View, NoMachine { group, too_small }: NoMachine) -> String {
+    match too_small.and_then(|id| view.machine(id)) {
+        Some(machine) => format!(
+            "no machine has room for group {group}: {} has only {} for the data of all its groups. Add a machine, \
+             delete data, or use --ignore-size",
+            machine.name,
+            Bytes(machine.room.bytes)
+        ),
+        None => format!(
+            "no machine is left for a copy of group {group}: start another machine first, or lower --copies"
+        ),
+    }
+}

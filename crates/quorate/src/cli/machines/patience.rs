@@ -1,0 +1,68 @@
+//! Tells the operator what a command is waiting for, and gives up when nothing has moved for too long.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::cluster::Setback;
+use crate::cli::{Failed, complain};
+
+/// Time between two looks at the cluster.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The time before a wait is first reported, and between two reports.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) struct Patience {
+    timeout: Duration,
+    /// When the command last made progress.
+    moved: Instant,
+    reported: Instant,
+    /// Whether the command has asked for any change, which decides its exit code.
+    has_begun: bool,
+}
+
+impl Patience {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { timeout, moved: Instant::now(), reported: Instant::now(), has_begun: false }
+    }
+
+    /// Notes that the command has changed something, or that a change has advanced.
+    pub(super) fn progress(&mut self) {
+        (self.moved, self.has_begun) = (Instant::now(), true);
+    }
+
+    /// Allows this much time from now on for a step that shows no progress.
+    pub(super) fn allow(&mut self, more: Duration) {
+        self.moved = Instant::now() + more;
+    }
+
+    /// Pauses before the next look. Fails with `reason` if there was no progress for too long.
+    pub(super) async fn wait(&mut self, reason: &str) -> Result<(), Failed> {
+        if self.moved.elapsed() >= self.timeout {
+            return Err(self.fail(&format!("{reason}; no progress for {} s", self.timeout.as_secs())));
+        }
+        if self.reported.elapsed() >= REPORT_EVERY {
+            self.reported = Instant::now();
+            complain(&format!("waiting: {reason}"));
+        }
+        sleep(LOOK_EVERY).await;
+        Ok(())
+    }
+
+    /// Pauses after a request that may succeed later, and fails after a request that was refused.
+    pub(super) async fn bear(&mut self, setback: Setback) -> Result<(), Failed> {
+        match setback {
+            Setback::NotYet(reason) => self.wait(&reason).await,
+            Setback::Refused(reason) => Err(self.fail(&reason)),
+        }
+    }
+
+    pub(super) fn fail(&self, reason: &str) -> Failed {
+        match self.has_begun {
+            true => Failed::unknown(format!(
+                "{reason}. The steps so far remain: run the command again to continue"
+            )),
+            false => Failed::not_executed(reason),
+        }
+    }
+}

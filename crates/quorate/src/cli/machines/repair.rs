@@ -1,0 +1,98 @@
+//! `stop`, `start` and `accept`: the commands around the recovery of a group that has lost its majority.
+
+use quorate_layout::plan::Goal;
+use quorate_supervisor::protocol::{ProcessState, Request};
+use quorate_supervisor::view::View;
+
+use super::cluster::Cluster;
+use super::moves::Move;
+use super::patience::Patience;
+use super::{MachinesArgs, OneServer};
+use crate::cli::{Failed, print};
+
+/// Waits until the machine of this server answers. Returns the view, and the machine's node id.
+async fn find(
+    cluster: &mut Cluster,
+    server: &OneServer,
+    patience: &mut Patience,
+) -> Result<(View, u64), Failed> {
+    let host = server.host.clone().unwrap_or_else(|| cluster.own.name.clone());
+    let (view, ids) = cluster.wait_for(&[host], patience).await?;
+    Ok((view, ids[0]))
+}
+
+/// Stops or starts one server, and waits until it has ended or answers.
+pub(super) async fn pause(
+    cluster: &mut Cluster,
+    args: &MachinesArgs,
+    server: &OneServer,
+    stops: bool,
+) -> Result<(), Failed> {
+    let (group, mut patience) = (server.group, Patience::new(args.timeout));
+    let (mut view, id) = find(cluster, server, &mut patience).await?;
+    let (wanted, word) =
+        if stops { (ProcessState::Stopped, "is stopped") } else { (ProcessState::Running, "runs") };
+    loop {
+        if let Err(setback) = cluster.ask(&view, id, &Request::Pause(group, stops)).await {
+            patience.bear(setback).await?;
+        } else {
+            break;
+        }
+        view = cluster.look().await?;
+    }
+    patience.progress();
+    loop {
+        let (view, host) = (cluster.look().await?, view.name(id));
+        match view.machine(id).map(|machine| machine.servers.get(&group)) {
+            Some(Some(server)) if server.state == wanted => {
+                return Ok(print(format!("done: the server of group {group} on {host} {word}\n"))?);
+            }
+            Some(None) => return Ok(print(format!("done: {host} does not hold group {group}\n"))?),
+            Some(Some(_)) | None => {
+                patience.wait(&format!("the server of group {group} on {host}; see the log there")).await?;
+            }
+        }
+    }
+}
+
+/// Retires every other cluster that claims to be the group, and then gives the group its copies again.
+pub(super) async fn accept(
+    cluster: &mut Cluster,
+    args: &MachinesArgs,
+    server: &OneServer,
+) -> Result<(), Failed> {
+    let group = server.group;
+    let (view, id) = find(cluster, server, &mut Patience::new(args.timeout)).await?;
+    let host = view.name(id);
+    let recovered =
+        view.servers(group).find(|(machine, server)| machine.id == id && server.members.is_some());
+    let Some(new) = recovered.and_then(|(_, server)| server.report.cluster.as_deref()) else {
+        return Err(Failed::not_executed(format!(
+            "{host} does not lead group {group}. Name the machine on which the group was recovered, and start its \
+             server first: `quorate machines start {host} --group {group}`"
+        )));
+    };
+    let others =
+        || view.servers(group).filter(|(_, it)| it.report.cluster.as_deref().is_some_and(|it| it != new));
+    if let Some((machine, _)) = others().find(|(_, server)| server.members.is_some()) {
+        let host = &machine.name;
+        return Err(Failed::not_executed(format!(
+            "the earlier group {group} has a majority again, and {host} leads it. If you still want the recovered \
+             group, stop the earlier servers first, as in `quorate machines stop {host} --group {group}`"
+        )));
+    }
+    let in_maps = view.machines.iter().filter_map(|machine| machine.map.cluster_of(group));
+    let of_servers = others().filter_map(|(_, server)| server.report.cluster.as_deref());
+    let mut earlier = in_maps.chain(of_servers).filter(|cluster| *cluster != new).peekable();
+    if earlier.peek().is_some() {
+        print(format!(
+            "The data on {host} becomes group {group}. All other machines set their data of that group aside, also \
+             those that are down, when they return. Then the group gets its copies again.\n"
+        ))?;
+        args.confirm()?;
+    }
+    earlier.for_each(|earlier| cluster.map.retire(group, earlier));
+    Move::new(cluster, args, Goal::Refill(group), Vec::new())
+        .carry_out(args.copies.unwrap_or(quorate_layout::COPIES))
+        .await
+}

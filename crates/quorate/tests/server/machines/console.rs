@@ -1,0 +1,57 @@
+//! The console of a machine in a real browser. `QUORATE_SCREENSHOTS=DIR` keeps a picture of each state.
+
+use rustix::process::{Signal, kill_process};
+
+use super::{Fleet, Shop, host};
+use crate::operation::console::browse;
+use crate::support::{ok, text, wait_for};
+
+impl Fleet {
+    /// Waits until the browser shows this text, and checks that the page is accessible.
+    fn shows(&self, name: &str, text: &str) {
+        let picture = std::env::var("QUORATE_SCREENSHOTS").map(|folder| format!("{folder}/{name}.png"));
+        let url = format!("http://{}:{}/", host(1), self.ports[2]);
+        assert_eq!(
+            browse("machine_console.cjs", &[url, text.to_owned(), picture.unwrap_or_default()]),
+            "shown\n"
+        );
+    }
+}
+
+#[test]
+fn the_console_shows_machines_and_groups_together() {
+    let mut fleet = Fleet::bootstrap(4);
+    let shop = Shop::open(fleet.proxy(1, &[]));
+    let (mut client, value) = (fleet.client(1), "x".repeat(100_000));
+    (0..100).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), ok()));
+    fleet.succeeds(1, "config set maxmemory 8mb");
+    fleet.shows("healthy", "Healthy: all 4 groups.");
+    shop.close();
+
+    fleet.succeeds(1, "config set maxmemory 2mb --group 2");
+    wait_for("the limit", || {
+        (0..100)
+            .any(|key| text(&client.call(&["SET", &key.to_string(), &value])).starts_with("OOM"))
+            .then_some(())
+    });
+    fleet.shows("full", "Not accepting data: group 2 of 4.");
+    fleet.succeeds(1, "config set maxmemory 8mb --group 2");
+
+    fleet.kill(3);
+    fleet.shows("down", "quorate machines replace 127.0.1.3 NEW-HOST");
+
+    // The new server is frozen while it waits, so that its move stays under way.
+    fleet.start([4]);
+    let command = fleet.spawn(&mut fleet.command(1, "machines replace #3 #4 --yes"));
+    let frozen = wait_for("a move", || {
+        let (group, server) = fleet.children(4).pop_last().filter(|(group, _)| *group > 0)?;
+        let is_waiting = fleet.running[&4]
+            .log()
+            .lines()
+            .any(|line| line.starts_with(&format!("[group {group}]")) && line.contains("is not a member"));
+        is_waiting.then(|| kill_process(server, Signal::STOP).map(|()| server).unwrap())
+    });
+    fleet.shows("moving", "127.0.1.4 replaces 127.0.1.3");
+    kill_process(frozen, Signal::CONT).unwrap();
+    assert_eq!(command.ended().0, Some(0));
+}

@@ -1,0 +1,64 @@
+//! Proxies, tools and the archiver find the groups from the address of one machine.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+
+use rustix::process::Signal;
+
+use super::{Fleet, host, payments};
+use crate::support::{ok, text, wait_for};
+
+#[test]
+fn processes_that_were_off_while_all_servers_moved_find_the_groups_again() {
+    let mut fleet = Fleet::bootstrap(2);
+    let one = format!("--servers {}:{}", host(1), fleet.ports[0]);
+    let frozen = fleet.proxy(1, &[]);
+    let paid = super::Shop::open(fleet.proxy(1, &[])).close().to_string();
+    std::fs::create_dir(fleet.path("archive")).unwrap();
+    let archiver = fleet.spawn(&mut fleet.command(1, &format!("backup --continuous --to archive {one}")));
+    fleet.says(1, "status", "s behind\n2 ");
+    fleet.start([4, 5, 6]);
+    [&frozen, &archiver].into_iter().for_each(|process| process.signal(Signal::STOP));
+    fleet.succeeds(1, "machines remove #1 #2 #3 --yes");
+    [2, 3].into_iter().for_each(|number| fleet.kill(number));
+    [&frozen, &archiver].into_iter().for_each(|process| process.signal(Signal::CONT));
+
+    for proxy in [&frozen, &fleet.proxy(1, &[])] {
+        assert_eq!(payments(&mut proxy.client()), [paid.clone(), paid.clone()]);
+    }
+    assert!(fleet.succeeds(1, &format!("members list --group 2 {one}")).contains("127.0.1.6"));
+    fleet.succeeds(1, &format!("put {{b}}after-the-move 1 {one}"));
+    fleet.says(1, "history archive/group-1", "after-the-move");
+    fleet.says(1, &format!("status {one}"), "Healthy: all 2 groups.");
+
+    let blind = fleet.proxy(1, &["--no-discovery", "--wait", "1s"]);
+    assert!(text(&blind.client().call(&["GET", "a"])).contains("no server"));
+    assert_eq!(fleet.run(1, &format!("members list --group 2 --no-discovery --timeout 1s {one}")).0, 1);
+}
+
+#[test]
+fn a_stranger_at_a_learned_address_gets_no_password() {
+    let mut fleet = Fleet::bootstrap(2);
+    assert_eq!(fleet.client(1).call(&["ACL", "SETUSER", "shop", "on", ">the-secret", "~*", "+@all"]), ok());
+    std::fs::write(fleet.path("password"), "the-secret").unwrap();
+    let password = fleet.path("password").display().to_string();
+    let proxy = fleet.proxy(1, &["--user", "shop", "--password-file", &password]);
+    wait_for("the map", || text(&proxy.client().call(&["GROUP", "MAP"])).contains("127.0.1.3").then_some(()));
+    fleet.kill(3);
+    let stranger = wait_for("the address", || TcpListener::bind((host(3), fleet.ports[0] + 10)).ok());
+    // Now the proxy must look for another server of group 1, and so must the tool.
+    fleet.succeeds(1, "machines stop --group 1");
+    let line = format!(
+        "members list --group 1 --user shop --password-file {password} --servers {}:{}",
+        host(1),
+        fleet.ports[0]
+    );
+    let _tool = fleet.spawn(&mut fleet.command(1, &line));
+    for stream in stranger.incoming().take(20) {
+        let (mut stream, mut heard) = (stream.unwrap(), Vec::new());
+        // The stranger claims to be group 1 of another cluster. The other side may have left already.
+        let _ = stream.write_all(b"*5\r\n:1\r\n:2\r\n$5\r\nother\r\n:1\r\n:12\r\n");
+        let _ = stream.read_to_end(&mut heard);
+        assert!(!String::from_utf8_lossy(&heard).contains("the-secret"), "{}", heard.escape_ascii());
+    }
+}

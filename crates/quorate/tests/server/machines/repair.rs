@@ -1,0 +1,96 @@
+//! Lost disks, restores, and the recovery of one group.
+
+use super::{Fleet, Shop, payments};
+use crate::support::{ok, text, wait_for};
+
+#[test]
+fn a_machine_gets_its_groups_again_after_a_wiped_disk_and_after_damage() {
+    let mut fleet = Fleet::bootstrap(2);
+    let shop = Shop::open(fleet.proxy(1, &[]));
+    fleet.wipe(2);
+    fleet.start([2]);
+    fleet.says(1, "machines list", "`quorate machines rebuild 127.0.1.2`");
+    fleet.succeeds(2, "machines rebuild #2 --yes");
+    fleet.says(1, "status", "Healthy: all 2 groups.");
+
+    std::fs::write(fleet.data(3).join("group-2/identity"), "damaged").unwrap();
+    rustix::process::kill_process(fleet.children(3)[&2], rustix::process::Signal::KILL).unwrap();
+    wait_for("the metric", || {
+        fleet.http(3, "/metrics").1.contains("quorate_machine_server_up{group=\"2\"} 0").then_some(())
+    });
+    assert_eq!(fleet.http(3, "/livez").0, 200, "the other group must keep running");
+    fleet.says(1, "machines list", "`quorate machines rebuild 127.0.1.3`");
+    assert!(fleet.succeeds(1, "machines rebuild #3 --yes").contains("The plan has 1 step:"));
+    assert!(fleet.says(1, "machines list", "Healthy").contains("127.0.1.3 has set data aside"));
+    shop.close();
+}
+
+fn restore_undoes_later_writes(groups: u8) {
+    let mut fleet = Fleet::bootstrap(groups);
+    let paid = Shop::open(fleet.proxy(1, &[])).close().to_string();
+    fleet.succeeds(1, "backup --out backup.snap");
+    let mut client = fleet.client(2);
+    assert_eq!(client.call(&["FLUSHALL"]), ok());
+    let (code, said) = fleet.run(1, "machines restore --from missing.snap --yes");
+    assert!(code == 1 && said.contains("missing.snap: no such file"), "{said}");
+
+    // Machine 3 misses the restore, and must not bring the earlier cluster back.
+    fleet.kill(3);
+    fleet.start([4]);
+    fleet.says(1, "machines list", "127.0.1.4");
+    fleet.succeeds(1, "machines restore --from backup.snap --yes");
+    fleet.start([3]);
+    fleet.says(1, "machines list", "127.0.1.3 has set data aside");
+    fleet.says(3, "status", "Healthy");
+    assert_eq!(payments(&mut fleet.client(4)), [paid.clone(), paid]);
+}
+
+#[test]
+fn a_restore_replaces_all_groups() {
+    restore_undoes_later_writes(2);
+}
+
+#[test]
+fn a_restore_replaces_a_single_group() {
+    restore_undoes_later_writes(1);
+}
+
+#[test]
+fn a_group_that_has_lost_its_majority_is_recovered_beside_the_other_group() {
+    let fleet = Fleet::bootstrap(2);
+    let shop = Shop::open(fleet.proxy(1, &[]));
+    let paid = shop.close().to_string();
+    let stale = fleet.proxy(1, &["--wait", "1s"]);
+    assert_eq!(payments(&mut stale.client()), [paid.clone(), paid.clone()]);
+    let (code, said) = fleet.run(1, "machines accept #9 --group 2 --timeout 1s");
+    assert!(code == 1 && said.contains("127.0.1.9 does not answer"), "{said}");
+    // A read on the survivor proves that it has all payments.
+    let mut survivor = crate::support::Client::of(
+        std::net::TcpStream::connect((super::host(1), fleet.ports[0] + 20)).unwrap(),
+    );
+    assert_eq!(
+        (survivor.call(&["SELECT", "1"]), text(&survivor.call(&["GET", "paid"]))),
+        (ok(), paid.clone())
+    );
+    for number in [2, 3] {
+        fleet.succeeds(1, &format!("machines stop #{number} --group 2"));
+        std::fs::remove_dir_all(fleet.data(number).join("group-2")).unwrap();
+        fleet.succeeds(1, &format!("machines start #{number} --group 2"));
+    }
+    fleet.says(1, "machines list", "Not serving: group 2 of 2.");
+
+    fleet.succeeds(1, "machines stop --group 2");
+    fleet.succeeds(1, "recover --data data-1/group-2 --yes-lose-data");
+    fleet.succeeds(1, "machines start --group 2");
+    fleet.says(2, "machines list", "`quorate machines accept 127.0.1.1 --group 2`");
+    fleet.succeeds(1, "machines accept --group 2 --yes");
+    fleet.says(3, "status", "Healthy: all 2 groups.");
+    assert_eq!(payments(&mut fleet.client(2)), [paid.clone(), paid]);
+
+    let servers = format!("{}:{},127.0.0.1:{}", super::host(1), fleet.ports[0], stale.port);
+    fleet.says(
+        1,
+        &format!("status --groups 2 --servers {servers}"),
+        "The proxies use different clusters as group 2",
+    );
+}
