@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Scrape each server under the job name "quorate":
+# Alert rules for Prometheus. Scrape each machine under the job name "quorate":
 #
 #   scrape_configs:
 #     - job_name: quorate
@@ -32,7 +32,24 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} reports the problem {{ $labels.kind }}"
+          summary: "{{ $labels.instance }} reports the problem {{ $labels.kind }}{{ if $labels.group }} in group {{ $labels.group }}{{ end }}"
+      - alert: QuorateProxyDown
+        expr: quorate_machine_proxy_up{job="quorate"} == 0
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "The proxy of {{ $labels.instance }} does not answer, so applications cannot connect to that machine"
+      - alert: QuorateProxyLacksGroup
+        expr: quorate_proxy_group_serves{job="quorate"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The proxy of {{ $labels.instance }} finds no server of group {{ $labels.group }} that answers"
+      - alert: QuorateProcessKeepsEnding
+        expr: increase(quorate_machine_restarts_total{job="quorate"}[10m]) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: "The process of {{ $labels.process }} on {{ $labels.instance }} keeps ending: see the log of that machine"
       - alert: QuorateDiskFillsUp
         # In four days, as it went during the last one.
         expr: predict_linear(quorate_disk_free_bytes{job="quorate"}[1d], 4 * 86400) < quorate_disk_reserve_bytes{job="quorate"}
