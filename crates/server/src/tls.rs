@@ -5,6 +5,7 @@ mod clients;
 mod local_key;
 pub(crate) mod machine;
 pub(crate) mod peers;
+mod proxies;
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant, SystemTime};
@@ -163,8 +164,8 @@ impl Files {
         let peers = PeerTls::new(&for_peers, &config.peer_name)?;
         let authority = for_peers.authorities.first().map_or(&[][..], |authority| authority);
         let installation = [authority, config.peer_name.as_bytes()].concat();
-        // With `--client-ca`, the proxies of the machines must identify themselves too.
-        let of_proxies = if config.has_proxy() { for_peers.authorities.clone() } else { Vec::new() };
+        let proxies =
+            config.has_proxy().then(|| proxies::Proxies::new(&for_peers, &config.peer_name)).transpose()?;
         let for_clients = match client_source {
             Some(source) => source.read(config).context("the certificate for clients")?,
             None => for_peers,
@@ -173,7 +174,7 @@ impl Files {
             let other = for_clients.expires_s().map(|expires| (expires, "client-certs"));
             expiry = expiry.into_iter().chain(other).min();
         }
-        let clients = clients::config(for_clients, config.client_ca.as_deref(), &of_proxies)?.into();
+        let clients = clients::config(for_clients, config.client_ca.as_deref(), proxies)?.into();
         let current = Current { peers, clients, installation, modified, read: Instant::now(), expiry };
         if let Some(notice) = current.notice() {
             warn!("{notice}");

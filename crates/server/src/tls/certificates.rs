@@ -77,8 +77,8 @@ impl CertificateSource {
     pub(super) fn read_for_proxy(&self, config: &ServeConfig) -> anyhow::Result<Certificates> {
         let Self::ClusterKey(path) = self else { return self.read(config) };
         let cluster_key = read_cluster_key(path)?;
-        let (certificate, key) =
-            cluster_key.issue_for_names("Quorate proxy", names(config), OWN_VALID_FOR)?;
+        let names = [names(config), vec![super::proxies::proxy_name(&config.peer_name)]].concat();
+        let (certificate, key) = cluster_key.issue_for_names("Quorate proxy", names, OWN_VALID_FOR)?;
         Ok(Certificates {
             chain: vec![certificate.der().clone()],
             key: key.into(),

@@ -5,28 +5,35 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorate_basis::certificates::{provider, read_certificates};
-use rustls::pki_types::CertificateDer;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 
 use super::certificates::Certificates;
+use super::proxies::{ClientsOrProxies, Proxies};
 
 /// Builds the configuration that shows this certificate to clients. If `client_ca` is given, each client
-/// needs a certificate from an authority in that file, or from one of `more_authorities`.
+/// needs a certificate from an authority in that file, unless it is one of `proxies`.
 pub(super) fn config(
     certificates: Certificates,
     client_ca: Option<&Path>,
-    more_authorities: &[CertificateDer<'static>],
+    proxies: Option<Proxies>,
 ) -> anyhow::Result<Arc<ServerConfig>> {
     let provider = Arc::new(provider());
-    let verifier = match client_ca {
+    let verifier: Arc<dyn ClientCertVerifier> = match client_ca {
         None => Arc::new(NoClientAuth),
         Some(path) => {
             let mut trusted = RootCertStore::empty();
-            for authority in read_certificates(path).context("--client-ca")?.iter().chain(more_authorities) {
-                trusted.add(authority.clone())?;
+            for authority in read_certificates(path).context("--client-ca")? {
+                trusted.add(authority)?;
             }
-            WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider)).build()?
+            let clients =
+                WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider))
+                    .build()?;
+            match proxies {
+                Some(proxies) => Arc::new(ClientsOrProxies { clients, proxies }),
+                None => clients,
+            }
         }
     };
     // TLS early data (0-RTT) stays off: an attacker could record and replay it, and a write would run twice.

@@ -9,6 +9,7 @@ use quorate_basis::certificates::provider;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::peers::PeerTls;
+use super::proxies::Proxies;
 use super::{Files, clients};
 use crate::config::ServeConfig;
 
@@ -46,7 +47,11 @@ impl MachineTls {
             .with_client_auth_cert(own.chain, own.key)?;
         Ok(Self {
             peers: PeerTls::new(&for_peers, &config.peer_name)?,
-            for_clients: clients::config(shown, config.client_ca.as_deref(), &for_peers.authorities)?,
+            for_clients: clients::config(
+                shown,
+                config.client_ca.as_deref(),
+                Some(Proxies::new(&for_peers, &config.peer_name)?),
+            )?,
             to_servers: Arc::new(to_servers),
             files,
             modified,

@@ -1,0 +1,87 @@
+//! With `--client-ca`, the proxies of the machines need a certificate too. They have one from the cluster's
+//! authority, which must not open the port to the other certificates of that authority.
+
+use std::sync::Arc;
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::client::verify_server_name;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
+
+use super::certificates::Certificates;
+
+/// The name in the certificate that a proxy issues from the cluster key.
+pub(super) fn proxy_name(cluster_name: &str) -> String {
+    format!("proxy.{cluster_name}")
+}
+
+/// Recognises the proxies of this cluster.
+#[derive(Clone, Debug)]
+pub(super) struct Proxies {
+    authority: Arc<dyn ClientCertVerifier>,
+    /// A proxy's certificate has one of these names. With `--peer-certs`, it is that of a server.
+    names: [ServerName<'static>; 2],
+}
+
+impl Proxies {
+    pub(super) fn new(for_peers: &Certificates, cluster_name: &str) -> anyhow::Result<Self> {
+        let provider = Arc::new(quorate_basis::certificates::provider());
+        Ok(Self {
+            authority: WebPkiClientVerifier::builder_with_provider(for_peers.trusted()?.into(), provider)
+                .build()?,
+            names: [proxy_name(cluster_name).try_into()?, cluster_name.to_owned().try_into()?],
+        })
+    }
+}
+
+/// Accepts the certificates that `clients` accepts, and those of `proxies`.
+#[derive(Debug)]
+pub(super) struct ClientsOrProxies {
+    pub(super) clients: Arc<dyn ClientCertVerifier>,
+    pub(super) proxies: Proxies,
+}
+
+impl ClientCertVerifier for ClientsOrProxies {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.clients.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.clients.verify_client_cert(certificate, others, now).or_else(|refusal| {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            match self.proxies.names.iter().any(|name| verify_server_name(&parsed, name).is_ok()) {
+                true => self.proxies.authority.verify_client_cert(certificate, others, now),
+                false => Err(refusal),
+            }
+        })
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.clients.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.clients.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.clients.supported_verify_schemes()
+    }
+}
