@@ -84,9 +84,12 @@ pub(super) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
 }
 
-/// Adjusts the default memory limit if the machine has gained or lost a group.
+/// Adjusts the default memory limit if the machine has gained or lost a group. A limit from `CONFIG SET`
+/// stays, because the data may have grown to that limit.
 fn share_memory(server: &Server, groups: u8) {
-    if server.process.groups_here.replace(groups) != groups && server.config.shares_memory() {
+    let before = server.process.groups_here.replace(groups);
+    let is_default = server.settings.memory_bytes_max.get() == server.config.memory_max_among(before);
+    if before != groups && is_default && server.config.shares_memory() {
         let bytes_max = server.config.memory_max_among(groups);
         server.settings.memory_bytes_max.set(bytes_max);
         server.inbox.event(Event::LimitMemory { bytes_max, policy: server.settings.policy.get() });

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
+use super::machine::Assignment;
 use super::*;
 
 /// A command line with only the `serve` command.

@@ -62,7 +62,10 @@ impl<'a> ReplicaLoop<'a> {
             disk,
             snapshots,
             reads,
-            ticks: Ticks::new(!server.config.placement().is_alone()),
+            // A Sentinel port would take a resting leader for a silent one.
+            ticks: Ticks::new(
+                !server.config.placement().is_alone() && server.config.sentinel_listen.is_none(),
+            ),
             slow_log: SlowLog::default(),
             has_more_work: false,
             events: Vec::new(),
