@@ -75,7 +75,9 @@ impl Groups {
         let count = u8::try_from(settings.groups.len()).expect("there are few groups");
         let one_of_several = |(group, servers): (u8, &Vec<Arc<str>>)| {
             let upstream = Upstream { servers: servers.clone(), ..settings.upstream.clone() };
-            shared(Health::new(upstream, Some(KnownGroup::new(group, count))), metrics.for_lines())
+            let mut health = Health::new(upstream, Some(KnownGroup::new(group, count)));
+            health.avoids_loopback = settings.avoids_loopback;
+            shared(health, metrics.for_lines())
         };
         let all = match count {
             0 => vec![shared(Health::new(settings.upstream.clone(), None), metrics.clone())],
@@ -158,7 +160,8 @@ impl Groups {
     pub(crate) async fn watch(self: Arc<Self>) {
         for shared in self.all.iter().cloned() {
             let (groups, mut choice) = (self.clone(), shared.health.choice());
-            tokio::spawn(async move { shared.health.watch(&shared).await });
+            let clients = self.metrics.clients.clone();
+            tokio::spawn(async move { shared.health.watch(&shared, || clients.get() > 0).await });
             tokio::spawn(async move {
                 while choice.changed().await.is_ok() {
                     groups.tell_serving();

@@ -13,6 +13,7 @@ use quorate_client::upstream::{SILENCE, Socket, Upstream};
 use quorate_layout::addresses::Addresses;
 use quorate_layout::map::GroupMap;
 use quorate_routing::Claim;
+use tokio::net::lookup_host;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +24,8 @@ use crate::{Address, Secrets, Shared};
 
 /// Time between two health checks.
 const ASK_EVERY: Duration = Duration::from_millis(500);
+/// Time between two health checks of a healthy group in a sharded cluster, while the proxy has no clients.
+const UNUSED_ASK_EVERY: Duration = Duration::from_secs(2);
 /// How long the server in use may take to answer before all servers are checked. Together with [`ASK_EVERY`],
 /// this makes the clients of a hanging server wait for less than a second.
 const PATIENCE: Duration = Duration::from_millis(400);
@@ -51,6 +54,8 @@ pub(crate) struct Health {
     upstream: Mutex<Arc<Upstream>>,
     /// The identity of the group. `None` without sharding.
     claim: Option<Arc<KnownGroup>>,
+    /// A learned address must not be a loopback address.
+    pub(crate) avoids_loopback: bool,
     /// The time since which no server has answered.
     down_since: Mutex<Option<Instant>>,
     /// Why clients cannot be served; empty if they can.
@@ -73,6 +78,7 @@ impl Health {
             kept: Mutex::default(),
             upstream: Mutex::new(Arc::new(upstream)),
             claim: claim.map(Arc::new),
+            avoids_loopback: false,
             down_since: Mutex::default(),
             trouble: Mutex::new("no server has answered yet".to_owned()),
             choice: watch::Sender::new(Choice { server, is_well: false, is_stopping: false }),
@@ -161,7 +167,13 @@ impl Health {
         let (upstream, name, claim) = (self.upstream(), self.server(server), self.claim.clone());
         let cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let cluster = cluster.filter(|_| self.servers().needs_proof(server));
+        let avoids_loopback = self.avoids_loopback && self.servers().needs_proof(server);
         async move {
+            if avoids_loopback && lookup_host(&*name).await?.any(|address| address.ip().is_loopback()) {
+                return Err(io::Error::other(
+                    "it is a loopback address, and this proxy is open to other machines",
+                ));
+            }
             match (claim, cluster) {
                 (Some(claim), _) => claim.verify(&mut questions::connect(&upstream, &name).await?).await,
                 (None, Some(cluster))
@@ -246,10 +258,11 @@ impl Health {
     }
 
     /// Repeats the health check for as long as the proxy runs, and logs each change.
-    pub(crate) async fn watch(&self, shared: &Shared) {
+    pub(crate) async fn watch(&self, shared: &Shared, has_clients: impl Fn() -> bool) {
         loop {
+            let is_unused = self.claim.is_some() && self.choice.borrow().is_well && !has_clients();
             tokio::select! {
-                () = sleep(ASK_EVERY) => {}
+                () = sleep(if is_unused { UNUSED_ASK_EVERY } else { ASK_EVERY }) => {}
                 // A client has had trouble, perhaps because the server accepts no more connections.
                 () = self.hurry.notified() => *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = None,
             }
@@ -380,4 +393,22 @@ impl Health {
 
 fn late(patience: Duration) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("it does not serve within {patience:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_layout::map::Place;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_proxy_that_is_open_to_other_machines_uses_no_learned_loopback_address() {
+        let upstream = Upstream { servers: vec!["host1:6389".into()], tls: None, login: None };
+        let mut health = Health::new(upstream, Some(KnownGroup::new(1, 2)));
+        health.avoids_loopback = true;
+        let place = Place { client: "localhost:1".to_owned(), ..Place::default() };
+        health.follow(&GroupMap { members: [(1, place)].into(), ..GroupMap::default() });
+        let refusal = health.identify(1).await.unwrap_err().to_string();
+        assert!(refusal.contains("loopback address"), "{refusal}");
+    }
 }

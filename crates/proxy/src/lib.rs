@@ -122,6 +122,9 @@ pub struct Settings {
     pub plain_clients: PlainClients,
     /// Whether the proxy also uses servers that it learns from the given servers.
     pub discovers: bool,
+    /// Whether the proxy leaves out learned servers at loopback addresses. Such a server would treat the
+    /// clients of other machines as local clients, who need no password.
+    pub avoids_loopback: bool,
     /// How long a command is retried if no server answers.
     pub wait: Duration,
     /// The most clients that may be connected at once. Further clients wait until a client leaves.

@@ -78,6 +78,7 @@ async fn proxy(servers: Vec<Arc<str>>) -> Client {
         for_clients: None,
         plain_clients: PlainClients::Local,
         discovers: false,
+        avoids_loopback: false,
         upstream: Upstream { servers, tls: None, login: None },
         listen: vec![Address::Tcp(address.clone())],
         wait: Duration::from_secs(10),

@@ -144,6 +144,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
         for_clients: args.tls_certs.as_deref().map(for_clients).transpose()?,
         plain_clients: PlainClients::Local,
         discovers: args.access.discovers,
+        avoids_loopback: groups > 1 && open_port(&args).is_some(),
         upstream: Upstream {
             servers: names(&args.access.servers),
             tls: TLS.get().cloned(),
@@ -218,11 +219,7 @@ fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<Strin
     if let Some(address) = &args.cluster_listen {
         parse_listen(&address.to_string())?;
     }
-    let mut addresses = args.client_ports().into_iter().map(|(_, address)| address);
-    let is_loopback = |address: &Address| {
-        address.to_string().to_socket_addrs().into_iter().flatten().any(|it| it.ip().is_loopback())
-    };
-    let Some(open) = addresses.find(|address| !is_loopback(address)) else { return Ok(None) };
+    let Some(open) = open_port(args) else { return Ok(None) };
     // A server lets clients of its own machine in without a password, and without TLS.
     match args.access.servers.iter().find(|server| is_loopback(server)) {
         Some(server) => bail!(
@@ -234,6 +231,15 @@ fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<Strin
             format!("clients of other machines can reach {open}, and without --tls-certs, their passwords and data are not encrypted")
         })),
     }
+}
+
+/// A port for clients that other machines can reach.
+fn open_port(args: &ProxyArgs) -> Option<Address> {
+    args.client_ports().into_iter().map(|(_, address)| address).find(|address| !is_loopback(address))
+}
+
+fn is_loopback(address: &Address) -> bool {
+    address.to_string().to_socket_addrs().into_iter().flatten().any(|it| it.ip().is_loopback())
 }
 
 /// Reads the directory of `--tls-certs`.
