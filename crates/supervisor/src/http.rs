@@ -198,6 +198,11 @@ impl Visitor {
                 "use https://, or connect through 127.0.0.1 on this machine",
             ));
         }
+        // The servers would take this process for a local client, who needs no password.
+        if own.settings.listen.is_loopback() {
+            let text = "other machines cannot log in, because --listen is a loopback address";
+            return Err(refusal(StatusCode::FORBIDDEN, text));
+        }
         self.check_login(header(AUTHORIZATION).and_then(login)).await
     }
 

@@ -106,7 +106,7 @@ pub struct MachineReport {
     pub founders: Founders,
     /// The directory with data that was set aside; `None` if there is no such data.
     pub set_aside: Option<String>,
-    /// Where the machine believes the groups to be.
+    /// The members of the groups, as far as the machine knows them.
     pub map: Map,
     /// The addresses of the supervisors from which it has heard in the last seconds.
     pub neighbours: Vec<String>,

@@ -178,6 +178,8 @@ fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
             (false, false) => PlainClients::Local,
         },
         discovers: true,
+        // The servers of a machine know that their proxy is open to other machines.
+        avoids_loopback: false,
         wait: WAIT,
         clients_max: open_files::raise_limit(sockets.saturating_mul(own.settings.max_connections))
             .div_ceil(sockets),

@@ -12,6 +12,7 @@ use quorate_basis::clock::now_ms;
 use quorate_layout::founding::may_found_empty;
 use quorate_layout::holding::Directory;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::own::in_group;
@@ -87,7 +88,7 @@ fn assignment(supervisor: &Supervisor, group: u8, found: &Found) -> Option<Assig
     if state.discarding.contains_key(&group) {
         return None;
     }
-    if let Some(founders) = founders(supervisor, &state, group).filter(|_| found.cluster().is_none()) {
+    if let Some(founders) = founders(supervisor, &state, group, found).filter(|_| found.cluster().is_none()) {
         return Some(Assignment { founders, ..own.assignment(group) });
     }
     let is_wanted = match found {
@@ -114,13 +115,22 @@ fn assignment(supervisor: &Supervisor, group: u8, found: &Found) -> Option<Assig
 }
 
 /// The founders of this group, if this machine is one of them. Without `--machines`, `--peers` founds each
-/// group that is not known to exist.
-fn founders(supervisor: &Supervisor, state: &State, group: u8) -> Option<BTreeMap<u64, String>> {
+/// group that is not known to exist, but only on a new machine. On a machine with other groups, a missing
+/// group may have moved to machines that have no supervisor.
+fn founders(
+    supervisor: &Supervisor,
+    state: &State,
+    group: u8,
+    found: &Found,
+) -> Option<BTreeMap<u64, String>> {
     let settings = &supervisor.own.settings;
     let by_peers = || {
         let founder = |(id, peer)| Some((id, in_group(peer, group, settings.groups)?.to_string()));
-        let may_found =
-            settings.machines.is_empty() && settings.join.is_empty() && may_found_empty(&state.map, group);
+        let is_new = !supervisor.had_data || *found != Found::Nothing;
+        let may_found = is_new
+            && settings.machines.is_empty()
+            && settings.join.is_empty()
+            && may_found_empty(&state.map, group);
         settings
             .peers
             .iter()
@@ -152,6 +162,11 @@ pub(crate) fn examine(supervisor: &Supervisor, group: u8) {
             !is_founder || !known.members.contains_key(&id) || slot.found.cluster().is_some() && has_addresses
         }) {
             state.founders.remove(&group);
+        }
+        if slot.found == Found::Nothing && state.admitted.contains(&group) {
+            // After a restart of the supervisor, the admission begins again.
+            slot.admitted.get_or_insert_with(Instant::now);
+            state.admitted.retain(|other| *other != group || !slot.is_overdue(state.is_leaving));
         }
         let Found::Directory { cluster, incarnation, .. } = slot.found.clone() else { return };
         if cluster.is_some() {

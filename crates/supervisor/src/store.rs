@@ -16,10 +16,13 @@ use anyhow::Context as _;
 use quorate::MachineSettings;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::groups::folder_of;
+use quorate_basis::owner_path;
 use quorate_layout::map::Map;
 use quorate_storage::Identity;
 use quorate_storage::disk::LOCK_FILE;
 use quorate_storage::identity::{self, IDENTITY_FILE};
+use quorate_storage::known_boots::BOOTS_FILE;
+use quorate_storage::process_record::PROCESS_FILE;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::Founders;
@@ -27,8 +30,10 @@ use crate::protocol::Founders;
 const OWN_FOLDER: &str = "machine";
 const STATE_FILE: &str = "state.json";
 const SET_ASIDE_FOLDER: &str = "set-aside";
-/// A server gives this prefix to its old files when it starts again without its data.
-const OLD_FILES: &str = "before-";
+/// The files of a server that waits to join, besides its log. Any other file may be data, or belong to the
+/// operator.
+const FILES_WITHOUT_DATA: [&str; 6] =
+    [IDENTITY_FILE, LOCK_FILE, BOOTS_FILE, PROCESS_FILE, owner_path::NAME, "start-reserve"];
 
 /// What a supervisor remembers across restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -36,7 +41,7 @@ const OLD_FILES: &str = "before-";
 pub(crate) struct State {
     /// An operator is emptying this machine, so it takes no group.
     pub(crate) is_leaving: bool,
-    /// Where the groups are. With it, the machine finds its cluster when all of `--machines` are gone.
+    /// With the map, the machine finds its cluster when all of `--machines` are gone.
     pub(crate) map: Map,
     /// The founders of the groups that are being created.
     pub(crate) founders: Founders,
@@ -141,8 +146,12 @@ impl Store {
         // The identity goes last. Without it, the remaining files would look like a damaged directory.
         names.sort_by_key(|name| name == IDENTITY_FILE);
         let is_new = |identity: Identity| identity.cluster().is_none() && identity.origin.is_none();
+        let is_own = |name: &str| {
+            FILES_WITHOUT_DATA.contains(&name)
+                || name.strip_prefix("log-").is_some_and(|number| number.parse::<u64>().is_ok())
+        };
         let is_empty = self.identity(group).ok().flatten().is_some_and(is_new)
-            && !names.iter().any(|name| name.to_string_lossy().starts_with(OLD_FILES));
+            && names.iter().all(|name| is_own(&name.to_string_lossy()));
         let target = self.set_aside_folder().join(format!("{}-{time_ms}", folder_of(group)));
         let target = Some(target).filter(|_| !is_empty && !names.is_empty());
         target.as_deref().map(create).transpose()?;

@@ -18,7 +18,7 @@ use crate::neighbours::Neighbours;
 use crate::own::Own;
 use crate::protocol::MachineReport;
 use crate::proxy::OwnProxy;
-use crate::servers::Slot;
+use crate::servers::{Found, Slot};
 use crate::store::{State, Store};
 use crate::view::View;
 
@@ -37,6 +37,8 @@ pub(crate) struct Supervisor {
     pub(crate) asking: Mutex<()>,
     /// Signals that a server or the proxy may have to be started or stopped.
     pub(crate) changed: Rc<Notify>,
+    /// At the start, the machine already had the data of a group.
+    pub(crate) had_data: bool,
     pub(crate) has_been_ready: Cell<bool>,
     pub(crate) is_stopping: Cell<bool>,
     pub(crate) started: Instant,
@@ -56,6 +58,7 @@ impl Supervisor {
             neighbours: Neighbours::default(),
             asking: Mutex::default(),
             changed: Rc::default(),
+            had_data: (1..=own.settings.groups).any(|group| Found::read(&store, group).cluster().is_some()),
             has_been_ready: Cell::new(false),
             is_stopping: Cell::new(false),
             started: Instant::now(),

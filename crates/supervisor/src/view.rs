@@ -222,7 +222,7 @@ impl View {
         })
     }
 
-    /// What is wrong with the machines, and what to do about it.
+    /// The problems of the machines, each with its remedy.
     pub fn problems(&self) -> Vec<String> {
         let (layout, mut problems) = (self.layout(), Vec::new());
         for MachineRow { id, name: host, report, .. } in self.rows() {

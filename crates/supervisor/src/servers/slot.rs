@@ -86,7 +86,7 @@ pub(crate) struct Slot {
     pub(crate) is_paused: bool,
     /// A backup is being written to the directory.
     pub(crate) is_restoring: bool,
-    /// When the machine last admitted the group, or started an empty server for it.
+    /// When the machine last admitted the group, or first started an empty server for it.
     pub(crate) admitted: Option<Instant>,
     has_caught_up: bool,
     without_majority: Option<Instant>,
@@ -99,8 +99,9 @@ impl Slot {
         process: Option<Rc<Process>>,
         pipes: Option<(ChildStdin, ChildStdout)>,
     ) {
+        // A server that keeps failing must not extend its admission.
         if self.found.cluster().is_none() {
-            self.admitted = Some(Instant::now());
+            self.admitted.get_or_insert_with(Instant::now);
         }
         self.running = Some(Running {
             process,
