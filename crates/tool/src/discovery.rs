@@ -59,7 +59,7 @@ fn ask_all<T: Send + 'static>(
 }
 
 impl Access {
-    /// Where the groups are, according to the machines' proxies. Empty with `--no-discovery`, or if no proxy
+    /// The map, according to the machines' proxies. Empty with `--no-discovery`, or if no proxy
     /// knows.
     pub fn ask_map(&self) -> Map {
         if !self.discovers {

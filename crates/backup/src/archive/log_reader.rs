@@ -45,6 +45,8 @@ pub(super) struct LogReader<'a> {
     /// Since when some servers have lacked the entries while the other servers did not answer.
     gone_since: Option<Instant>,
     members: Option<Members>,
+    /// The servers that the machines have named for the group.
+    located: Vec<Address>,
     /// When the connected server was last asked about the members.
     learned: Option<Instant>,
 }
@@ -68,6 +70,7 @@ impl<'a> LogReader<'a> {
             wait,
             gone_since: None,
             members: None,
+            located: Vec::new(),
             learned: None,
         }
     }
@@ -99,8 +102,9 @@ impl<'a> LogReader<'a> {
             }
             self.move_on();
         }
+        // All known servers may have been replaced meanwhile.
         if gone.is_none() {
-            self.look_for_group();
+            self.located = self.access.located().servers;
         }
         match (gone, failed) {
             (Some(gone), None) => Ok(gone),
@@ -114,16 +118,6 @@ impl<'a> LogReader<'a> {
         }
     }
 
-    /// Asks the machines where the group is, because all known servers may have been replaced meanwhile.
-    fn look_for_group(&mut self) {
-        let Some(members) = &mut self.members else { return };
-        for server in self.access.located().servers {
-            if !members.servers.contains(&server) {
-                members.servers.push(server);
-            }
-        }
-    }
-
     /// The order in which servers are tried: the connected server, then the given servers, then the other
     /// members.
     fn order(&self) -> Vec<Address> {
@@ -131,7 +125,7 @@ impl<'a> LogReader<'a> {
         let given = self.given.iter().cycle().skip(self.next).take(self.given.len());
         let members = self.members.iter().flat_map(|members| &members.servers);
         let mut order = Vec::new();
-        for server in connected.chain(given).chain(members) {
+        for server in connected.chain(given).chain(members).chain(&self.located) {
             if !order.contains(server) {
                 order.push(server.clone());
             }

@@ -111,7 +111,7 @@ fn settings(args: &InitArgs, out: &Path, data: &Path) -> String {
     format!(
         "# The settings of every machine of this cluster. `quorate serve --help` explains them.\n\
          \n\
-         # A machine finds its cluster through these machines. The list need not change when machines come and go.\n\
+         # A new machine finds its cluster through one of these machines. The list need not name all machines.\n\
          machines = {}\n\
          groups = {}\n\
          data = {}\n\

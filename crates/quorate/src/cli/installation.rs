@@ -55,11 +55,15 @@ pub(crate) fn defaults(matches: &ArgMatches) -> Option<Vec<OsString>> {
         add("--groups", own.settings.groups.to_string().as_ref());
     }
     let readable = |path: &Option<PathBuf>| path.clone().filter(|path| File::open(path).is_ok());
-    if let Some(authority) = readable(&own.settings.authority).filter(|_| !has("ca")) {
+    let authority = readable(&own.settings.authority).filter(|_| !has("ca"));
+    if let Some(authority) = &authority {
         add("--ca", authority.as_os_str());
     }
+    // Without TLS, the password could be read on the network, or reach a stranger at a former address.
+    let is_encrypted = has("ca") || authority.is_some();
     let has_login = has("user") || has("password_file") || password_variable("QUORATE_PASSWORD").is_some();
-    if let Some(password) = readable(&own.settings.admin_password_file).filter(|_| !has_login) {
+    if let Some(password) = readable(&own.settings.admin_password_file).filter(|_| is_encrypted && !has_login)
+    {
         add("--user", ADMIN.as_ref());
         add("--password-file", password.as_os_str());
     }

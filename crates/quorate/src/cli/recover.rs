@@ -9,8 +9,10 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use quorate::machine_start;
 use quorate_basis::file_disk::FileDisk;
+use quorate_basis::groups::folder_of;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{servers, shell_word, utc};
+use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_replica::cluster::force_recover::{self, Found, Survivor};
 use quorate_storage::force_recover::{RECOVERING_FILE, Recovered};
 use quorate_storage::{Disk, Incarnation, Outcome};
@@ -172,6 +174,7 @@ fn print_recovered(args: &RecoverArgs, recovered: &Recovered) -> Result<(), Fail
     let (data, node) = (shell_word(&args.data), recovered.identity.node.get());
     let cluster = recovered.identity.cluster().expect("a recovered directory belongs to a cluster");
     let old = &recovered.old_files;
+    let group = (1..=GROUPS_MAX).find(|group| args.data.ends_with(folder_of(*group))).unwrap_or(1);
     print(if args.json {
         format!(
             "{{\"node\":{node},\"cluster\":\"{cluster}\",\"recovered\":true,\"old_files\":\"{old}*\"}}\n"
@@ -181,6 +184,8 @@ fn print_recovered(args: &RecoverArgs, recovered: &Recovered) -> Result<(), Fail
             "{data}: server {node}, alone in the new cluster {cluster}\n\
              To start it: `quorate serve --id {node} --data {data} --peers {node}=127.0.0.1:7379`\n\
              If other machines need to reach it, give its address in --listen and --peers.\n\
+             On a machine with the settings of quorate init, start the service or the group instead, and run \
+             `quorate machines accept --group {group}`.\n\
              The old files are kept as {data}/{old}*; once the new cluster has what you need: rm {data}/{old}*\n"
         )
     })

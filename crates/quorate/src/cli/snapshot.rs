@@ -22,7 +22,12 @@ pub(crate) struct SnapshotArgs {
 pub(crate) fn snapshot(args: &SnapshotArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
     let mut failed: Option<Failed> = None;
-    for server in &args.target.access.located().servers {
+    // Of the named machines, only some may hold the group. If none does, all its members take a snapshot.
+    let (named, mut servers) = (&args.target.access.servers, args.target.access.located().servers);
+    if servers.iter().any(|server| named.contains(server)) {
+        servers = named.iter().filter(|server| servers.contains(server)).cloned().collect();
+    }
+    for server in &servers {
         let taken = take(server, args.target.timeout);
         let printed = taken.and_then(|index| Ok(print(format!("{server} snapshot index={index}\n"))?));
         let Err(Failed { text, mut code }) = printed else { continue };

@@ -25,8 +25,9 @@ use super::patience::Patience;
 use crate::cli::{Failed, backup_file, complain, old_backup, print};
 
 /// A machine may found a group only after it has run for this many seconds. If the machine has lost its disk,
-/// its cluster has told it by then that the groups exist.
-const INFORMED_AFTER_S: u64 = 3;
+/// its cluster has told it by then that the groups exist: the other machines try again at least every 4
+/// seconds.
+const INFORMED_AFTER_S: u64 = 6;
 /// The bytes of a backup that are read at once.
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -54,19 +55,37 @@ pub(super) async fn bootstrap(
             None => break (view, unique(ids)),
         }
     };
-    let mut founders = addresses(&view, place(view.groups, &ids, copies(args, &ids)?));
+    let founders = plan(&view, &ids, copies(args, &ids)?).map_err(Failed::not_executed)?;
+    print(describe(&view, &founders))?;
+    let ids = unique(ids.into_iter().chain(founders.values().flat_map(BTreeMap::keys).copied()).collect());
+    tell(cluster, &ids, &Request::Found(founders), &mut patience).await?;
+    wait_until_serving(cluster, &all, &mut patience).await
+}
+
+/// The founders of the groups that do not exist yet.
+fn plan(view: &View, ids: &[u64], copies: usize) -> Result<Founders, String> {
+    // In a cluster that exists, an unknown group may be on machines that do not answer.
+    let is_new = view.map.groups.is_empty();
+    let mut founders =
+        if is_new { addresses(view, place(view.groups, ids, copies)) } else { Founders::new() };
     // An interrupted run has told some machines its plan.
     view.machines.iter().for_each(|machine| founders.extend(machine.founders.clone()));
     founders.retain(|group, _| !view.map.groups.contains_key(group));
-    if let Some(group) = founders.keys().find(|group| !may_found_empty(&view.map, **group)) {
-        return Err(Failed::not_executed(format!(
-            "group {group} has existed before, so it is not created without data. Run `quorate machines restore \
-             --from backup.snap --group {group}`"
-        )));
+    for group in (1..=view.groups).filter(|group| !view.map.groups.contains_key(group)) {
+        let Some(planned) = founders.get(&group).filter(|_| may_found_empty(&view.map, group)) else {
+            return Err(format!(
+                "group {group} has existed before, so it is not created without data. Start the service quorate on \
+                 its machines, or run `quorate machines restore --from backup.snap --group {group}`"
+            ));
+        };
+        if let Some((_, address)) = planned.iter().find(|(id, _)| view.machine(**id).is_none()) {
+            return Err(format!(
+                "an earlier run has planned group {group} at {address}, and that machine does not answer. Start \
+                 it, or start over with empty data directories on all machines"
+            ));
+        }
     }
-    print(describe(&view, &founders))?;
-    tell(cluster, &ids, &Request::Found(founders), &mut patience).await?;
-    wait_until_serving(cluster, &all, &mut patience).await
+    Ok(founders)
 }
 
 /// The verified backup of one group.
@@ -106,6 +125,13 @@ pub(super) async fn restore(
     patience.progress();
     replaced.iter().for_each(|(group, replaced)| cluster.map.retire(*group, replaced));
     for (group, backup) in &backups {
+        // A restored group serves at once, so repeating the whole command would undo its writes.
+        if *group != groups[0] {
+            patience.advise(format!(
+                "The groups before group {group} are restored, and may have taken writes since. Continue with \
+                 --group {group}, and then with each later group"
+            ));
+        }
         let ids: Vec<u64> = founders[group].keys().copied().collect();
         send_to_all(cluster, *group, &backup.path, &ids, &mut patience).await?;
         tell(
@@ -117,6 +143,8 @@ pub(super) async fn restore(
         .await?;
         print(format!("group {group} is restored\n"))?;
     }
+    patience
+        .advise("The restore is complete, so do not repeat it. Watch `quorate status` instead".to_owned());
     wait_until_serving(cluster, &groups, &mut patience).await
 }
 

@@ -8,7 +8,7 @@ use quorate_basis::wording::{Bytes, list, plural};
 use quorate_layout::holding::Room;
 use quorate_layout::plan::{Change, Goal, Health, Layout, Next, NoMachine, Obstacle, Step, Wish};
 use quorate_supervisor::own::in_group;
-use quorate_supervisor::protocol::Request;
+use quorate_supervisor::protocol::{ProcessState, Request};
 use quorate_supervisor::view::View;
 use tokio::time::Instant;
 
@@ -178,10 +178,22 @@ impl<'a> Move<'a> {
             }
             (Ok(Next::Wait(group, obstacle)), None) => Err(self.explain(view, &layout, group, obstacle)),
             (Ok(Next::Done), None) => {
+                self.clear_emptied(view).await?;
                 self.unfinished(view, &layout).map_or(Ok(true), |why| Err(Setback::NotYet(why)))
             }
             (_, trouble) => Err(Setback::Refused(trouble.unwrap_or_default())),
         }
+    }
+
+    /// A server that cannot start does not learn that its group has removed it, so its machine must be told.
+    async fn clear_emptied(&mut self, view: &View) -> Result<(), Setback> {
+        let emptied: Vec<_> = view.machines.iter().filter(|machine| self.wish.empties(machine.id)).collect();
+        for machine in emptied {
+            for (group, _) in machine.servers.iter().filter(|(_, it)| it.state == ProcessState::Failing) {
+                self.cluster.ask(view, machine.id, &Request::Clear(*group)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Lets the new machine admit the group, and then asks the group's leader for the change.
@@ -254,7 +266,7 @@ impl<'a> Move<'a> {
         })
     }
 
-    /// What is still missing although no step is left.
+    /// The reason why the command must still wait, although no step is left.
     fn unfinished(&self, view: &View, layout: &Layout) -> Option<String> {
         if let Some(machine) =
             view.machines.iter().find(|it| self.wish.empties(it.id) && !it.servers.is_empty())

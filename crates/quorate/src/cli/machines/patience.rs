@@ -19,11 +19,18 @@ pub(super) struct Patience {
     reported: Instant,
     /// Whether the command has asked for any change, which decides its exit code.
     has_begun: bool,
+    /// What the operator should do if the command fails after that.
+    advice: String,
 }
 
 impl Patience {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, moved: Instant::now(), reported: Instant::now(), has_begun: false }
+        let advice = "The steps so far remain: run the command again to continue".to_owned();
+        Self { timeout, moved: Instant::now(), reported: Instant::now(), has_begun: false, advice }
+    }
+
+    pub(super) fn advise(&mut self, advice: String) {
+        self.advice = advice;
     }
 
     /// Notes that the command has changed something, or that a change has advanced.
@@ -59,9 +66,7 @@ impl Patience {
 
     pub(super) fn fail(&self, reason: &str) -> Failed {
         match self.has_begun {
-            true => Failed::unknown(format!(
-                "{reason}. The steps so far remain: run the command again to continue"
-            )),
+            true => Failed::unknown(format!("{reason}. {}", self.advice)),
             false => Failed::not_executed(reason),
         }
     }

@@ -38,7 +38,7 @@ impl Figures {
     }
 }
 
-/// Asks the proxies of the given machines, and of those in the map, where they believe the groups to be.
+/// Asks the proxies of the given machines, and of those in the map, for their own maps.
 pub(super) fn ask_proxies(
     given: &[Address],
     map: &Map,

@@ -31,9 +31,28 @@ fn processes_that_were_off_while_all_servers_moved_find_the_groups_again() {
     fleet.says(1, "history archive/group-1", "after-the-move");
     fleet.says(1, &format!("status {one}"), "Healthy: all 2 groups.");
 
+    let snapshots = |named: usize| {
+        let line = format!("snapshot --group 1 --servers {}:{}", host(named), fleet.ports[0]);
+        fleet.succeeds(1, &line).lines().count()
+    };
+    assert_eq!([4, 1].map(snapshots), [1, 3], "only a named member takes a snapshot");
+
     let blind = fleet.proxy(1, &["--no-discovery", "--wait", "1s"]);
     assert!(text(&blind.client().call(&["GET", "a"])).contains("no server"));
     assert_eq!(fleet.run(1, &format!("members list --group 2 --no-discovery --timeout 1s {one}")).0, 1);
+}
+
+#[test]
+fn an_archiver_that_starts_without_a_map_finds_the_groups_later() {
+    let mut fleet = Fleet::bootstrap(2);
+    std::fs::create_dir(fleet.path("archive")).unwrap();
+    let line =
+        format!("backup --continuous --to archive --groups 2 --servers {}:{}", host(4), fleet.ports[0]);
+    let archiver = fleet.spawn(&mut fleet.command(1, &line));
+    archiver.has_logged("Connection refused");
+    fleet.start([4]);
+    fleet.succeeds(1, "put {b}found 1");
+    fleet.says(1, "history archive/group-1", "found");
 }
 
 #[test]

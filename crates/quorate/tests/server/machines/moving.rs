@@ -88,4 +88,12 @@ fn leaders_spread_by_themselves_and_memory_follows_the_number_of_groups() {
     let is_whole = |limit: &u64| limit.abs_diff(before) <= 1;
     wait_for("the same memory on each machine", || limits(&fleet).iter().all(is_whole).then_some(()));
     fleet.says(1, "status", "Healthy: all 3 groups.");
+
+    // A limit that the operator has set survives the next move.
+    fleet.succeeds(1, "config set maxmemory 1gb");
+    fleet.start([5]);
+    fleet.succeeds(1, "machines add #5 --yes");
+    let groups = fleet.counts(1, "groups");
+    let kept = |number: usize| limits(&fleet)[number - 1] == 1_024 * groups[&number] as u64;
+    wait_for("the operator's limits", || (1..=4).all(kept).then_some(()));
 }

@@ -25,6 +25,15 @@ fn a_machine_gets_its_groups_again_after_a_wiped_disk_and_after_damage() {
     shop.close();
 }
 
+#[test]
+fn a_machine_whose_data_is_damaged_can_be_replaced() {
+    let mut fleet = Fleet::bootstrap(2);
+    std::fs::write(fleet.data(3).join("group-2/identity"), "damaged").unwrap();
+    rustix::process::kill_process(fleet.children(3)[&2], rustix::process::Signal::KILL).unwrap();
+    fleet.start([4]);
+    assert!(fleet.succeeds(1, "machines replace #3 #4 --yes").contains("127.0.1.3 holds no group any more"));
+}
+
 fn restore_undoes_later_writes(groups: u8) {
     let mut fleet = Fleet::bootstrap(groups);
     let paid = Shop::open(fleet.proxy(1, &[])).close().to_string();

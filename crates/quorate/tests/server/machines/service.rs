@@ -106,6 +106,12 @@ fn the_proxy_enforces_tls_and_client_certificates() {
     let fleet = fleet.founded();
     assert!(text(&fleet.client(1).call(&["PING"])).contains("only encrypted connections"));
     assert_ne!(fleet.run(1, "put a 1 --timeout 1s").0, 0, "it has no certificate");
+    fleet.succeeds(1, "certs client own --cluster-key etc/cluster.key --out own");
+    assert_ne!(
+        fleet.run(1, "put a 1 --cert own --timeout 1s").0,
+        0,
+        "--client-ca does not name its authority"
+    );
     fleet.succeeds(1, &format!("put a 1 --cert {client} --ca etc/ca.crt"));
     assert_eq!(fleet.succeeds(2, &format!("get a --cert {client} --ca etc/ca.crt")).trim(), "1");
 }
@@ -176,6 +182,38 @@ fn an_installation_changes_to_the_service_and_back_one_machine_at_a_time() {
     }
     let paid = shop.close().to_string();
     assert_eq!(payments(&mut fleet.client(3)), [paid.clone(), paid]);
+}
+
+/// The supervisor cannot see groups that have moved to machines with separate units.
+#[test]
+fn a_machine_with_data_does_not_create_a_group_that_it_lacks() {
+    let fleet = Fleet::plan(2);
+    let [listen, peer, _] = fleet.ports.map(|port| format!("{}:{port}", host(1)));
+    let settings = format!("--id 1 --groups 2 --data data-1 --listen {listen} --peers 1={peer}");
+    let serve = |more: &str| {
+        let mut command = quorate();
+        command.args(format!("serve {settings}{more}").split(' ')).current_dir(fleet.path(""));
+        let mut process = fleet.spawn(&mut command);
+        process.ready_line();
+        process
+    };
+    let unit = serve(" --group 1");
+    fleet.succeeds(1, &format!("put b 1 --groups 2 --group 1 --servers {listen}"));
+    assert!(unit.stop().success());
+    let _machine = serve("");
+    assert_eq!(text(&fleet.client(1).call(&["GET", "b"])), "1");
+    assert!(!fleet.data(1).join("group-2").exists());
+}
+
+#[test]
+fn a_tool_sends_the_password_of_the_machine_only_with_tls() {
+    let mut fleet = Fleet::plan(1);
+    fleet.settings = format!("admin-password-file = {:?}\n", fleet.path("etc/admin-password"));
+    let fleet = fleet.founded();
+    fleet.succeeds(1, "put a 1");
+    std::fs::remove_file(fleet.path("etc/ca.crt")).unwrap();
+    let (code, said) = fleet.run(1, "put a 1");
+    assert!(code != 0 && said.contains("NOAUTH"), "{said}");
 }
 
 #[test]
