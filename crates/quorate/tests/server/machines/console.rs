@@ -40,16 +40,18 @@ fn the_console_shows_machines_and_groups_together() {
     fleet.kill(3);
     fleet.shows("down", "quorate machines replace 127.0.1.3 NEW-HOST");
 
-    // The new server is frozen while it waits, so that its move stays under way.
+    // A new server is frozen when its leader has heard it, but before the command lets it join. Its move then
+    // stays under way.
     fleet.start([4]);
     let command = fleet.spawn(&mut fleet.command(1, "machines replace #3 #4 --yes"));
-    let frozen = wait_for("a move", || {
+    let frozen = wait_for("a server that waits", || {
         let (group, server) = fleet.children(4).pop_last().filter(|(group, _)| *group > 0)?;
-        let is_waiting = fleet.running[&4]
-            .log()
-            .lines()
-            .any(|line| line.starts_with(&format!("[group {group}]")) && line.contains("is not a member"));
-        is_waiting.then(|| kill_process(server, Signal::STOP).map(|()| server).unwrap())
+        command.signal(Signal::STOP);
+        let (_, list) = fleet.run(1, &format!("members list --group {group} --json"));
+        let is_waiting = list.contains("\"waiting\":[{");
+        let frozen = is_waiting.then(|| kill_process(server, Signal::STOP).map(|()| server).unwrap());
+        command.signal(Signal::CONT);
+        frozen
     });
     fleet.shows("moving", "127.0.1.4 replaces 127.0.1.3");
     kill_process(frozen, Signal::CONT).unwrap();
