@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 
 use super::MachinesArgs;
 use super::cluster::{Cluster, Setback, outcome};
-use super::patience::Patience;
+use super::patience::{Patience, unseen_work};
 use crate::cli::{Failed, backup_file, complain, old_backup, print};
 
 /// A machine may found a group only after it has run for this many seconds. If the machine has lost its disk,
@@ -143,6 +143,9 @@ pub(super) async fn restore(
         .await?;
         print(format!("group {group} is restored\n"))?;
     }
+    // The servers show no progress while they load their data.
+    let bytes = backups.values().map(|backup| backup.memory_bytes).max().unwrap_or(0);
+    let mut patience = Patience::new(args.timeout + unseen_work(bytes));
     patience
         .advise("The restore is complete, so do not repeat it. Watch `quorate status` instead".to_owned());
     wait_until_serving(cluster, &groups, &mut patience).await
@@ -316,7 +319,6 @@ async fn wait_until_serving(
     groups: &[u8],
     patience: &mut Patience,
 ) -> Result<(), Failed> {
-    // A restored group loads its data first, and shows no progress meanwhile.
     let mut loading = None;
     loop {
         let view = cluster.look().await?;

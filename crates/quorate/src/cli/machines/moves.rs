@@ -14,14 +14,11 @@ use tokio::time::Instant;
 
 use super::MachinesArgs;
 use super::cluster::{Cluster, Setback};
-use super::patience::Patience;
+use super::patience::{Patience, unseen_work};
 use crate::cli::{Failed, print};
 
 /// A machine may be down for this long, for example for a restart, before the command stops counting on it.
 const GRACE: Duration = Duration::from_secs(10);
-/// No progress is visible while a snapshot is written, verified or loaded. The command allows for these steps
-/// at this speed, in bytes per second.
-const SLOW_BYTES_PER_SECOND: u64 = 10_000_000;
 /// The command gives up after this many times the steps of its plan, because another command must be undoing
 /// them.
 const STEPS_FACTOR: usize = 8;
@@ -255,8 +252,7 @@ impl<'a> Move<'a> {
             Obstacle::Joining(_) => {
                 let text = format!("group {group}: {}", view.move_of(group).unwrap_or_default());
                 if std::mem::replace(&mut self.joining, text.clone()) != text {
-                    self.patience
-                        .allow(Duration::from_secs(layout.groups[&group].bytes / SLOW_BYTES_PER_SECOND));
+                    self.patience.allow(unseen_work(layout.groups[&group].bytes));
                 }
                 let problems = view.servers(group).flat_map(|(_, server)| &server.report.problems);
                 let causes =
