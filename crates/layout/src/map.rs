@@ -116,6 +116,12 @@ impl Map {
         self.groups.retain(|_, known| known.cluster != cluster);
     }
 
+    /// The groups in which this machine votes.
+    pub fn groups_of(&self, id: u64) -> impl Iterator<Item = u8> {
+        let votes = move |known: &GroupMap| known.members.get(&id).is_some_and(|place| place.is_voter);
+        self.groups.iter().filter(move |(_, known)| votes(known)).map(|(group, _)| *group)
+    }
+
     /// The cluster id of this group, if it is known.
     pub fn cluster_of(&self, group: u8) -> Option<&str> {
         self.groups.get(&group).map(|known| &*known.cluster)

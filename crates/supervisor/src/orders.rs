@@ -170,6 +170,12 @@ fn holdings(supervisor: &Supervisor, asked: u8) -> Result<Holdings, Reply> {
             _ => {}
         }
     }
+    // A machine that has lost the data of a group must keep the room for it.
+    let view = supervisor.view();
+    for group in state.map.groups_of(supervisor.own.id).filter(|group| *group != asked) {
+        let bytes = holdings.sizes.entry(group).or_default();
+        *bytes = view.leader(group).map_or(0, |leader| leader.report.memory_bytes).max(*bytes);
+    }
     Ok(holdings)
 }
 

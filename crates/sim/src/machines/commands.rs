@@ -14,7 +14,9 @@ const COMMANDS_MAX: usize = 6;
 /// The most events for which a command is frozen between two requests.
 const SLEEP_EVENTS_MAX: u64 = 400;
 /// The events within which a command must end once the faults are over.
-const SETTLING_EVENTS: u64 = 20_000;
+const SETTLING_EVENTS: u64 = 50_000;
+/// The events after which a command gives up, if no server has been joining meanwhile.
+const PATIENCE_EVENTS: u64 = 2_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Command {
@@ -208,11 +210,14 @@ impl World {
         self.commands.clear();
         for goal in all.iter().map(|id| Goal::Rebuild(*id)).chain([Goal::Balance]) {
             // A command that needs another machine's rebuild first gives up, and the operator goes on.
-            let deadline = self.now + SETTLING_EVENTS / if goal == Goal::Balance { 1 } else { 10 };
+            let (deadline, mut moved) = (self.now + SETTLING_EVENTS, self.now);
             self.commands.clear();
             self.start(goal);
-            while !self.commands.is_empty() && self.now < deadline {
+            while !self.commands.is_empty() && self.now < deadline.min(moved + PATIENCE_EVENTS) {
                 self.event(false)?;
+                if self.clusters.values().any(|cluster| cluster.joiner().is_some()) {
+                    moved = self.now;
+                }
             }
         }
         let short =

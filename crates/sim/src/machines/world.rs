@@ -260,8 +260,11 @@ impl World {
             }
             holdings.sizes.insert(*other, if folder.has_caught_up { GROUP_BYTES } else { 0 });
         }
+        let held = machine.map.groups_of(id).filter(|other| *other != group);
+        holdings.sizes.extend(held.map(|other| (other, GROUP_BYTES)));
         let has_data = machine.folders.get(&group).is_some_and(|folder| folder.cluster.is_some());
-        if machine.is_down || has_data || holdings.admit(group, GROUP_BYTES).is_err() {
+        let is_known = machine.map.groups.contains_key(&group);
+        if machine.is_down || has_data || !is_known || holdings.admit(group, GROUP_BYTES).is_err() {
             return false;
         }
         machine.folders.entry(group).or_insert(Folder { incarnation: now, ..Folder::default() }).admitted =
