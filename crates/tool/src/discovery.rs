@@ -29,7 +29,13 @@ static LEARNED: Mutex<BTreeMap<Address, String>> = Mutex::new(BTreeMap::new());
 
 /// Asks one machine's proxy for its map. Sends no password.
 pub fn ask_map(machine: &Address, wait: Duration) -> io::Result<Map> {
-    let reply = ServerConnection::open_as_stranger(machine, wait)?.call(&["GROUP", "MAP"], wait)?;
+    let mut connection = ServerConnection::open_as_stranger(machine, wait)?;
+    // If a server answers, the user has named the port of a group, and the check of the group explains that.
+    if matches!(connection.call(&["GROUP"], wait)?, Frame::Array(items) if items.first() != Some(&Frame::Integer(0)))
+    {
+        return Err(io::Error::other("it is a server, not a proxy"));
+    }
+    let reply = connection.call(&["GROUP", "MAP"], wait)?;
     if let Frame::Error(text) = &reply {
         return Err(refusal(text));
     }

@@ -92,12 +92,24 @@ pub(super) struct Move<'a> {
     joining: String,
     /// The steps that this command may still take.
     steps_left: usize,
+    /// The latest step that a leader has accepted, and the index of the membership from which it was planned.
+    taken: Option<(Step, u64)>,
 }
 
 impl<'a> Move<'a> {
     pub(super) fn new(cluster: &'a mut Cluster, args: &'a MachinesArgs, goal: Goal, named: Vec<u64>) -> Self {
         let (wish, patience) = (Wish { goal, copies: args.copies }, Patience::new(args.timeout));
-        Self { cluster, args, wish, named, patience, in_trouble: None, joining: String::new(), steps_left: 0 }
+        Self {
+            cluster,
+            args,
+            wish,
+            named,
+            patience,
+            in_trouble: None,
+            joining: String::new(),
+            steps_left: 0,
+            taken: None,
+        }
     }
 
     fn layout(&self, view: &View) -> Layout {
@@ -231,6 +243,14 @@ impl<'a> Move<'a> {
             )),
             (setback, _) => setback,
         })?;
+        // A leader finds nothing to rebuild until the empty server has started, and then the members stay the
+        // same.
+        if self.taken.replace((step, index)) == Some((step, index)) {
+            return Err(Setback::NotYet(format!(
+                "{}, but that has not begun: see the log there",
+                describe(view, step)
+            )));
+        }
         self.steps_left -= 1;
         // The change goes on even if the output cannot be written.
         let _ = print(format!("{}\n", describe(view, step)));

@@ -30,7 +30,9 @@ fn status_the_page_and_metrics_have_one_verdict() {
     answers(&mut proxy.client(), &[("acl setuser shop on >secret +get", "+OK")]);
     // The proxy says how many groups there are.
     let status = || run(&["status", "--servers", &format!("127.0.0.1:{}", proxy.port)], b"");
-    wait_for("health", || status().1.starts_with("Healthy: all 2 groups.\n\nGroup 1: Healthy").then_some(()));
+    let said =
+        wait_for("health", || Some(status().1).filter(|said| said.starts_with("Healthy: all 2 groups.\n\n")));
+    assert!(said.contains("\nMACHINE ") && said.contains("\n\nGroup 1: Healthy"), "{said}");
     let page = ask(http, "/").1;
     assert!(
         page.contains(">Healthy: all 2 groups.<")
