@@ -6,7 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `live_migration`, `status`, `preflight` | the commands and their messages, `--status` and `--check` |
-//! | `executor`, `copying`, `migrate_back` | perform each step of a run |
+//! | `executor`, `copying`, `catching_up`, `closing`, `migrate_back` | perform each step of a run |
 //! | `source`, `source_control`, `sentinels` | query the source, close and open it, and redirect its Sentinels |
 //! | `replication_spool`, `stream` | receive and parse the replication stream |
 //! | `scan`, `events` | read the keys and their changes without replication (`--scan`) |
@@ -16,6 +16,8 @@
 //! | `writer`, `route`, `steps`, `groups` | send data and steps to the groups of the cluster |
 //! | `users` | copy the users |
 
+mod catching_up;
+mod closing;
 mod compare;
 mod copying;
 mod events;
