@@ -93,6 +93,13 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Whether the stream can continue on a replica that was promoted, and that has the stream of its former
+    /// master up to the position `shared`. Otherwise the copy has changes that the source has lost.
+    pub fn survives_failover(self, shared: u64) -> bool {
+        sabotage!(survives_failover());
+        self.to.max(self.ahead) <= shared
+    }
+
     /// The combined progress of two groups.
     #[must_use]
     pub fn and(self, other: Self) -> Self {

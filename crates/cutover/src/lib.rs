@@ -21,6 +21,7 @@
 //! | `plan` | the steps of each command, in the order that protects the data |
 //! | `run` | one execution of a command: chooses the plan, and handles failures |
 //! | `groups` | keeps the groups of a sharded cluster in the same phase |
+//! | `shards` | the rules for a source that is a Redis Cluster |
 //! | `users` | which users an import writes or deletes |
 //! | `sabotage` | deliberate bugs for the simulator |
 
@@ -46,10 +47,12 @@ mod plan;
 mod run;
 #[cfg(feature = "sabotage")]
 mod sabotage;
+mod shards;
 mod users;
 
 pub use groups::{GroupStep, OutOfStep, Progress};
 pub use phase::{Migration, Phase};
 pub use plan::{Act, Command};
 pub use run::{Answer, Ending, Run};
+pub use shards::{Layout, LayoutFlaw, Slots, SourceNode, outdated_positions};
 pub use users::{UserScope, UserStep, UserVersions};

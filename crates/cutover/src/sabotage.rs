@@ -7,6 +7,7 @@ use crate::groups::{GroupStep, OutOfStep, Progress};
 use crate::phase::{Migration, Phase};
 use crate::plan::{Act, copying, giving_back, switching};
 use crate::run::Run;
+use crate::shards::{LayoutFlaw, Slots, SourceNode};
 use crate::users::{UserScope, UserStep, UserVersions};
 
 fn without(acts: Vec<Act>, missing: Act) -> Vec<Act> {
@@ -92,4 +93,52 @@ pub(crate) fn user_steps(
         steps.retain(|step| matches!(step, UserStep::Set(..)));
         steps
     })
+}
+
+/// The import continues the stream on a promoted replica, although the copy has later changes.
+pub(crate) fn survives_failover() -> Option<bool> {
+    is_on("copy-ahead-of-promoted").then_some(true)
+}
+
+/// The stream of a master changes the keys of slots that belong to another master.
+pub(crate) fn may_change() -> Option<bool> {
+    is_on("foreign-slot-changed").then_some(true)
+}
+
+/// `FLUSHALL` on one master deletes the keys of all masters.
+pub(crate) fn flushes() -> Option<bool> {
+    is_on("flush-of-all-slots").then_some(true)
+}
+
+/// A master continues from its position although it has gained slots: only its first slot names the position.
+pub(crate) fn position_name(slots: &Slots) -> Option<String> {
+    is_on("position-of-other-slots")
+        .then(|| slots.to_string().chars().take_while(char::is_ascii_digit).collect())
+}
+
+/// Positions stay stored after their slots have changed.
+pub(crate) fn outdated_positions() -> Option<Vec<String>> {
+    is_on("outdated-position-kept").then(Vec::new)
+}
+
+/// The import goes on without some slots. `is_silent` means that their master does not answer.
+pub(crate) fn check_covered(is_silent: bool) -> Option<Result<(), LayoutFlaw>> {
+    is_on(if is_silent { "silent-master-skipped" } else { "uncovered-slots-ignored" }).then_some(Ok(()))
+}
+
+/// The cutover happens while a slot is moving.
+pub(crate) fn check_settled() -> Option<Result<(), LayoutFlaw>> {
+    is_on("moving-slot-ignored").then_some(Ok(()))
+}
+
+/// The cutover leaves a node open that does not answer.
+pub(crate) fn check_reachable() -> Option<Result<(), LayoutFlaw>> {
+    is_on("silent-node-skipped").then_some(Ok(()))
+}
+
+/// The cutover does not notice that slots have moved, or that a replica was promoted.
+pub(crate) fn is_unchanged(before: &SourceNode, now: &SourceNode) -> Option<bool> {
+    let has_same_role = before.is_master == now.is_master;
+    let is_missed = is_on(if has_same_role { "moved-slots-unnoticed" } else { "failover-unnoticed" });
+    is_missed.then_some(true)
 }

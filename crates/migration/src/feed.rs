@@ -36,11 +36,20 @@ pub(crate) fn end(answer: Frame) -> anyhow::Result<Position> {
 
 /// The command that asks for the changes after this position. `wait_ms` is how long the cluster blocks if
 /// there are none.
-pub(crate) fn question((index, number): Position, wait_ms: Option<&str>) -> Vec<String> {
+pub(crate) fn question(position: Position, wait_ms: Option<&str>) -> Vec<String> {
+    question_about(&Vec::from_iter(0..DATABASES as u8), position, wait_ms)
+}
+
+/// Like [`question`], for some databases.
+pub(crate) fn question_about(
+    databases: &[u8],
+    (index, number): Position,
+    wait_ms: Option<&str>,
+) -> Vec<String> {
     let mut words = ["XREAD", "COUNT", &CHANGES_MAX.to_string()].map(str::to_owned).to_vec();
     words.extend(wait_ms.into_iter().flat_map(|ms| ["BLOCK", ms]).chain(["STREAMS"]).map(str::to_owned));
-    words.extend((0..DATABASES as u8).map(feed));
-    words.extend((0..DATABASES).map(|_| format!("{index}-{number}")));
+    words.extend(databases.iter().copied().map(feed));
+    words.extend(databases.iter().map(|_| format!("{index}-{number}")));
     words
 }
 

@@ -7,9 +7,11 @@
 //! |---|---|
 //! | `live_migration`, `status`, `preflight` | the commands and their messages, `--status` and `--check` |
 //! | `executor`, `copying`, `catching_up`, `closing`, `migrate_back` | perform each step of a run |
-//! | `source`, `source_control`, `sentinels` | query the source, close and open it, and redirect its Sentinels |
+//! | `topology`, `share` | find the shards of the source, and say which keys each shard has |
+//! | `source`, `source_control`, `source_nodes`, `sentinels` | query the source, close and open it, and redirect its Sentinels |
 //! | `replication_spool`, `stream` | receive and parse the replication stream |
 //! | `scan`, `events` | read the keys and their changes without replication (`--scan`) |
+//! | `copy_once` | copies a source whose changes cannot be followed |
 //! | `load`, `file_summary` | write all keys of a snapshot or file, and summarise the result |
 //! | `follow`, `transaction`, `record`, `recopy` | apply each change exactly once |
 //! | `compare`, `values` | compare both sides before the cutover |
@@ -19,6 +21,7 @@
 mod catching_up;
 mod closing;
 mod compare;
+mod copy_once;
 mod copying;
 mod events;
 mod executor;
@@ -36,11 +39,14 @@ mod replication_spool;
 mod route;
 mod scan;
 mod sentinels;
+mod share;
 mod source;
 mod source_control;
+mod source_nodes;
 mod status;
 mod steps;
 mod stream;
+mod topology;
 mod transaction;
 mod users;
 mod values;
@@ -101,9 +107,14 @@ pub struct ImportArgs {
     /// With --abort, the copy is deleted
     #[arg(long)]
     source_lost: bool,
-    /// With --switch, for a source that cannot pause its writes: confirms that you have stopped all
-    /// applications
-    #[arg(long, requires = "switch", conflicts_with = "source_lost")]
+    /// A node of a Redis Cluster that cannot be reached and will never come back. Without this flag, such a
+    /// node stops the cutover, because it could accept writes later. Can be repeated
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "source_lost")]
+    node_lost: Vec<String>,
+    /// Confirms that you have stopped all applications. With --switch: for a source that cannot pause its
+    /// writes. With --scan alone: copies the source once and compares it, for a source that reports no changes,
+    /// such as Kvrocks
+    #[arg(long, conflicts_with_all = ["source_lost", "abort", "status", "check"])]
     writes_stopped: bool,
     /// With --abort, after a rehearsal: also deletes what applications have written to the cluster since the
     /// cutover
@@ -212,6 +223,7 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
         accepts_differences,
         scans,
         is_stopped,
+        lost: args.node_lost.clone(),
         sentinel,
         exporter: None,
     };
@@ -221,6 +233,10 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
         () if args.status => live.status(),
         () if args.switch => live.run(Command::Switch { source_is_lost }),
         () if args.abort => live.run(Command::Abort { source_is_lost, discards_writes }),
+        () if is_stopped && args.scan && !args.users => live.copy_once(),
+        () if is_stopped => {
+            Err(Failed::not_executed("--writes-stopped needs --switch, or --scan without --users"))
+        }
         () if source_is_lost => Err(Failed::not_executed("--source-lost needs --switch or --abort")),
         () => live.run(Command::Import),
     }
@@ -247,6 +263,7 @@ pub(super) fn give_back(
         // The source may be a managed service, which allows no replica.
         scans: true,
         is_stopped: false,
+        lost: Vec::new(),
         sentinel: sentinel.map(|sentinel| connecting.sentinel(sentinel)).transpose()?,
         exporter,
     };

@@ -7,9 +7,8 @@ use anyhow::{Context as _, bail};
 use quorate_basis::progress::Progress;
 
 use super::compare::Comparison;
-use super::events::silent_changes;
 use super::executor::Executor;
-use super::follow::Follower;
+use super::follow::{Follower, step_all};
 use super::scan::copy_libraries;
 use super::source::Questions;
 use super::source_control::PAUSE;
@@ -20,46 +19,51 @@ use crate::complain;
 /// than the cluster applies in `NEAR_TIME`.
 const NEAR_BYTES: u64 = 64 << 10;
 const NEAR_TIME: Duration = Duration::from_millis(500);
+/// How often one master of a Redis Cluster is asked whether slots have moved.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// How long the lag of the cluster may fail to shrink before the cutover gives up.
 const STALLED_MAX: Duration = Duration::from_secs(60);
 
 impl Executor<'_> {
     /// Compares all keys while applications use the source.
     pub(super) fn compare(&mut self) -> anyhow::Result<()> {
-        if self.live.scans {
-            let mut questions = Questions::open(&self.live.source)?;
-            self.silent = silent_changes(&mut questions)?;
-            // No notification reports changes of function libraries.
-            copy_libraries(&mut questions, self.writer)?;
+        // The comparison can take hours, so a node that would stop the cutover is reported before it.
+        self.nodes()?.topology.check_reachable(&self.live.lost)?;
+        self.silent = self.silent_changes()?;
+        if self.misses_functions() {
+            // If the masters differ, the first one wins.
+            for shard in self.nodes()?.topology.shards()?.iter().rev() {
+                copy_libraries(&mut Questions::open(shard)?, self.writer)?;
+            }
         }
-        let follower = self.follower.as_mut().context("nothing was copied")?;
-        come_near(follower)?;
-        let mut comparison = Comparison::new(&self.live.source, self.writer)?;
-        comparison.begin(follower)?;
+        come_near(&mut self.followers)?;
+        let mut comparison = Comparison::new(&self.followers, self.writer)?;
+        comparison.begin(&mut self.followers)?;
         if self.live.accepts(&comparison)?
             && let Some(differences) = comparison.differences()
         {
             complain(&format!("{differences}. The cluster takes over without them"));
         }
-        come_near(follower)?;
+        come_near(&mut self.followers)?;
         self.comparison = Some(comparison);
         Ok(())
     }
 
     pub(super) fn catch_up(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + PAUSE / 2;
-        let follower = self.follower.as_mut().context("nothing was copied")?;
-        while follower.position() < self.end {
-            if Instant::now() > deadline {
-                bail!("the last changes did not arrive in time");
+        for (follower, end) in self.followers.iter_mut().zip(&self.ends) {
+            while follower.position() < *end {
+                if Instant::now() > deadline {
+                    bail!("the last changes did not arrive in time");
+                }
+                follower.step()?;
             }
-            follower.step()?;
+        }
+        if let Some(scope) = self.users {
+            update_users(&self.old()?.source, self.writer, scope)?;
         }
         let comparison = self.comparison.as_mut().context("nothing was compared")?;
-        comparison.finish(follower)?;
-        if let Some(scope) = self.users {
-            update_users(&self.live.source, self.writer, scope)?;
-        }
+        comparison.finish(&mut self.followers)?;
         if self.live.accepts(comparison)? {
             return Ok(());
         }
@@ -80,26 +84,40 @@ impl Executor<'_> {
             "everything is copied, and changes follow. When the applications are ready for the cutover, run \
              `quorate import {source} --switch`"
         ));
-        let follower = self.follower.as_mut().context("nothing was copied")?;
         let mut progress = Progress::new("following".to_owned(), &|_| {});
+        let (mut turn, mut checked) = (0, Instant::now());
         loop {
-            follower.step()?;
-            let text = format!("following {}: {} changes", self.live.source, follower.changes);
-            progress.step(&text, Some((follower.position(), follower.position() + follower.behind())));
+            step_all(&mut self.followers)?;
+            // No stream shows that an empty slot has moved, or that a silent master was replaced.
+            if checked.elapsed() >= CHECK_EVERY {
+                self.nodes()?.check_one_shard(turn)?;
+                (turn, checked) = (turn + 1, Instant::now());
+            }
+            let changes: u64 = self.followers.iter().map(|follower| follower.changes).sum();
+            let (position, behind) = progress_of(&self.followers);
+            progress.step(
+                &format!("following {}: {changes} changes", self.live.source),
+                Some((position, position + behind)),
+            );
         }
     }
 }
 
+/// The bytes of all streams that the cluster has, and the bytes that it does not have yet.
+fn progress_of(followers: &[Follower<'_>]) -> (u64, u64) {
+    (followers.iter().map(Follower::position).sum(), followers.iter().map(Follower::behind).sum())
+}
+
 /// Applies changes until the remaining lag is small enough for the pause of the cutover.
-fn come_near(follower: &mut Follower<'_>) -> anyhow::Result<()> {
+fn come_near(followers: &mut [Follower<'_>]) -> anyhow::Result<()> {
     let (mut least, mut since) = (u64::MAX, Instant::now());
     loop {
-        let (begun, before) = (Instant::now(), follower.position());
-        while follower.behind() > NEAR_BYTES && begun.elapsed() < NEAR_TIME {
-            follower.step()?;
+        let (begun, (before, _)) = (Instant::now(), progress_of(followers));
+        while progress_of(followers).1 > NEAR_BYTES && begun.elapsed() < NEAR_TIME {
+            step_all(followers)?;
         }
-        let behind = follower.behind();
-        if behind <= NEAR_BYTES.max(follower.position() - before) {
+        let (position, behind) = progress_of(followers);
+        if behind <= NEAR_BYTES.max(position - before) {
             return Ok(());
         }
         if behind < least {

@@ -17,9 +17,9 @@ use quorate_basis::progress::Progress;
 use quorate_resp::Frame;
 
 use super::follow::{Follower, Touched, databases_in};
-use super::source::{Questions, Source};
+use super::source::Questions;
 use super::values::{are_equal, has_groups, parts};
-use super::writer::{ClusterScan, Writer};
+use super::writer::Writer;
 use crate::keys::{self, Name, PIECE_BYTES, Scan, Value};
 use large::Large;
 
@@ -28,6 +28,8 @@ const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
 /// How long the last comparison may take, which runs while writes are paused.
 const LAST_MAX: Duration = Duration::from_millis(300);
+/// Further rounds are compared while they take longer than this, and each takes half as long as the one before.
+const LAST_AIM: Duration = Duration::from_millis(30);
 /// The most rounds of comparing the changed keys. The rounds end earlier if a round takes less than
 /// [`LAST_MAX`].
 const ROUNDS_MAX: usize = 50;
@@ -37,47 +39,47 @@ const DEADLINE_MS: u64 = 1_000;
 /// The most key names in a message.
 const NAMES_SHOWN: usize = 5;
 
-/// The state of a comparison between the source and the cluster.
+/// The state of a comparison between the source and the cluster. Its methods take a follower for each shard,
+/// always in the same order.
 pub(super) struct Comparison<'a> {
-    old: Questions,
     writer: &'a Writer,
-    /// The average size of the latest values: an estimate for sources that do not report sizes.
-    usual_bytes: u64,
-    compared: u64,
-    /// The number of keys that were different, and became equal when they were copied again.
-    pub(super) repaired: u64,
-    /// Keys that still differ after they were copied again.
-    different: BTreeSet<Name>,
-    /// With `--scan`: the streams that have consumer groups. No notification reports what consumers read and
-    /// acknowledge, so these keys are always compared again.
-    silent: BTreeSet<Name>,
+    shards: Vec<ShardComparison<'a>>,
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(source: &Source, writer: &'a Writer) -> anyhow::Result<Self> {
-        let (old, different, silent) = (Questions::open(source)?, BTreeSet::new(), BTreeSet::new());
-        Ok(Self { old, writer, usual_bytes: 0, compared: 0, repaired: 0, different, silent })
+    pub(super) fn new(followers: &[Follower<'_>], writer: &'a Writer) -> anyhow::Result<Self> {
+        let of_shard = |follower: &Follower<'_>| {
+            let (old, different, silent) =
+                (Questions::open(&follower.source)?, BTreeSet::new(), BTreeSet::new());
+            Ok(ShardComparison { old, writer, usual_bytes: 0, compared: 0, different, silent })
+        };
+        Ok(Self { writer, shards: followers.iter().map(of_shard).collect::<anyhow::Result<_>>()? })
     }
 
     /// Compares everything, and returns when few keys are left for [`Self::finish`].
-    pub(super) fn begin(&mut self, follower: &mut Follower<'_>) -> anyhow::Result<()> {
+    pub(super) fn begin(&mut self, followers: &mut [Follower<'_>]) -> anyhow::Result<()> {
         let mut progress = Progress::new("comparing".to_owned(), &|_| {});
-        follower.changed = Some(Changed::default());
+        followers.iter_mut().for_each(|follower| follower.changed = Some(Changed::default()));
         loop {
-            for database in databases_in(follower.record.databases) {
-                self.compare_database(database, follower, &mut progress)?;
+            for database in databases_in(followers.iter().fold(0, |all, it| all | it.record.databases)) {
+                self.compare_database(database, followers, &mut progress)?;
             }
             // After `SWAPDB`, keys may have moved into a database that was already compared, so start again.
-            if !follower.changed.as_mut().is_some_and(|changed| std::mem::take(&mut changed.is_swapped)) {
+            let mut changed = followers.iter_mut().filter_map(|follower| follower.changed.as_mut());
+            if !changed.any(|changed| std::mem::take(&mut changed.is_swapped)) {
                 break;
             }
         }
+        let mut before = Duration::MAX;
         for _ in 0..ROUNDS_MAX {
             let begun = Instant::now();
-            self.finish(follower)?;
-            if begun.elapsed() < LAST_MAX {
+            self.finish(followers)?;
+            // A round compares what has changed during the round before, so the rounds get shorter.
+            let took = begun.elapsed();
+            if took < LAST_MAX && (took < LAST_AIM || took > before / 2) {
                 return Ok(());
             }
+            before = took;
         }
         bail!(
             "too many keys are changing to compare the two sides in a short pause. Try again when there are \
@@ -86,49 +88,101 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares the keys that have changed since their last comparison.
-    pub(super) fn finish(&mut self, follower: &mut Follower<'_>) -> anyhow::Result<()> {
-        let mut changed = follower.changed.as_mut().map(Changed::take).unwrap_or_default();
-        changed.extend(std::mem::take(&mut self.silent));
-        self.compare(&changed.into_iter().collect::<Vec<_>>(), follower)
+    pub(super) fn finish(&mut self, followers: &mut [Follower<'_>]) -> anyhow::Result<()> {
+        for (shard, follower) in self.shards.iter_mut().zip(followers) {
+            // Otherwise the stream of a shard without changed keys would never be read.
+            follower.step_within(Duration::ZERO)?;
+            let mut changed = follower.changed.as_mut().map(Changed::take).unwrap_or_default();
+            changed.extend(std::mem::take(&mut shard.silent));
+            shard.compare(&changed.into_iter().collect::<Vec<_>>(), follower)?;
+        }
+        Ok(())
     }
 
     /// Describes the keys that differ. `None` if there are none.
     pub(super) fn differences(&self) -> Option<String> {
-        let count = self.different.len();
-        let names: Vec<String> = self
-            .different
-            .iter()
-            .take(NAMES_SHOWN)
-            .map(|(database, name)| format!("{} (database {database})", name.escape_ascii()))
-            .collect();
-        let more = if count > names.len() { ", …" } else { "" };
-        let keys = if count == 1 { "1 key differs".to_owned() } else { format!("{count} keys differ") };
-        (count > 0).then(|| format!("{keys}: {}{more}", names.join(", ")))
+        described(&self.shards.iter().flat_map(|shard| &shard.different).collect::<Vec<_>>())
     }
 
     fn compare_database(
         &mut self,
         database: u8,
-        follower: &mut Follower<'_>,
+        followers: &mut [Follower<'_>],
         progress: &mut Progress<'_>,
     ) -> anyhow::Result<()> {
-        if !self.old.has_database(database)? {
-            return Ok(());
-        }
-        let mut scan = Scan::new(database);
-        while let Some(question) = scan.question() {
-            let names = scan.names(self.old.ask_all(&question)?)?;
-            self.compare(&names, follower)?;
-            progress.step(&format!("comparing database {database}: {} keys", self.compared), None);
+        let mut holders = Vec::new();
+        for place in 0..self.shards.len() {
+            if !self.shards[place].old.has_database(database)? {
+                continue;
+            }
+            holders.push(place);
+            let mut scan = Scan::new(database);
+            while let Some(question) = scan.question() {
+                let shard = &mut self.shards[place];
+                let (own, strays): (Vec<Name>, Vec<Name>) = scan
+                    .names(shard.old.ask_all(&question)?)?
+                    .into_iter()
+                    .partition(|(database, key)| shard.old.source.share.has(*database, key));
+                // No client can read a key in a slot of another master, but it is not dropped in silence.
+                shard.different.extend(strays);
+                shard.compare(&own, &mut followers[place])?;
+                keep_up(followers)?;
+                let compared: u64 = self.shards.iter().map(|shard| shard.compared).sum();
+                progress.step(&format!("comparing database {database}: {compared} keys"), None);
+            }
         }
         // Find the keys that only the cluster has. All other keys were compared above, or have changed since.
         let mut scan = self.writer.scan(database);
-        while let Some(names) = only_in_cluster(&mut scan, self.writer, &mut self.old)? {
-            self.compare(&names, follower)?;
+        while !holders.is_empty()
+            && let Some(names) = self.writer.names(&mut scan)?
+        {
+            for place in &holders {
+                let shard = &mut self.shards[*place];
+                let names = only_in_cluster(&names, &mut shard.old)?;
+                shard.compare(&names, &mut followers[*place])?;
+            }
+            keep_up(followers)?;
         }
         Ok(())
     }
+}
 
+/// Lets the other shards follow their streams while one shard is compared.
+fn keep_up(followers: &mut [Follower<'_>]) -> anyhow::Result<()> {
+    if followers.len() > 1 {
+        for follower in followers {
+            follower.step_within(Duration::ZERO)?;
+        }
+    }
+    Ok(())
+}
+
+/// Names some keys that differ. `None` if there are none.
+pub(super) fn described(different: &[&Name]) -> Option<String> {
+    let count = different.len();
+    let names = different.iter().take(NAMES_SHOWN);
+    let names: Vec<String> =
+        names.map(|(database, name)| format!("{} (database {database})", name.escape_ascii())).collect();
+    let more = if count > names.len() { ", …" } else { "" };
+    let keys = if count == 1 { "1 key differs".to_owned() } else { format!("{count} keys differ") };
+    (count > 0).then(|| format!("{keys}: {}{more}", names.join(", ")))
+}
+
+/// The state of the comparison of one shard.
+struct ShardComparison<'a> {
+    old: Questions,
+    writer: &'a Writer,
+    /// The average size of the latest values: an estimate for sources that do not report sizes.
+    usual_bytes: u64,
+    compared: u64,
+    /// Keys that still differ after they were copied again.
+    different: BTreeSet<Name>,
+    /// With `--scan`: the streams that have consumer groups. No notification reports what consumers read and
+    /// acknowledge, so these keys are always compared again.
+    silent: BTreeSet<Name>,
+}
+
+impl ShardComparison<'_> {
     /// Compares keys, and copies again those that differ. Keys can differ because, in some commands, the
     /// cluster rounds numbers differently from the source.
     fn compare(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<()> {
@@ -136,10 +190,8 @@ impl<'a> Comparison<'a> {
             follower.keep_sessions()?;
             let mut different = self.different(names, follower)?;
             if !different.is_empty() {
-                let count = different.len();
                 follower.read_again(different.clone(), (follower.record.to, follower.selected))?;
                 different = self.different(&different, follower)?;
-                self.repaired += (count - different.len()) as u64;
             }
             for name in names {
                 self.different.remove(name);
@@ -205,22 +257,9 @@ impl<'a> Comparison<'a> {
         self.usual_bytes = (bytes / names.len()) as u64;
         let offsets = follower.offsets(&old);
         follow_until(end, follower)?;
-        let is_small =
-            |value: &Option<Value>| value.as_ref().is_none_or(|it| it.payload.len() <= PIECE_BYTES);
-        let questions =
-            keys::read(names.iter().zip(&old.keys).filter(|(_, value)| is_small(value)).map(|it| it.0));
-        let new = keys::values(&questions, self.writer.send_elsewhere(&questions)?)?;
-        let (mut new, mut different) = (new.into_iter(), Vec::new());
-        for ((name, value), offset) in names.iter().zip(&old.keys).zip(offsets) {
-            let is_equal = match value {
-                Some(value) if value.payload.len() > PIECE_BYTES => self.has(name, value)?,
-                value => match new.next() {
-                    Some(Ok(new)) => is_same(value.as_ref(), new.as_ref(), old.now_ms),
-                    // The cluster's value is too large to read, so it differs from the small value of the
-                    // source.
-                    Some(Err(_)) | None => false,
-                },
-            };
+        let (equal, mut different) =
+            (equal_in_cluster(self.writer, names, &old.keys, old.now_ms)?, Vec::new());
+        for (((name, value), offset), is_equal) in names.iter().zip(&old.keys).zip(offsets).zip(equal) {
             if follower.events.is_some() && value.as_ref().is_some_and(|value| has_groups(&value.payload)) {
                 self.silent.insert(name.clone());
             }
@@ -232,21 +271,41 @@ impl<'a> Comparison<'a> {
         }
         Ok(different)
     }
+}
 
-    /// Whether the cluster has this large value, which is compared in parts.
-    fn has(&self, (database, name): &Name, value: &Value) -> anyhow::Result<bool> {
-        let Some(parts) = parts(name, &value.payload) else { return Ok(false) };
-        self.writer.select(*database)?;
-        let due = self.writer.send(&[[&b"PEXPIRETIME"[..], name].to_vec()])?;
-        let due_ms =
-            if let [Frame::Integer(due_ms)] = due[..] { u64::try_from(due_ms).unwrap_or(0) } else { 0 };
-        let mut is_equal = has_same_deadline(value.due_ms, due_ms);
-        for (questions, answers) in parts {
-            is_equal = is_equal && self.writer.send(&questions)? == answers;
-        }
-        self.writer.select(self.writer.home())?;
-        Ok(is_equal)
+/// For each key, whether the cluster has the value `values` that the source had at its time `now_ms`.
+pub(super) fn equal_in_cluster(
+    writer: &Writer,
+    names: &[Name],
+    values: &[Option<Value>],
+    now_ms: u64,
+) -> anyhow::Result<Vec<bool>> {
+    let is_small = |value: &Option<Value>| value.as_ref().is_none_or(|it| it.payload.len() <= PIECE_BYTES);
+    let questions = keys::read(names.iter().zip(values).filter(|(_, value)| is_small(value)).map(|it| it.0));
+    let mut new = keys::values(&questions, writer.send_elsewhere(&questions)?)?.into_iter();
+    let is_equal = |(name, value): (&Name, &Option<Value>)| match value {
+        Some(value) if value.payload.len() > PIECE_BYTES => has_large(writer, name, value),
+        value => Ok(match new.next() {
+            Some(Ok(new)) => is_same(value.as_ref(), new.as_ref(), now_ms),
+            // The cluster's value is too large to read, so it differs from the small value of the source.
+            Some(Err(_)) | None => false,
+        }),
+    };
+    names.iter().zip(values).map(is_equal).collect()
+}
+
+/// Whether the cluster has this large value, which is compared in parts.
+fn has_large(writer: &Writer, (database, name): &Name, value: &Value) -> anyhow::Result<bool> {
+    let Some(parts) = parts(name, &value.payload) else { return Ok(false) };
+    writer.select(*database)?;
+    let due = writer.send(&[[&b"PEXPIRETIME"[..], name].to_vec()])?;
+    let due_ms = if let [Frame::Integer(due_ms)] = due[..] { u64::try_from(due_ms).unwrap_or(0) } else { 0 };
+    let mut is_equal = has_same_deadline(value.due_ms, due_ms);
+    for (questions, answers) in parts {
+        is_equal = is_equal && writer.send(&questions)? == answers;
     }
+    writer.select(writer.home())?;
+    Ok(is_equal)
 }
 
 /// Waits until the cluster has everything up to this position.
@@ -257,17 +316,16 @@ fn follow_until(end: u64, follower: &mut Follower<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Continues a scan of the cluster, and returns the keys that the source does not have. `None` at the end.
-pub(super) fn only_in_cluster(
-    scan: &mut ClusterScan,
-    writer: &Writer,
-    old: &mut Questions,
-) -> anyhow::Result<Option<Vec<Name>>> {
-    let Some(mut names) = writer.names(scan)? else { return Ok(None) };
+/// The keys of the cluster among `names` that belong to this shard, but that the shard does not have.
+pub(super) fn only_in_cluster(names: &[Name], old: &mut Questions) -> anyhow::Result<Vec<Name>> {
+    let mut names = old.source.share.own(names);
+    if names.is_empty() {
+        return Ok(names);
+    }
     let questions = keys::about(&names, &["EXISTS"]);
     let mut answers = keys::answers(&questions, old.ask_all(&questions)?)?.into_iter();
     names.retain(|_| answers.next() == Some(Frame::Integer(0)));
-    Ok(Some(names))
+    Ok(names)
 }
 
 /// Whether two deadlines are equal within [`DEADLINE_MS`]. 0 means no deadline.

@@ -15,152 +15,184 @@ use super::compare::{Comparison, only_in_cluster};
 use super::events::{Events, HISTORY};
 use super::executor::Executor;
 use super::follow::{Follower, bit, databases_in};
+use super::live_migration::LiveMigration;
 use super::load::{self, Items};
 use super::record::{PART, Record};
 use super::replication_spool::{Begins, ReplicationSpool, Snapshot};
-use super::scan::all_keys;
-use super::source::Questions;
+use super::scan::{Reading, all_keys};
+use super::share::Share;
+use super::source::{Questions, Source};
+use super::topology::try_at_once;
 use super::users::{SourceUsers, copy_users};
 use crate::{complain, print};
 
-/// A replication stream whose full copy is not loaded yet. Its changes are already being spooled.
+/// The replication stream of a shard whose full copy is not loaded yet. Its changes are already being spooled.
 pub(super) struct Stream {
+    source: Source,
     inflow: Arc<ReplicationSpool>,
     events: Option<Events>,
     history: String,
     offset: u64,
 }
 
+/// What a shard sends.
+enum Received {
+    Everything(Stream),
+    /// The changes after this record.
+    Changes(Arc<ReplicationSpool>, Option<Events>, Record),
+}
+
+/// Asks a shard for all its data.
+fn everything(source: &Source, live: &LiveMigration<'_>) -> anyhow::Result<Stream> {
+    match changes(source, live, None)? {
+        Received::Everything(stream) => Ok(stream),
+        Received::Changes(..) => bail!("{source} goes on with a stream that has not begun"),
+    }
+}
+
+/// Asks a shard for its changes after `record`. The shard sends everything if it no longer has these changes.
+fn changes(source: &Source, live: &LiveMigration<'_>, record: Option<&Record>) -> anyhow::Result<Received> {
+    let everything = |inflow, events, history, offset| {
+        Ok(Received::Everything(Stream { source: source.clone(), inflow, events, history, offset }))
+    };
+    if live.scans {
+        let (events, inflow) = Events::begin(source, &live.spool)?;
+        let Some(record) = record.filter(|record| record.id == HISTORY) else {
+            return everything(inflow, Some(events), HISTORY.to_owned(), 0);
+        };
+        let record = Record { from: 0, database: 0, to: 0, ahead: 0, ..record.clone() };
+        return Ok(Received::Changes(inflow, Some(events), record));
+    }
+    let after = record.map(|record| (&*record.id, record.from));
+    let (inflow, begins) = ReplicationSpool::begin(source, after, &live.spool)?;
+    let record = match (begins, record) {
+        (Begins::Anew { id, offset }, _) => return everything(inflow, None, id, offset),
+        (Begins::GoesOn { id: None }, Some(record)) => Some(record.clone()),
+        (Begins::GoesOn { id: Some(id) }, Some(record)) => renamed(source, record, id)?,
+        (Begins::GoesOn { .. }, None) => bail!("{source} goes on with a stream that has not begun"),
+    };
+    match record {
+        Some(record) => Ok(Received::Changes(inflow, None, record)),
+        None => changes(source, live, None),
+    }
+}
+
+/// The record for a stream that continues under another replication id, after a failover of the source. `None`
+/// if the cluster has changes that the promoted server never received.
+fn renamed(source: &Source, record: &Record, id: String) -> anyhow::Result<Option<Record>> {
+    let info = Questions::open(source)?.info("replication")?;
+    // `second_repl_offset` is the first position that the previous master and the promoted server do not share.
+    let shared = info.number("second_repl_offset").checked_sub(1);
+    let has_all = id == record.id || shared.is_some_and(|shared| record.progress().survives_failover(shared));
+    Ok(has_all.then(|| Record { id, ..record.clone() }))
+}
+
 impl<'a> Executor<'a> {
     /// Asks the source for all its data before the migration begins. So if the source refuses, no database of
     /// the cluster has been emptied or closed to the writes of applications.
-    pub(super) fn ask_for_everything(&self) -> anyhow::Result<Stream> {
-        let live = self.live;
+    pub(super) fn ask_for_everything(&self) -> anyhow::Result<Vec<Stream>> {
+        let (live, shards) = (self.live, self.nodes()?.topology.settled_shards()?);
         if live.copies_users {
-            SourceUsers::read(&live.source)?;
+            SourceUsers::read(&shards[0])?;
         }
-        if live.scans {
-            let (events, inflow) = Events::begin(&live.source, &live.spool)?;
-            return Ok(Stream { inflow, events: Some(events), history: HISTORY.to_owned(), offset: 0 });
-        }
-        match ReplicationSpool::begin(&live.source, None, &live.spool)? {
-            (inflow, Begins::Anew { id, offset }) => Ok(Stream { inflow, events: None, history: id, offset }),
-            (_, Begins::GoesOn { .. }) => bail!("{} goes on with a stream that has not begun", live.source),
-        }
+        try_at_once(shards, |shard| everything(shard, live))
     }
 
-    /// Asks the source for its changes since the copy. Returns whether the source still has them.
+    /// Asks each shard for its changes since the copy. Returns whether all shards still have them. Only the
+    /// other shards are copied again.
     pub(super) fn receive(&mut self, has_copy: bool) -> anyhow::Result<bool> {
-        let live = self.live;
+        let (live, shards) = (self.live, self.nodes()?.topology.settled_shards()?.to_vec());
         self.writer.enrol(&self.membership())?;
-        self.users = copy_users(live, self.writer)?;
+        self.users = copy_users(live, &shards[0], self.writer)?;
+        self.writer.delete_outdated_records(&shards)?;
         // This run has begun the migration, and has already asked for the data.
-        if self.stream.is_some() {
+        if !self.streams.is_empty() {
             return Ok(false);
         }
-        let record = self.writer.record()?.filter(|_| has_copy);
-        if live.scans {
-            return self.receive_events(record);
-        }
-        let mut known = record;
-        loop {
-            let after = known.as_ref().map(|record: &Record| (&*record.id, record.from));
-            let (inflow, begins) = ReplicationSpool::begin(&live.source, after, &live.spool)?;
-            let record = match (begins, known.take()) {
-                (Begins::Anew { id, offset }, _) => {
-                    self.stream = Some(Stream { inflow, events: None, history: id, offset });
-                    return Ok(false);
-                }
-                (Begins::GoesOn { id: None }, Some(record)) => Some(record),
-                (Begins::GoesOn { id: Some(id) }, Some(record)) => self.renamed(&record, id)?,
-                (Begins::GoesOn { .. }, None) => {
-                    bail!("{} goes on with a stream that has not begun", live.source)
-                }
-            };
-            if let Some(record) = record {
-                self.writer.begin_record(&record)?;
-                self.delete_parts(record.databases)?;
-                let mut follower = Follower::new(&live.source, self.writer, (inflow, None), record);
-                if follower.resume()? {
-                    self.follower = Some(follower);
-                    return Ok(true);
+        let record = |shard: Source| Ok((self.writer.record(&shard.share)?.filter(|_| has_copy), shard));
+        let known = shards.into_iter().map(record).collect::<anyhow::Result<Vec<_>>>()?;
+        let received = try_at_once(&known, |(record, shard)| changes(shard, live, record.as_ref()))?;
+        for ((_, shard), received) in known.into_iter().zip(received) {
+            match received {
+                Received::Everything(stream) => self.streams.push(stream),
+                Received::Changes(inflow, events, record) => {
+                    let mut follower = self.follower(shard, (inflow, events), record)?;
+                    match follower.resume()? {
+                        true => self.followers.push(follower),
+                        false => self.streams.push(everything(&follower.source, live)?),
+                    }
                 }
             }
         }
+        // No notification has reported the keys that have changed during the interruption.
+        if live.scans && !self.followers.is_empty() {
+            self.check_keys_of(&self.followers.iter().map(|it| it.source.clone()).collect::<Vec<_>>())?;
+            Comparison::new(&self.followers, self.writer)?.begin(&mut self.followers)?;
+        }
+        Ok(self.streams.is_empty())
     }
 
-    /// Subscribes to keyspace notifications. After an interruption, a comparison finds the keys that have
-    /// changed meanwhile.
-    fn receive_events(&mut self, record: Option<Record>) -> anyhow::Result<bool> {
-        let (events, inflow) = Events::begin(&self.live.source, &self.live.spool)?;
-        let Some(record) = record.filter(|record| record.id == HISTORY) else {
-            let history = HISTORY.to_owned();
-            self.stream = Some(Stream { inflow, events: Some(events), history, offset: 0 });
-            return Ok(false);
-        };
-        let record = Record { from: 0, database: 0, to: 0, ahead: 0, ..record };
-        self.writer.begin_record(&record)?;
-        self.delete_parts(record.databases)?;
-        let mut follower = Follower::new(&self.live.source, self.writer, (inflow, Some(events)), record);
-        Comparison::new(&self.live.source, self.writer)?.begin(&mut follower)?;
-        self.follower = Some(follower);
-        Ok(true)
-    }
-
-    /// The record for a stream that continues under another replication id, after a failover of the source.
-    /// `None` if the cluster has changes that the promoted server never received.
-    fn renamed(&self, record: &Record, id: String) -> anyhow::Result<Option<Record>> {
-        let info = Questions::open(&self.live.source)?.info("replication")?;
-        // `second_repl_offset` is the first position that the previous master and the promoted server do not
-        // share.
-        let has_all = id == record.id || record.to.max(record.ahead) < info.number("second_repl_offset");
-        Ok(has_all.then(|| Record { id, ..record.clone() }))
-    }
-
-    /// Copies all keys. The keys of an earlier copy stay until they are replaced, because that copy may be
-    /// all that is left of the data.
+    /// Copies all keys of the shards that need it. The keys of an earlier copy stay until they are replaced,
+    /// because that copy may be all that is left of the data.
     pub(super) fn copy(&mut self) -> anyhow::Result<()> {
-        let Stream { inflow, events, history, offset } = self.stream.take().context("no stream has begun")?;
-        let items: Items = match events {
-            Some(_) => all_keys(&self.live.source)?,
-            None => load::items_of(Snapshot { inflow: Arc::clone(&inflow), position: 0 }),
-        };
-        self.add_used_databases()?;
-        let items = only_in(self.databases(), items);
-        let mut progress = Progress::new(format!("copying {}", self.live.source), &complain);
-        let (found, ended) =
-            load::load(items, self.live.groups, Some(self.membership()), true, &mut |done| {
-                progress.at(done, 0);
-            });
-        drop(progress);
-        ended.context("the copy is incomplete; run the same command again")?;
-        print(format!("copied {found}"))?;
-        // Opens new sessions. The earlier sessions may have expired during the copy, or the cluster may have
-        // closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
-        self.writer.enrol(&self.membership())?;
-        let databases = self.databases();
-        let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };
-        self.writer.begin_record(&record)?;
-        self.delete_parts(databases)?;
-        self.follower = Some(Follower::new(&self.live.source, self.writer, (inflow, events), record));
+        self.copied_from = self.followers.len();
+        let is_alone = self.streams.len() + self.followers.len() == 1;
+        for Stream { source, inflow, events, history, offset } in std::mem::take(&mut self.streams) {
+            let items: Items = match events {
+                Some(_) => all_keys(&source, Reading::Together)?,
+                None => load::items_of(Snapshot { inflow: Arc::clone(&inflow), position: 0 }),
+            };
+            self.add_used_databases()?;
+            let items = only_in(self.databases(), only_of(source.share.clone(), items));
+            let mut progress = Progress::new(format!("copying {source}"), &complain);
+            let (found, ended) =
+                load::load(items, self.live.groups, Some(self.membership()), true, &mut |done| {
+                    progress.at(done, 0);
+                });
+            drop(progress);
+            ended.context("the copy is incomplete; run the same command again")?;
+            print(if is_alone { format!("copied {found}") } else { format!("{source}: copied {found}") })?;
+            // Opens new sessions. The earlier sessions may have expired during the copy, or the cluster may have
+            // closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
+            self.writer.enrol(&self.membership())?;
+            let databases = self.databases();
+            let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };
+            let follower = self.follower(source, (inflow, events), record)?;
+            self.followers.push(follower);
+        }
         Ok(())
     }
 
-    /// Deletes the keys of an earlier copy that the source no longer has.
+    /// Deletes the keys of an earlier copy that the shards which were just copied no longer have.
     pub(super) fn delete_rest(&mut self) -> anyhow::Result<()> {
-        let (writer, had_keys) = (self.writer, self.had_keys);
-        let follower = self.follower.as_mut().context("nothing was copied")?;
-        let databases = if had_keys { follower.record.databases } else { 0 };
-        let mut old = Questions::open(&self.live.source)?;
+        let (writer, databases) = (self.writer, if self.had_keys { self.databases() } else { 0 });
+        let open = |follower: &mut Follower<'_>| Questions::open(&follower.source);
+        let followers = &mut self.followers[self.copied_from..];
+        let mut shards = followers.iter_mut().map(open).collect::<anyhow::Result<Vec<_>>>()?;
         for database in databases_in(databases) {
             let mut scan = writer.scan(database);
-            while let Some(names) = only_in_cluster(&mut scan, writer, &mut old)? {
-                if !names.is_empty() {
-                    follower.read_again(names, (follower.record.to, follower.selected))?;
+            while let Some(names) = writer.names(&mut scan)? {
+                for (follower, old) in followers.iter_mut().zip(&mut shards) {
+                    let names = only_in_cluster(&names, old)?;
+                    if !names.is_empty() {
+                        follower.read_again(names, (follower.record.to, follower.selected))?;
+                    }
                 }
             }
         }
         Ok(())
+    }
+
+    /// Stores the record from which a shard is followed.
+    fn follower(
+        &self,
+        shard: Source,
+        changes: (Arc<ReplicationSpool>, Option<Events>),
+        record: Record,
+    ) -> anyhow::Result<Follower<'a>> {
+        self.writer.begin_record(&shard.share, &record)?;
+        self.delete_parts(record.databases)?;
+        Ok(Follower::new(shard, self.writer, changes, record))
     }
 
     /// Deletes the temporary key that remains if an earlier run has ended while it was building a large
@@ -187,5 +219,18 @@ fn only_in(databases: u16, mut items: Items) -> Items {
             bail!("database {} of the source was emptied or filled just as the copy began", key.database);
         }
         Ok(next)
+    })
+}
+
+/// Leaves out the keys that belong to other shards.
+fn only_of(share: Share, mut items: Items) -> Items {
+    Box::new(move || {
+        loop {
+            match items()? {
+                Some((Item::Key(key) | Item::Part { key, .. }, _))
+                    if !share.has(key.database as u8, &key.name) => {}
+                next => return Ok(next),
+            }
+        }
     })
 }

@@ -9,10 +9,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::BytesMut;
+use quorate_keyspace::DATABASES;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
 use super::replication_spool::{ReplicationConnection, ReplicationSpool};
-use super::source::{Questions, Source, text};
+use super::share::Share;
+use super::source::{COPY_ONCE, Questions, Source, text};
 use crate::feed::{self, Change, Position};
 use crate::server_connection::Info;
 
@@ -99,8 +101,9 @@ impl Events {
     /// Fails if the source does not report all kinds of changes.
     fn check(&self, source: &Source) -> anyhow::Result<()> {
         let mut questions = Questions::open(source)?;
+        let probe = source.share.key_like(PROBE);
         let words = |line: &str| {
-            line.split(' ').map(|word| if word == "k" { PROBE } else { word }.to_owned()).collect()
+            line.split(' ').map(|word| if word == "k" { &probe } else { word }.to_owned()).collect()
         };
         let delete = "DEL k";
         let probes: Vec<Vec<String>> =
@@ -117,7 +120,7 @@ impl Events {
         if self.state.lock().probed < 2 * CHANGES.len() {
             bail!(
                 "{source} does not report all changes of keys: set notify-keyspace-events to AE there (for a \
-                 managed service, in its parameter group)"
+                 managed service, in its parameter group). If it has no such setting: {COPY_ONCE}"
             );
         }
         Ok(())
@@ -150,8 +153,10 @@ impl State {
         &self,
         inflow: &Arc<ReplicationSpool>,
         mut old: Questions,
-        mut position: Position,
+        position: Position,
     ) -> anyhow::Result<()> {
+        let mut feeds: Vec<_> =
+            readable_together(&old.source.share).into_iter().map(|databases| (databases, position)).collect();
         // The number of the last call of `arrived`, and the end of the feed after that call.
         let mut awaited = (0, position);
         while Arc::strong_count(inflow) > 1 {
@@ -159,21 +164,26 @@ impl State {
             if answered >= awaited.0 && asked > answered {
                 awaited = (asked, feed::end(old.ask(&feed::question_for_end())?)?);
             }
-            let found = feed::changes(old.ask(&feed::question(position, None))?);
-            let (is_all, mut stream) = (found.is_none(), BytesMut::new());
-            let changes;
-            (changes, position) = found.unwrap_or((Vec::new(), position));
-            for change in &changes {
-                let (database, command) = match change {
-                    Change::Key(name) => (name.0, vec![&b"TOUCH"[..], &name.1]),
-                    Change::Emptied(database) => (*database, vec![&b"FLUSHDB"[..]]),
-                };
-                encode_command(&mut stream, &["SELECT", &database.to_string()]);
-                encode_command(&mut stream, &command);
+            let questions: Vec<_> = feeds
+                .iter()
+                .map(|(databases, position)| feed::question_about(databases, *position, None))
+                .collect();
+            let (mut is_all, mut has_awaited, mut stream) = (true, true, BytesMut::new());
+            for ((_, position), answer) in feeds.iter_mut().zip(old.ask_all(&questions)?) {
+                let Some((changes, next)) = feed::changes(answer) else { continue };
+                (is_all, has_awaited, *position) = (false, has_awaited && next >= awaited.1, next);
+                for change in &changes {
+                    let (database, command) = match change {
+                        Change::Key(name) => (name.0, vec![&b"TOUCH"[..], &name.1]),
+                        Change::Emptied(database) => (*database, vec![&b"FLUSHDB"[..]]),
+                    };
+                    encode_command(&mut stream, &["SELECT", &database.to_string()]);
+                    encode_command(&mut stream, &command);
+                }
             }
             inflow.append(&stream)?;
             let mut counts = self.lock();
-            if is_all || position >= awaited.1 {
+            if has_awaited {
                 counts.answered = counts.answered.max(if is_all { asked } else { awaited.0 });
                 self.changed.notify_all();
             }
@@ -212,7 +222,7 @@ impl State {
                             number.clone_into(&mut database);
                         }
                         encode_command(&mut changes, &[&b"TOUCH"[..], key]);
-                        probed += usize::from(key == PROBE.as_bytes());
+                        probed += usize::from(key.starts_with(PROBE.as_bytes()));
                     }
                     None => has_answer |= is_pong(&frame)?,
                 }
@@ -229,6 +239,16 @@ impl State {
         }
         Ok(())
     }
+}
+
+/// The databases of a group, in sets whose feeds one command can read. In a sharded cluster, a command can use
+/// only one database.
+fn readable_together(share: &Share) -> Vec<Vec<u8>> {
+    let all = 0..DATABASES as u8;
+    if share.is_all() {
+        return vec![all.collect()];
+    }
+    all.filter(|database| share.has_database(*database)).map(|database| vec![database]).collect()
 }
 
 /// The database and the key of a notification.
@@ -256,12 +276,11 @@ fn is_pong(frame: &Frame) -> io::Result<bool> {
     Ok(!parts.first().is_some_and(|kind| ["psubscribe", "pmessage"].contains(&&*text(kind))))
 }
 
-/// How often the source has run commands that cause no notification.
-pub(super) fn silent_changes(questions: &mut Questions) -> anyhow::Result<u64> {
-    let info: Info = questions.info("commandstats")?;
+/// How often a server has run commands that cause no notification, according to its `INFO commandstats`.
+pub(super) fn silent_changes(info: &Info) -> u64 {
     let calls = |name: &&str| {
         let text = info.text(&format!("cmdstat_{name}"));
         text.strip_prefix("calls=").and_then(|text| text.split(',').next()?.parse::<u64>().ok()).unwrap_or(0)
     };
-    Ok(SILENT.iter().map(calls).sum())
+    SILENT.iter().map(calls).sum()
 }

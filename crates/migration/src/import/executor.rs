@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use quorate_basis::progress::Progress;
 use quorate_cutover::{Act, Answer, Command, Migration, Phase, Run, UserScope};
 
@@ -17,8 +17,10 @@ use super::groups::Runner;
 use super::live_migration::{LiveMigration, sizes};
 use super::sentinels::Sentinels;
 use super::source::Questions;
-use super::source_control::{Closing, PAUSE, Settings, SourceControl};
+use super::source_control::{Closing, PAUSE, Settings};
+use super::source_nodes::SourceNodes;
 use super::steps::{Keepalive, Known, Trouble, change, join, name_of_run};
+use super::transaction::OVERTAKEN;
 use super::writer::Writer;
 use crate::server_connection::Info;
 use crate::{complain, pause};
@@ -35,10 +37,15 @@ pub(super) struct Executor<'a> {
     /// The names that identify the source.
     pub(super) source: String,
     pub(super) run: u64,
-    pub(super) old: Option<SourceControl>,
+    /// The run whose work this run continues. No other run may have come between them.
+    pub(super) continues: Option<u64>,
+    pub(super) nodes: Option<SourceNodes>,
     pub(super) settings: Settings,
-    pub(super) stream: Option<Stream>,
-    pub(super) follower: Option<Follower<'a>>,
+    /// Each shard of the source has a stream until it is copied, and then a follower. This run has copied the
+    /// shards of the followers from the place `copied_from` on.
+    pub(super) streams: Vec<Stream>,
+    pub(super) followers: Vec<Follower<'a>>,
+    pub(super) copied_from: usize,
     pub(super) comparison: Option<Comparison<'a>>,
     keepalive: Option<Keepalive>,
     /// The users that the cutover copies once more, if the migration includes users.
@@ -49,8 +56,8 @@ pub(super) struct Executor<'a> {
     pub(super) had_keys: bool,
     /// The source's count of commands that cause no keyspace notification, at the start of the comparison.
     pub(super) silent: u64,
-    /// The position in the stream of changes after the last write of the source.
-    pub(super) end: u64,
+    /// For each follower, the position in its stream after the last write of the source.
+    pub(super) ends: Vec<u64>,
     pub(super) paused: Option<Instant>,
     pub(super) sentinels: Option<Sentinels>,
     /// Why `sentinels` is `None` although the user has named a Sentinel.
@@ -74,17 +81,19 @@ impl<'a> Executor<'a> {
             by,
             source: String::new(),
             run: 0,
-            old: None,
+            continues: None,
+            nodes: None,
             settings: Settings::default(),
-            stream: None,
-            follower: None,
+            streams: Vec::new(),
+            followers: Vec::new(),
+            copied_from: 0,
             comparison: None,
             keepalive: None,
             users: None,
             master_password: None,
             had_keys: false,
             silent: 0,
-            end: 0,
+            ends: Vec::new(),
             paused: None,
             sentinels: None,
             unwatched: None,
@@ -101,17 +110,17 @@ impl<'a> Executor<'a> {
             Act::Join { after } | Act::Rejoin { after } => return self.join(after),
             Act::Change(next) => return self.change(next),
             Act::Connect => self.connect()?,
-            Act::EndEarlierRuns => self.old()?.end_others(&self.prefix(), &self.connection_name())?,
+            Act::EndEarlierRuns => self.end_earlier_runs()?,
             Act::CheckKeys => self.check_keys()?,
             Act::CheckOpen => self.check_open()?,
             Act::Close => {
                 self.paused = Some(Instant::now());
                 let pause =
                     self.sentinels.as_ref().map_or(PAUSE, |sentinels| PAUSE.min(sentinels.patience() / 2));
-                self.old()?.close(pause)?;
+                self.nodes()?.close(pause)?;
             }
-            Act::CloseReplicas => self.old()?.close_replicas(&self.settings)?,
-            Act::ReadEnd => self.end = self.read_end()?,
+            Act::CloseReplicas => self.nodes()?.close_replicas(&self.settings)?,
+            Act::ReadEnd => self.ends = self.read_ends()?,
             Act::CheckClosed => self.check_closed()?,
 
             // The writes of the source may have been paused since the cutover.
@@ -163,20 +172,25 @@ impl<'a> Executor<'a> {
         }
         let found = self.step(&["LOOK"])?;
         let found = self.note(found)?;
+        if self.continues.is_some_and(|run| found.as_ref().is_none_or(|known| known.it.run != run)) {
+            return Err(anyhow!("{OVERTAKEN}").into());
+        }
         let lives = found.as_ref().is_some_and(Known::lives);
         Ok(Answer::Found(found.map(|known| known.it), lives))
     }
 
     fn begin(&mut self) -> Result<Answer, Trouble> {
-        let databases = used_databases(&self.old()?.info("keyspace")?).max(1);
+        let databases = used_databases(&self.nodes()?.infos("keyspace")?).max(1);
         // A snapshot is expensive for the source, so do not ask for it if the cluster will refuse the step.
-        let stream = if self.live.has_room(databases)? { Some(self.ask_for_everything()?) } else { None };
+        let streams = if self.live.has_room(databases)? { self.ask_for_everything()? } else { Vec::new() };
         let (run, databases) = (self.run.to_string(), databases.to_string());
         let mut words = vec!["BEGIN", &*run, &*self.by, &*self.source, &*databases];
         words.extend(self.live.replaces.then_some("REPLACE"));
         let found = self.step(&words)?;
         let answer = self.joined(found)?;
-        self.stream = stream.filter(|_| self.now().is_some_and(|now| now.run == self.run));
+        if self.now().is_some_and(|now| now.run == self.run) {
+            self.streams = streams;
+        }
         Ok(answer)
     }
 
@@ -234,13 +248,13 @@ impl<'a> Executor<'a> {
 
     /// Adds to the migration the databases that the source has begun to use.
     pub(super) fn add_used_databases(&mut self) -> anyhow::Result<()> {
-        let used = used_databases(&self.old()?.info("keyspace")?);
+        let used = used_databases(&self.nodes()?.infos("keyspace")?);
         if used & !self.databases() == 0 { Ok(()) } else { self.writer.add_databases(used) }
     }
 
     /// How the source is closed. `None` if this run has not connected to the source.
     pub(super) fn closing(&self) -> Option<Closing> {
-        self.old.as_ref().map(|old| old.closing)
+        self.nodes.as_ref().map(|nodes| nodes.first().closing)
     }
 
     /// Waits until a running import has nearly caught up, or has ended. That import has spooled changes which
@@ -253,18 +267,25 @@ impl<'a> Executor<'a> {
             pause();
             return Ok(());
         }
-        let mut questions = Questions::open(&self.live.source)?;
+        let topology = self.find_topology()?;
+        // Connecting reports what is wrong with the shards.
+        let Ok(shards) = topology.shards() else { return Ok(()) };
+        let mut shards = shards.iter().map(Questions::open).collect::<anyhow::Result<Vec<_>>>()?;
         let (mut best, mut since) = (None, Instant::now());
         loop {
             let Answer::Found(Some(now), true) = self.look().map_err(|trouble| trouble.why)? else {
                 return Ok(());
             };
-            let record = self.writer.record()?;
-            let info = questions.info("replication")?;
-            let from = record.map_or(0, |record| record.from);
-            let behind = info.number("master_repl_offset").saturating_sub(from);
+            let (mut behind, mut is_near) = (0, true);
+            for shard in &mut shards {
+                let from = self.writer.record(&shard.source.share)?.map_or(0, |record| record.from);
+                let info = shard.info("replication")?;
+                let bytes = info.number("master_repl_offset").saturating_sub(from);
+                behind += bytes;
+                is_near &= bytes <= info.number("repl_backlog_size") / 2;
+            }
             let is_copying = now.phase == Phase::Copying;
-            if !is_copying && (self.live.scans || behind <= info.number("repl_backlog_size") / 2) {
+            if !is_copying && (self.live.scans || is_near) {
                 return Ok(());
             }
             // A larger `state` means more progress.
@@ -280,7 +301,8 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// One bit for each database with keys.
-fn used_databases(info: &Info) -> u16 {
-    databases_in(u16::MAX).filter(|it| sizes(info, *it).0 > 0).fold(0, |all, database| all | bit(database))
+/// One bit for each database in which a shard has keys.
+fn used_databases(infos: &[Info]) -> u16 {
+    let is_used = |database: &u8| infos.iter().any(|info| sizes(info, *database).0 > 0);
+    databases_in(u16::MAX).filter(is_used).fold(0, |all, database| all | bit(database))
 }

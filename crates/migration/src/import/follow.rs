@@ -13,11 +13,12 @@ use quorate_resp::Frame;
 
 use super::compare::Changed;
 use super::events::Events;
-use super::record::{RECORD, Record};
+use super::record::{RECORD, Record, RecordPlace};
 use super::replication_spool::ReplicationSpool;
 use super::route::Route;
 use super::source::{Found, Questions, Source, text};
-use super::stream::{Stream, Unit, names_of, swapped, with_deadline};
+use super::stream::{Stream, Unit, is_flush, is_named, moves_slots, names_of, swapped, with_deadline};
+use super::topology::RESHAPED;
 use super::transaction::{Done, Stored};
 use super::writer::Writer;
 use crate::complain;
@@ -28,6 +29,8 @@ const COMMANDS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 256 << 10;
 /// The longest time that one read of the stream waits for changes.
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
+/// With several shards, only one stream is waited for, so the changes of the others are delayed by this time.
+const PATIENCE_OF_SEVERAL: Duration = Duration::from_millis(5);
 /// Without any write for this long, the record is written again, so that the sessions of this process do not
 /// expire.
 const IDLE_MAX: Duration = Duration::from_millis(SESSION_TTL_MS / 10);
@@ -44,7 +47,9 @@ pub(super) fn databases_in(set: u16) -> impl Iterator<Item = u8> {
 
 /// Applies the replication stream, and tracks how far the cluster has come.
 pub(super) struct Follower<'a> {
-    pub(super) source: &'a Source,
+    /// The shard whose stream this is, and where the cluster stores its record.
+    pub(super) source: Source,
+    pub(super) place: RecordPlace,
     pub(super) writer: &'a Writer,
     pub(super) inflow: Arc<ReplicationSpool>,
     /// With `--scan`: the stream only names the keys that have changed.
@@ -69,8 +74,10 @@ pub(super) struct Follower<'a> {
 /// What a command or transaction of the source changes.
 #[derive(Default)]
 pub(super) struct Touched {
+    /// The keys that belong to the shard.
     pub(super) names: Vec<Name>,
-    /// The cluster does not know one of the commands, or the keys of a command are in several groups.
+    /// The cluster does not know one of the commands, or the keys of a command are in several groups, or some
+    /// keys belong to another shard.
     is_unknown: bool,
     /// One of the commands names no keys, such as `FLUSHDB`, and so concerns all keys.
     pub(super) concerns_all: bool,
@@ -80,7 +87,7 @@ pub(super) struct Touched {
 
 impl<'a> Follower<'a> {
     pub(super) fn new(
-        source: &'a Source,
+        source: Source,
         writer: &'a Writer,
         (inflow, events): (Arc<ReplicationSpool>, Option<Events>),
         record: Record,
@@ -88,6 +95,7 @@ impl<'a> Follower<'a> {
         let (stream, selected) = (Stream::new(record.from, record.database), record.database);
         let (ahead, stored) = (BTreeMap::new(), vec![Stored::new(&record); writer.count()]);
         Self {
+            place: RecordPlace::of(&source.share),
             source,
             writer,
             inflow,
@@ -138,6 +146,11 @@ impl<'a> Follower<'a> {
 
     /// Applies the changes that have arrived, or waits briefly for changes.
     pub(super) fn step(&mut self) -> anyhow::Result<()> {
+        self.step_within(PATIENCE).map(drop)
+    }
+
+    /// Applies the changes that have arrived, or that arrive within `patience`. Returns whether there were any.
+    pub(super) fn step_within(&mut self, patience: Duration) -> anyhow::Result<bool> {
         self.keep_sessions()?;
         let (mut units, mut commands, mut bytes) = (Vec::new(), 0, 0);
         while commands < COMMANDS_MAX && bytes < BYTES_MAX {
@@ -147,14 +160,15 @@ impl<'a> Follower<'a> {
                 units.push(unit);
                 continue;
             }
-            let patience = if units.is_empty() { PATIENCE } else { Duration::ZERO };
+            let patience = if units.is_empty() { patience } else { Duration::ZERO };
             match self.inflow.read(self.stream.received, &mut self.stream.buffer, patience)? {
                 0 => break,
                 count => self.stream.received += count as u64,
             }
         }
         self.ahead.retain(|_, offset| *offset > self.record.to);
-        self.run(units)
+        let has_changes = !units.is_empty();
+        self.run(units).map(|()| has_changes)
     }
 
     fn run(&mut self, mut units: Vec<Unit>) -> anyhow::Result<()> {
@@ -178,6 +192,9 @@ impl<'a> Follower<'a> {
         let Touched { names, is_unknown, concerns_all, .. } = self.touched(unit)?;
         let is_ahead = |offset: &u64| *offset >= unit.end;
         if concerns_all {
+            // One of several shards empties only its own slots, which no single command of the cluster does.
+            let is_unknown = is_unknown
+                || !self.source.share.is_all() && unit.commands.iter().any(|(_, words)| is_flush(words));
             return Ok(!is_unknown && !self.ahead.values().any(is_ahead));
         }
         let count = names.iter().filter(|name| self.ahead.get(name).is_some_and(is_ahead)).count();
@@ -191,7 +208,11 @@ impl<'a> Follower<'a> {
     pub(super) fn touched(&mut self, unit: &Unit) -> anyhow::Result<Touched> {
         let mut touched = Touched::default();
         for (database, words) in &unit.commands {
-            let names = match names_of(*database, words) {
+            if self.source.is_node && moves_slots(words) {
+                self.writer.ask(&self.place.delete())?;
+                bail!("{RESHAPED}, at the node {}. Run the same command again", self.source.address);
+            }
+            let mut names: Vec<Name> = match names_of(*database, words) {
                 Some(names) => names,
                 None => {
                     touched.is_unknown = true;
@@ -199,6 +220,9 @@ impl<'a> Follower<'a> {
                 }
             };
             touched.concerns_all |= names.is_empty();
+            let count = names.len();
+            names.retain(|(database, key)| self.source.share.has(*database, key));
+            touched.is_unknown |= names.len() < count;
             touched.is_unknown |= Route::of(*database, words, self.writer.count()) == Route::Spread;
             if swapped(words).is_some() && self.writer.count() > 1 {
                 self.writer.ask(&["DEL", RECORD])?;
@@ -233,7 +257,11 @@ impl<'a> Follower<'a> {
         let arrived_ms = self.inflow.arrived_ms(unit.end);
         let mut commands = Vec::new();
         for (database, words) in &unit.commands {
-            if words[0].eq_ignore_ascii_case(b"flushall") {
+            // Each master has its own copy of the functions. The cutover copies those of the other masters.
+            if is_named(words, "function") && !self.source.share.is_first() {
+                continue;
+            }
+            if is_named(words, "flushall") {
                 let databases = databases_in(self.record.databases);
                 commands.extend(databases.map(|database| (database, vec![Bytes::from_static(b"FLUSHDB")])));
             } else if let Some([first, second]) = swapped(words) {
@@ -256,7 +284,7 @@ impl<'a> Follower<'a> {
     fn ask_for_keys(&self, words: &[Bytes]) -> anyhow::Result<Vec<Vec<u8>>> {
         let question: Vec<&[u8]> =
             [&b"COMMAND"[..], b"GETKEYS"].into_iter().chain(words.iter().map(|word| &word[..])).collect();
-        let Frame::Array(keys) = Questions::open(self.source)?.ask(&question)? else {
+        let Frame::Array(keys) = Questions::open(&self.source)?.ask(&question)? else {
             bail!("the cluster does not know the command {}", String::from_utf8_lossy(&words[0]));
         };
         Ok(keys.iter().map(|key| text(key).into_bytes()).collect())
@@ -299,4 +327,16 @@ impl<'a> Follower<'a> {
         }
         if failed.is_empty() { Ok(()) } else { self.read_again(failed, (end, selected)) }
     }
+}
+
+/// Applies the changes that have arrived from any shard, or waits briefly for changes.
+pub(super) fn step_all(followers: &mut [Follower<'_>]) -> anyhow::Result<()> {
+    let [first, others @ ..] = followers else { bail!("nothing was copied") };
+    let mut patience = if others.is_empty() { PATIENCE } else { PATIENCE_OF_SEVERAL };
+    for follower in others {
+        if follower.step_within(Duration::ZERO)? {
+            patience = Duration::ZERO;
+        }
+    }
+    first.step_within(patience).map(drop)
 }

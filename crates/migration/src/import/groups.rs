@@ -6,7 +6,7 @@
 use anyhow::anyhow;
 use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};
 
-use super::steps::{Known, Trouble, change, join};
+use super::steps::{Known, Trouble, change, join, migrations_in};
 use super::writer::Writer;
 
 /// The most steps that are taken to bring one group to the phase of the first group. No group needs more,
@@ -32,47 +32,64 @@ impl Writer {
     /// Takes a step in the first group, and brings the other groups to the same phase. Returns the latest
     /// state of the first group's migrations.
     pub(super) fn step_everywhere(&self, words: &[&str], runner: &Runner<'_>) -> Result<Vec<Known>, Trouble> {
-        let mut moves = self.step(0, words)?;
-        for group in 1..self.count() {
-            let is_concerned = runner
-                .find(&moves)
-                .map_or(runner.aborts, |first| first.run == runner.run || first.phase == Phase::TakenOver);
-            if is_concerned {
-                // The step has already run in the first group, so after an error its outcome is unknown.
-                moves = self.align(group, runner).map_err(|trouble| Trouble { is_open: true, ..trouble })?;
-            }
+        let moves = self.step(0, words)?;
+        let is_concerned = runner
+            .find(&moves)
+            .map_or(runner.aborts, |first| first.run == runner.run || first.phase == Phase::TakenOver);
+        if self.count() == 1 || !is_concerned {
+            return Ok(moves);
         }
-        Ok(moves)
+        // The step has already run in the first group, so after an error its outcome is unknown.
+        self.align(runner).map_err(|why| Trouble { why, is_open: true })
     }
 
-    fn align(&self, group: usize, runner: &Runner<'_>) -> Result<Vec<Known>, Trouble> {
-        let mut own_moves = self.step(group, &["LOOK"])?;
+    /// Brings all other groups to the phase of the first group, at the same time. A group that fails does not
+    /// keep the others from following.
+    fn align(&self, runner: &Runner<'_>) -> anyhow::Result<Vec<Known>> {
+        let mut steps: Vec<_> = (1..self.count()).map(|group| (group, vec!["LOOK".to_owned()])).collect();
+        let mut failure = None;
         for _ in 0..STEPS_MAX {
-            let moves = self.step(0, &["LOOK"])?;
-            let first = runner.find(&moves);
-            let same = own_moves
-                .iter()
-                .map(|known| &known.it)
-                .find(|own| Some(own.number) == first.map(|first| first.number));
-            let own = same.or(runner.find(&own_moves));
-            let step = GroupStep::next(first, own, runner.run, runner.aborts).map_err(|OutOfStep| {
-                anyhow!(
-                    "group {} is not as far in this import as group 1, perhaps because a group was restored \
-                     from a backup. End the import with --abort, and begin again",
-                    group + 1
-                )
-            })?;
-            let Some(words) = step.and_then(|step| words_of(step, first, own, runner)) else {
-                return Ok(moves);
-            };
-            let taken = self.step(group, &words.iter().map(String::as_str).collect::<Vec<_>>());
-            own_moves = taken.map_err(|Trouble { why, is_open }| Trouble {
-                why: why.context(format!("group {}", group + 1)),
-                is_open,
-            })?;
+            let answers = self.send_steps(&steps);
+            let moves = self.step(0, &["LOOK"]).map_err(|trouble| trouble.why)?;
+            for ((group, _), answer) in std::mem::take(&mut steps).into_iter().zip(answers) {
+                let own = migrations_in(answer).map_err(|Trouble { why, is_open }| {
+                    // The error of a connection already names its group.
+                    if is_open { why } else { why.context(format!("group {}", group + 1)) }
+                });
+                match own.and_then(|own| next_step(group, &moves, &own, runner)) {
+                    Ok(step) => steps.extend(step.map(|words| (group, words))),
+                    Err(why) => failure = failure.or(Some(why)),
+                }
+            }
+            if steps.is_empty() {
+                return failure.map_or(Ok(moves), Err);
+            }
         }
-        Err(anyhow!("other commands keep changing the state of this import").into())
+        Err(anyhow!("other commands keep changing the state of this import"))
     }
+}
+
+/// The next step for a group with the migrations `own_moves`, if the first group has the migrations `moves`.
+fn next_step(
+    group: usize,
+    moves: &[Known],
+    own_moves: &[Known],
+    runner: &Runner<'_>,
+) -> anyhow::Result<Option<Vec<String>>> {
+    let first = runner.find(moves);
+    let same = own_moves
+        .iter()
+        .map(|known| &known.it)
+        .find(|own| Some(own.number) == first.map(|first| first.number));
+    let own = same.or(runner.find(own_moves));
+    let step = GroupStep::next(first, own, runner.run, runner.aborts).map_err(|OutOfStep| {
+        anyhow!(
+            "group {} is not as far in this import as group 1, perhaps because a group was restored from a \
+             backup. End the import with --abort, and begin again",
+            group + 1
+        )
+    })?;
+    Ok(step.and_then(|step| words_of(step, first, own, runner)))
 }
 
 fn words_of(

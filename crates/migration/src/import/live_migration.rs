@@ -4,7 +4,6 @@
 //! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::io;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
 use quorate_basis::wording::{plural, utc};
 use quorate_cutover::{Command, Ending, Migration, Phase, Run};
+use quorate_replica::machine::migrations::TEXT_BYTES_MAX;
 
 use super::compare::Comparison;
 use super::executor::Executor;
@@ -22,10 +22,18 @@ use super::sentinels::{NotWatched, Sentinels};
 use super::source::{Questions, Source};
 use super::source_control::{self, Closing};
 use super::steps::{Trouble, host_name};
+use super::topology::{Topology, try_at_once};
 use super::transaction::OVERTAKEN;
 use super::writer::{OUTAGE_MAX, Writer};
 use crate::server_connection::{Info, ServerConnection};
 use crate::{Failed, Target, ask_info, complain, print};
+
+/// Marks the id of a node or a group among the names of a source.
+const ID: &str = "id=";
+/// The most bytes of the ids, and of the addresses, among the names of a source.
+const NAMES_BYTES: usize = TEXT_BYTES_MAX * 3 / 8;
+/// The end of an error that does not apply if the import continues by itself.
+const AGAIN: &str = ". Run the same command again";
 
 /// The source, the cluster and the options of a live migration.
 pub(super) struct LiveMigration<'a> {
@@ -46,10 +54,20 @@ pub(super) struct LiveMigration<'a> {
     pub(super) is_quorate: bool,
     /// The operator has stopped the applications, because the source cannot pause their writes.
     pub(super) is_stopped: bool,
+    /// The nodes of a Redis Cluster that will not come back.
+    pub(super) lost: Vec<String>,
     /// A Sentinel through which applications find their server.
     pub(super) sentinel: Option<Source>,
     /// When migrating back: the address from which the source replicates the cluster.
     pub(super) exporter: Option<Exporter>,
+}
+
+/// Why a run of `quorate import` has failed, and the source as that run had found it.
+struct Interruption {
+    why: String,
+    topology: Topology,
+    /// The number of the run, if it has joined the migration.
+    run: Option<u64>,
 }
 
 impl LiveMigration<'_> {
@@ -62,8 +80,30 @@ impl LiveMigration<'_> {
         self.first().timeout
     }
 
-    /// Runs a command until it ends.
+    /// Runs a command until it ends. An import of a sharded source continues in a new run after slots have moved
+    /// or a server has failed.
     pub(super) fn run(&self, command: Command) -> Result<(), Failed> {
+        let mut continues = None;
+        loop {
+            let (result, interruption) = self.run_once(command, continues)?;
+            let Some(Interruption { why, topology, run }) = interruption else { return result };
+            if !topology.await_recovery(&self.source, &why) {
+                return result;
+            }
+            complain(&format!(
+                "the import continues after this interruption: {}",
+                why.trim_end_matches(AGAIN)
+            ));
+            continues = run.or(continues);
+        }
+    }
+
+    /// Performs one run. Returns the outcome of the command, and what is needed to continue after a failure.
+    fn run_once(
+        &self,
+        command: Command,
+        continues: Option<u64>,
+    ) -> Result<(Result<(), Failed>, Option<Interruption>), Failed> {
         // Only a plain import can afford to wait long for a cluster that does not answer. The other commands
         // can hold up the writes of applications.
         let patience = match command {
@@ -72,6 +112,7 @@ impl LiveMigration<'_> {
         };
         let writer = Writer::open(self.groups, patience)?;
         let mut sides = Executor::new(self, &writer, command);
+        sides.continues = continues;
         if let Some(one) = &self.sentinel {
             let found = match command {
                 Command::GiveBack => Sentinels::find_back(one, &self.source, self.first()),
@@ -96,7 +137,14 @@ impl LiveMigration<'_> {
                 },
             }
         };
-        self.say(command, &ending, run.state(), &mut sides)
+        let result = self.say(command, &ending, run.state(), &mut sides);
+        let (Command::Import, Ending::Failed(why), Some(nodes)) = (command, ending, sides.nodes.take())
+        else {
+            return Ok((result, None));
+        };
+        let run = run.state().map(|now| now.run).filter(|own| *own == run.number());
+        let is_overtaken = why.contains(OVERTAKEN);
+        Ok((result, Some(Interruption { why, topology: nodes.topology, run }).filter(|_| !is_overtaken)))
     }
 
     fn say(
@@ -190,24 +238,25 @@ impl LiveMigration<'_> {
     }
 
     /// The names that identify the source: its replication ids and its run id if it answers, and its address.
-    /// A loopback address gets the host name appended, because it means a different server on each machine.
     pub(super) fn names(&self) -> String {
-        let Source { address, .. } = &self.source;
-        let is_local =
-            address.host == "localhost" || address.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let place = if is_local { format!("@{}", host_name()) } else { String::new() };
-        let info = Questions::open_to_any(&self.source).and_then(|mut questions| questions.info("all"));
-        let ids = info.map_or_else(
-            |_| Vec::new(),
-            |info| {
-                ["master_replid", "master_replid2", "run_id", "quorate_cluster"]
-                    .map(|field| info.text(field).to_owned())
-                    .to_vec()
-            },
-        );
+        let info = Questions::open_to_any(&self.source).and_then(|mut questions| questions.info("all")).ok();
+        let topology = info.as_ref().and_then(|_| Topology::find(&self.source, &[], &[]).ok());
+        self.names_of(topology.as_ref(), info.as_ref())
+    }
+
+    /// A sharded source also has the ids and the addresses of its servers as names, so that any of those
+    /// addresses leads to the same migration.
+    pub(super) fn names_of(&self, topology: Option<&Topology>, info: Option<&Info>) -> String {
+        let fields = ["master_replid", "master_replid2", "run_id", "quorate_cluster"];
+        let own = info.into_iter().flat_map(|info| fields.map(|field| info.text(field).to_owned()));
         // `master_replid2` has only zeros if the source has no previous replication id.
-        let ids = ids.into_iter().filter(|id| id.bytes().any(|byte| byte != b'0'));
-        ids.chain([format!("{address}{place}")]).collect::<Vec<_>>().join(" ")
+        let mut names: Vec<String> = own.filter(|id| id.bytes().any(|byte| byte != b'0')).collect();
+        if let Some(Topology { ids, addresses, .. }) = topology {
+            names.extend(within_budget(ids.iter().map(|id| format!("{ID}{id}"))));
+            names.extend(within_budget(addresses.iter().map(name_of)));
+        }
+        names.push(name_of(&self.source.address));
+        names.join(" ")
     }
 
     /// The `INFO` of the first group.
@@ -233,7 +282,7 @@ impl LiveMigration<'_> {
             connection.call(&["GET", RECORD], wait)?;
             connection.info(wait)
         };
-        self.groups.iter().map(|group| ask_any(group, ask)).collect()
+        try_at_once(self.groups, |group| ask_any(group, ask))
     }
 
     /// Whether a migration can probably begin in these databases: they are empty, or `--replace` is given. In
@@ -288,16 +337,13 @@ impl LiveMigration<'_> {
         }
     }
 
-    /// Fails unless the source with this `INFO` is another cluster, and is not sharded.
+    /// Fails if the server of the source with this `INFO` belongs to the cluster.
     pub(super) fn refuse_itself(&self, old: &Info) -> anyhow::Result<()> {
-        if old.number("quorate_groups") > 1 {
-            bail!(
-                "{} is a sharded cluster: export a file of each group with --group, and import the files \
-                 with --replace",
-                self.source
-            );
-        }
-        if self.info()?.text("quorate_cluster") == old.text("quorate_cluster") {
+        let group =
+            self.groups.get(old.number("quorate_group").saturating_sub(1) as usize).unwrap_or(self.first());
+        if ask_any(group, |server| ask_info(server, self.timeout()))?.text("quorate_cluster")
+            == old.text("quorate_cluster")
+        {
             bail!(
                 "{} belongs to the cluster of --servers: give --servers the addresses of the new cluster",
                 self.source
@@ -305,6 +351,32 @@ impl LiveMigration<'_> {
         }
         Ok(())
     }
+}
+
+/// An address as a name of the source. A loopback address gets the host name appended, because it means a
+/// different server on each machine.
+fn name_of(address: &Address) -> String {
+    if address.is_loopback() { format!("{address}@{}", host_name()) } else { address.to_string() }
+}
+
+/// As many names as fit into [`NAMES_BYTES`].
+fn within_budget(names: impl Iterator<Item = String>) -> impl Iterator<Item = String> {
+    let mut bytes = 0;
+    names.take_while(move |name| {
+        bytes += name.len() + 1;
+        bytes <= NAMES_BYTES
+    })
+}
+
+/// The ids and the addresses of the servers among the names of a sharded source. Both lists are empty for any
+/// other source.
+pub(super) fn servers_in(names: &str) -> (Vec<String>, Vec<Address>) {
+    let ids: Vec<String> =
+        names.split(' ').filter_map(|name| name.strip_prefix(ID)).map(str::to_owned).collect();
+    let address =
+        |name: &str| name.split('@').next()?.parse().ok().filter(|address| name_of(address) == name);
+    let addresses = names.split(' ').filter(|_| !ids.is_empty()).filter_map(address).collect();
+    (ids, addresses)
 }
 
 /// Formats a set of databases for a message, such as "database 0" or "databases 0, 3".

@@ -19,6 +19,7 @@ use super::file_summary::Found;
 use super::live_migration::{LiveMigration, sizes};
 use super::source::{Questions, text, time_ms};
 use super::source_control::counted_as_replica;
+use super::topology::Topology;
 use crate::keys::{self, Name, Scan};
 use crate::server_connection::{Info, ask};
 use crate::{Failed, complain, print};
@@ -27,6 +28,8 @@ use crate::{Failed, complain, print};
 const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// Commands that come from replicas and from the import itself, not from applications.
 const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
+/// Commands with which a Redis Cluster moves keys between its nodes.
+const OF_RESHARDING: [&str; 3] = ["migrate", "restore-asking", "trimslots"];
 /// The prefix of the commands that set up a Redis Cluster. Applications do not use them.
 const OF_CLUSTERS: &str = "cluster|";
 /// The oldest version of Redis that can pause writes without pausing reads.
@@ -71,46 +74,84 @@ pub struct KnownCommands {
     pub differences: fn(&str) -> Vec<(&'static str, &'static str)>,
 }
 
+/// The examination of one server of the source.
 struct Examination<'a> {
     live: &'a LiveMigration<'a>,
     old: Questions,
     info: Info,
+    topology: &'a Topology,
+    /// The bytes of data on all shards together.
+    data_bytes: u64,
     /// `None` if there is no cluster yet.
-    cluster: Option<Info>,
+    cluster: Option<&'a Info>,
     commands: &'a KnownCommands,
 }
 
 type Check = fn(&mut Examination<'_>) -> anyhow::Result<String>;
 
-/// Prints a line for each check. Fails if a check fails.
+/// The servers of the source that a check examines.
+#[derive(Clone, Copy)]
+enum Scope {
+    First,
+    Shards,
+    Nodes,
+}
+
+const CHECKS: [(&str, Scope, Check); 13] = [
+    ("server", Scope::Shards, server),
+    ("shards", Scope::First, shards),
+    ("permissions", Scope::Shards, permissions),
+    ("settings file", Scope::Nodes, settings_file),
+    ("keys", Scope::Shards, keys),
+    ("databases", Scope::Shards, databases),
+    ("commands", Scope::Shards, commands),
+    ("functions", Scope::Shards, functions),
+    ("users", Scope::First, users),
+    ("memory", Scope::First, memory),
+    ("clocks", Scope::Shards, clocks),
+    ("interruptions", Scope::Shards, interruptions),
+    ("disk space", Scope::First, space),
+];
+
+/// Prints a line for each check, or for each server if their results differ. Fails if a check fails.
 pub(super) fn examine(live: &LiveMigration<'_>, known: &KnownCommands) -> Result<(), Failed> {
-    let mut old = Questions::open_to_any(&live.source)?;
-    let info = old.info("all")?;
-    let mut examination = Examination { live, old, info, cluster: live.info().ok(), commands: known };
-    let checks: [(&str, Check); 12] = [
-        ("server", server),
-        ("permissions", permissions),
-        ("settings file", settings_file),
-        ("keys", keys),
-        ("databases", databases),
-        ("commands", commands),
-        ("functions", functions),
-        ("users", users),
-        ("memory", memory),
-        ("clocks", clocks),
-        ("interruptions", interruptions),
-        ("disk space", space),
-    ];
+    let (topology, cluster) = (&Topology::find(&live.source, &[], &[])?, live.info().ok());
+    let mut servers = Vec::new();
+    for server in &topology.servers {
+        let mut old = Questions::open_to_any(server)?;
+        let (info, cluster) = (old.info("all")?, cluster.as_ref());
+        servers.push(Examination { live, old, info, topology, data_bytes: 0, cluster, commands: known });
+    }
+    let shards = topology.servers.iter().filter(|server| !server.share.is_empty()).count().max(1);
+    let data_bytes = servers.iter().take(shards).map(|it| it.info.number("used_memory_dataset")).sum();
+    servers.iter_mut().for_each(|it| it.data_bytes = data_bytes);
     let mut failed = 0;
-    for (name, check) in checks {
-        let (word, text) = match check(&mut examination) {
+    for (name, scope, check) in
+        CHECKS.into_iter().filter(|(name, ..)| *name != "shards" || !topology.ids.is_empty())
+    {
+        let count = match scope {
+            Scope::First => 1,
+            Scope::Shards => shards,
+            Scope::Nodes => servers.len(),
+        };
+        let result = |it: &mut Examination<'_>| match check(it) {
             Ok(text) => ("ok", text),
             Err(problem) => ("FAILED", format!("{problem:#}")),
         };
-        failed += usize::from(word == "FAILED");
-        print(format!("{name:14} {word}: {text}\n"))?;
+        let results: Vec<_> = servers.iter_mut().take(count).map(result).collect();
+        failed += usize::from(results.iter().any(|(word, _)| *word == "FAILED"));
+        // The numbers of keys of several shards are equal only by chance.
+        let is_uniform = count == 1 || name != "keys" && results.iter().all(|result| *result == results[0]);
+        for (server, (word, text)) in
+            topology.servers.iter().zip(results).take(if is_uniform { 1 } else { count })
+        {
+            let server = if is_uniform { String::new() } else { format!("{}: ", server.address) };
+            print(format!("{name:14} {word}: {server}{text}\n"))?;
+        }
     }
-    if let Some(warning) = counted_as_replica(&mut examination.old).filter(|_| !live.scans) {
+    if let Some(warning) =
+        servers.iter_mut().take(shards).filter(|_| !live.scans).find_map(|it| counted_as_replica(&mut it.old))
+    {
         print(format!("{:14} warning: {warning}\n", "replicas"))?;
     }
     if failed > 0 { Err(Failed::not_executed(format!("{failed} of the checks failed"))) } else { Ok(()) }
@@ -121,7 +162,9 @@ fn server(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let name = if valkey.is_empty() { format!("Redis {redis}") } else { format!("Valkey {valkey}") };
     let mut parts = redis.split('.').map(|part| part.parse().unwrap_or(0));
     let version = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
-    it.live.check_role(&it.info)?;
+    if it.topology.layout.is_none() {
+        it.live.check_role(&it.info)?;
+    }
     it.old.check_supported()?;
     if version < VERSION_OF_PAUSES {
         bail!(
@@ -129,6 +172,19 @@ fn server(it: &mut Examination<'_>) -> anyhow::Result<String> {
         );
     }
     Ok(name)
+}
+
+/// Checks that each key has a shard that answers, and that the cutover could close every node.
+fn shards(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let shards = it.topology.settled_shards()?.len();
+    it.topology.check_reachable(&it.live.lost)?;
+    Ok(match it.topology.layout {
+        None => plural(shards as u64, "group"),
+        Some(_) => {
+            let others = plural((it.topology.servers.len() - shards) as u64, "other node");
+            format!("{} with all slots, and {others}", plural(shards as u64, "master"))
+        }
+    })
 }
 
 /// Checks that the source allows the commands of a migration. None of them runs: the transaction is
@@ -145,7 +201,7 @@ fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let answers = it.old.try_all(&lines.iter().map(words).collect::<Vec<_>>())?;
     let (copies, copy) = if scans { ("PSUBSCRIBE", "PSUBSCRIBE any") } else { ("PSYNC", "PSYNC ? -1") };
     let answer = it.old.try_all(&["PING", copy].iter().map(words).collect::<Vec<_>>());
-    it.old = Questions::open_to_any(&it.live.source)?;
+    it.old = Questions::open_to_any(&it.old.source)?;
     let is_refusal =
         |text: &str| ["NOPERM", "ERR unknown", "ERR Unknown"].iter().any(|begin| text.starts_with(begin));
     let answers = lines
@@ -197,7 +253,7 @@ fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Looks at the type and size of every key.
 fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let mut found = Found::default();
-    let level = it.cluster.as_ref().and_then(|cluster| cluster.number("quorate_level").try_into().ok());
+    let level = it.cluster.and_then(|cluster| cluster.number("quorate_level").try_into().ok());
     let limits = StateLimits::default().at_level(level.unwrap_or(LEVEL_MAX));
     let mut progress = Progress::new("looking at the keys".to_owned(), &complain);
     let all = (0..DATABASES as u8).map(|database| sizes(&it.info, database).0).sum();
@@ -267,7 +323,8 @@ fn commands(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let (mut missing, mut different, mut count) = (Vec::new(), BTreeMap::new(), 0);
     for (name, statistics) in it.info.fields_after("cmdstat_") {
         let calls = statistics.strip_prefix("calls=").and_then(|text| text.split(',').next()).unwrap_or("0");
-        if calls == "0" || OF_REPLICAS.contains(&name) || name.starts_with(OF_CLUSTERS) {
+        let is_resharding = it.old.source.is_node && OF_RESHARDING.contains(&name);
+        if calls == "0" || is_resharding || OF_REPLICAS.contains(&name) || name.starts_with(OF_CLUSTERS) {
             continue;
         }
         count += 1;
@@ -312,8 +369,8 @@ fn users(it: &mut Examination<'_>) -> anyhow::Result<String> {
 }
 
 fn memory(it: &mut Examination<'_>) -> anyhow::Result<String> {
-    let needed = it.info.number("used_memory_dataset");
-    let Some(cluster) = &it.cluster else {
+    let needed = it.data_bytes;
+    let Some(cluster) = it.cluster else {
         return Ok(format!("{} of data; there is no cluster yet", Bytes(needed)));
     };
     let (most, used) = (cluster.number("maxmemory"), cluster.number("used_memory"));
@@ -407,7 +464,7 @@ fn time(seconds: u64) -> String {
 fn space(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let folder = &it.live.spool;
     let disk = rustix::fs::statvfs(folder).with_context(|| format!("--spool {}", folder.display()))?;
-    let (free, needed) = (disk.f_bavail * disk.f_frsize, it.info.number("used_memory_dataset"));
+    let (free, needed) = (disk.f_bavail * disk.f_frsize, it.data_bytes);
     let text = format!("{} are free in {}", Bytes(free), folder.display());
     if free < needed {
         bail!("{text}, and the snapshot can need {}: choose another directory with --spool", Bytes(needed));

@@ -14,10 +14,10 @@ use quorate_resp::Frame;
 use super::follow::{BYTES_MAX, Follower, PATIENCE, bit, databases_in};
 use super::record::{PART, Record};
 use super::source::{Found, Questions};
-use super::stream::{Unit, names_of};
+use super::stream::{Unit, is_flush, names_of};
 use super::transaction::Done;
 use crate::complain;
-use crate::keys::{Name, PIECE_BYTES, Pieces, Value, restore, words};
+use crate::keys::{Name, PIECE_BYTES, Pieces, Value, error_in, restore, words};
 
 /// The most keys that are read at once.
 const KEYS_MAX: usize = 100;
@@ -89,14 +89,40 @@ impl Follower<'_> {
             names_of(*database, words).is_some_and(|names| names.is_empty())
         };
         let commands = unit.commands.iter().filter(has_no_keys).cloned().collect();
-        let commands = self.prepared(&Unit { commands, ..*unit });
+        let mut commands = self.prepared(&Unit { commands, ..*unit });
         if commands.is_empty() {
             return Ok(false);
+        }
+        if !self.source.share.is_all() {
+            for (database, _) in commands.extract_if(.., |(_, words)| is_flush(words)) {
+                self.empty_share(database)?;
+            }
         }
         match self.transaction(&commands, Record { to: unit.end, ..self.record.clone() })? {
             Done::Ran(_) => Ok(true),
             Done::Refused(why) => bail!("the cluster refuses a command of the source: {why}"),
         }
+    }
+
+    /// Deletes the keys of this shard in one database. The record stays before the command that has emptied
+    /// the shard, so the next import repeats a deletion that was interrupted.
+    fn empty_share(&mut self, database: u8) -> anyhow::Result<()> {
+        let mut scan = self.writer.scan(database);
+        while let Some(mut names) = self.writer.names(&mut scan)? {
+            names.retain(|name| self.source.share.flushes(name) && !self.writer.is_record(name));
+            for names in names.chunks(KEYS_MAX) {
+                let commands: Vec<_> =
+                    names.iter().map(|(_, key)| (database, words([b"UNLINK", key]))).collect();
+                let refusal = match self.transaction(&commands, self.record.clone())? {
+                    Done::Ran(answers) => error_in(&answers),
+                    Done::Refused(why) => Some(why),
+                };
+                if let Some(why) = refusal {
+                    bail!("the cluster refuses to delete the keys of {}: {why}", self.source);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Copies the current values of these keys, and then records that the import has reached `end`: a
@@ -105,7 +131,7 @@ impl Follower<'_> {
         names.retain(|name| !self.writer.is_record(name));
         names.sort_unstable();
         names.dedup();
-        let mut old = Questions::open(self.source)?;
+        let mut old = Questions::open(&self.source)?;
         for names in names.chunks(KEYS_MAX) {
             let (found, _) = self.read(&mut old, names)?;
             let offsets = self.offsets(&found);

@@ -1,13 +1,17 @@
 //! The position of an import in the replication stream of the source. The cluster keeps this record in a key,
 //! which changes in the same transaction as the data. So every command of the source runs exactly once, and
-//! an interrupted import can resume.
+//! an interrupted import can resume. If the source has several shards, the key is a hash with a record for
+//! each shard.
 
+use bytes::Bytes;
 use quorate_cutover::Progress;
 use quorate_keyspace::slots::IMPORT_PART;
 use quorate_replica::machine::migrations;
 use serde::{Deserialize, Serialize};
 
+use super::share::Share;
 use super::source_control::Settings;
+use crate::keys::Words;
 
 /// The key of the record, in the first database of the import. The cluster deletes the key at the cutover.
 pub(super) const RECORD: &str = migrations::RECORD;
@@ -33,15 +37,49 @@ pub(super) struct Record {
 impl Record {
     /// The combined record of two groups. `None` if their replication ids differ.
     pub(super) fn and(self, other: &Self) -> Option<Self> {
-        let progress = |record: &Self| Progress { to: record.to, ahead: record.ahead };
-        let Progress { to, ahead } = progress(&self).and(progress(other));
+        let Progress { to, ahead } = self.progress().and(other.progress());
         let (from, database) = (self.from, self.database).min((other.from, other.database));
         let databases = self.databases | other.databases;
         (self.id == other.id).then_some(Self { id: self.id, from, database, to, ahead, databases })
     }
 
+    pub(super) fn progress(&self) -> Progress {
+        Progress { to: self.to, ahead: self.ahead }
+    }
+
     pub(super) fn to_text(&self) -> String {
         serde_json::to_string(self).expect("it has only texts and numbers")
+    }
+}
+
+/// The commands that read, write and delete the record of one shard.
+#[derive(Clone, Debug)]
+pub(super) struct RecordPlace {
+    field: Option<Bytes>,
+}
+
+impl RecordPlace {
+    pub(super) fn of(share: &Share) -> Self {
+        Self { field: share.position_name().map(Bytes::from) }
+    }
+
+    fn command(&self, [of_string, of_hash]: [&'static str; 2]) -> Words {
+        let name = if self.field.is_some() { of_hash } else { of_string };
+        [name, RECORD].into_iter().map(Bytes::from).chain(self.field.clone()).collect()
+    }
+
+    pub(super) fn get(&self) -> Words {
+        self.command(["GET", "HGET"])
+    }
+
+    pub(super) fn set(&self, record: &Record) -> Words {
+        let mut command = self.command(["SET", "HSET"]);
+        command.push(record.to_text().into());
+        command
+    }
+
+    pub(super) fn delete(&self) -> Words {
+        self.command(["DEL", "HDEL"])
     }
 }
 

@@ -84,7 +84,8 @@ impl ReplicationSpool {
         // An error is ignored here, because the next replies explain it.
         link.ask(&["REPLCONF", "capa", "eof", "capa", "psync2"])?;
         // Only Valkey 9 knows this option, and needs it.
-        link.ask(&["REPLCONF", "version", "9.0.0"])?;
+        let has_version = link.ask(&["REPLCONF", "version", "9.0.0"])? == "+OK";
+        let hides_version = source.is_node && has_version && link.ask(&["CLIENT", "REPLY", "ON"])? == "+OK";
         let (id, next) = after.map_or(("?", -1), |(id, offset)| (id, offset as i64 + 1));
         let mut tries = 0;
         let answer = loop {
@@ -123,7 +124,7 @@ impl ReplicationSpool {
         let inflow = Self::at(stream, matches!(ends, Ends::HasEnded), folder)?;
         let source = source.clone();
         inflow.receive_with(move |inflow| {
-            inflow.receive(link, ends).map_err(|error| explained(&source, error, inflow.end()))
+            inflow.receive(link, ends, hides_version).map_err(|error| explained(&source, error, inflow.end()))
         })?;
         Ok((inflow, begins))
     }
@@ -214,8 +215,15 @@ impl ReplicationSpool {
         Ok(end)
     }
 
-    /// Receives data until this thread is the last user of the spool.
-    fn receive(self: &Arc<Self>, mut link: ReplicationConnection, mut ends: Ends) -> io::Result<()> {
+    /// Receives data until this thread is the last user of the spool. With `hides_version`, the import claims
+    /// to be Valkey 7.2 once it has the snapshot. Otherwise `CLUSTER SETSLOT` would fail on the source, because
+    /// it waits for the acknowledgements of all replicas of Valkey 8 and later.
+    fn receive(
+        self: &Arc<Self>,
+        mut link: ReplicationConnection,
+        mut ends: Ends,
+        hides_version: bool,
+    ) -> io::Result<()> {
         link.set_patience(ACKNOWLEDGE_EVERY / 4)?;
         let mut told: Option<Instant> = None;
         while Arc::strong_count(self) > 1 {
@@ -233,6 +241,10 @@ impl ReplicationSpool {
                 }
             }
             self.append(&bytes)?;
+            if hides_version && told.is_none() {
+                // A master disconnects a replica that causes a reply.
+                link.socket.write_all(b"CLIENT REPLY SKIP\r\nREPLCONF version 7.2.0\r\n")?;
+            }
             // The source begins the stream only after the first acknowledgement. The offset is always 0,
             // because the cluster does not have the writes yet.
             if told.is_none_or(|told| told.elapsed() >= ACKNOWLEDGE_EVERY) {

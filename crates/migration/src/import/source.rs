@@ -2,7 +2,6 @@
 
 mod any_name;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +17,8 @@ use quorate_client::Login;
 use quorate_resp::{Frame, ReplyLimits};
 use rustls::ClientConfig;
 
-use crate::keys::{self, Name, Value, Words, words};
+use super::share::Share;
+use crate::keys::{self, Content, Name, Value, Words, words};
 use crate::server_connection::{Info, ServerConnection};
 use crate::{complain, parse_server, read_tls};
 use any_name::{remedy, with_any_name};
@@ -31,6 +31,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// A connection that was idle for this long is checked first. The source can close connections after one idle
 /// second (`timeout 1`).
 const IDLE_MAX: Duration = Duration::from_millis(500);
+/// The advice for a source whose changes cannot be followed.
+pub(super) const COPY_ONCE: &str =
+    "Stop the applications, and copy it once with `quorate import --scan --writes-stopped`";
+/// The most bytes of key names in one pipeline of reads. A server that does not buffer its replies stops
+/// reading while they wait, so the whole request must fit into the buffers of the connection.
+const PIPELINE_BYTES: usize = 16 << 10;
 /// The limits for replies. A value of the source can have 512 MB, and several values are read at once.
 const REPLY_LIMITS: ReplyLimits = ReplyLimits { reply_bytes_max: 4 << 30, ..ReplyLimits::DEFAULT };
 
@@ -134,9 +140,18 @@ pub(crate) struct Source {
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// How long the source may take to reply.
     pub(super) timeout: Duration,
+    /// The keys that this server has.
+    pub(super) share: Share,
+    /// The server is a node of a Redis Cluster.
+    pub(super) is_node: bool,
 }
 
 impl Source {
+    /// Another server with the same login and certificates.
+    pub(super) fn at(&self, address: &Address) -> Self {
+        Self { address: address.clone(), ..self.clone() }
+    }
+
     pub(super) fn is_url(text: &str) -> bool {
         text.starts_with(SCHEME) || text.starts_with(ENCRYPTED)
     }
@@ -180,8 +195,18 @@ impl FromStr for Source {
         let database = if database.is_empty() { "0" } else { database };
         let database = database.parse().with_context(|| format!("{database} is not a database number"))?;
         let address = parse_server(address)?;
-        let timeout = ANSWER_MAX;
-        Ok(Self { address, login, is_login_short, database, is_encrypted, tls: None, timeout })
+        let (timeout, share, is_node) = (ANSWER_MAX, Share::All, false);
+        Ok(Self {
+            address,
+            login,
+            is_login_short,
+            database,
+            is_encrypted,
+            tls: None,
+            timeout,
+            share,
+            is_node,
+        })
     }
 }
 
@@ -208,11 +233,11 @@ fn decode(text: &str) -> anyhow::Result<String> {
 /// A connection for queries to the source. It reconnects if the source has closed it while it was idle.
 pub(super) struct Questions {
     connection: ServerConnection,
-    source: Source,
+    pub(super) source: Source,
     /// Identifies the process of the source, so that a restart is noticed.
     run_id: String,
     /// The source belongs to a Redis Cluster, and refuses transactions with keys of several slots.
-    is_clustered: bool,
+    pub(super) is_clustered: bool,
     /// The source is a Quorate cluster.
     pub(super) is_quorate: bool,
     is_kvrocks: bool,
@@ -240,8 +265,7 @@ impl Questions {
         Ok(questions)
     }
 
-    /// Connects without checking that the source is supported. Such a source may have only a part of the
-    /// keys.
+    /// Connects without checking that an import can follow the source.
     pub(super) fn open_to_any(source: &Source) -> anyhow::Result<Self> {
         let connect = || {
             let (login, tls) = (source.login.as_ref(), source.tls.as_ref());
@@ -274,34 +298,12 @@ impl Questions {
         Ok(questions)
     }
 
-    /// Fails if an import cannot get all keys from this server.
+    /// Fails if an import cannot follow the changes of this server.
     pub(super) fn check_supported(&mut self) -> anyhow::Result<()> {
         if self.is_kvrocks {
             bail!(
-                "{} is Kvrocks, which neither sends its data as Redis does nor reports changes of keys. Copy it into a Redis first, for example with \
-                 kvrocks2redis, and import that Redis",
+                "{} is Kvrocks, which neither sends its data as Redis does nor reports changes of keys. {COPY_ONCE}",
                 self.source
-            );
-        }
-        self.check_masters()
-    }
-
-    /// Fails if the source is one of several masters of a Redis Cluster, because only its own keys would be
-    /// copied.
-    fn check_masters(&mut self) -> anyhow::Result<()> {
-        if !self.is_clustered {
-            return Ok(());
-        }
-        let Frame::Array(ranges) = self.ask(&["CLUSTER", "SLOTS"])? else {
-            bail!("{} does not say which slots it has", self.source)
-        };
-        let masters: BTreeSet<String> = ranges.iter().filter_map(master_of).collect();
-        if masters.len() > 1 {
-            bail!(
-                "{} is one of {} masters of a Redis Cluster, and has only a part of the keys. Stop the writes, get a file from each master with \
-                 `redis-cli --rdb`, and import these files one after the other with --replace",
-                self.source,
-                masters.len()
             );
         }
         Ok(())
@@ -403,6 +405,9 @@ impl Questions {
 
     /// Selects a database. Returns false if the server does not have it.
     pub(super) fn has_database(&mut self, database: u8) -> anyhow::Result<bool> {
+        if !self.source.share.has_database(database) {
+            return Ok(false);
+        }
         let select = ["SELECT".to_owned(), database.to_string()];
         let answer = self.try_all(&[select.to_vec()])?.pop().context("no answer")?;
         // A Redis Cluster has one database, and other sources have as many databases as their settings say.
@@ -426,6 +431,9 @@ impl Questions {
 
     /// Reads keys and the position of the stream atomically.
     pub(super) fn read(&mut self, keys: &[Name]) -> anyhow::Result<Found> {
+        if matches!(self.source.share, Share::Group(_)) {
+            return self.read_of_group(keys);
+        }
         let parts: Vec<&[Name]> = match keys {
             [_, _, ..] if self.is_clustered => keys.chunks(1).collect(),
             keys => vec![keys],
@@ -451,6 +459,43 @@ impl Questions {
             self.add(keys, &answers, &mut found)?;
         }
         Ok(found)
+    }
+
+    /// Reads keys of a sharded Quorate cluster, whose transactions cannot span slots. Its changes are followed
+    /// as events, so no position is needed.
+    fn read_of_group(&mut self, names: &[Name]) -> anyhow::Result<Found> {
+        let (now_ms, values) = self.read_apart(names)?;
+        let named = names.iter().zip(values).map(|((_, key), value)| {
+            value
+                .map_err(|why| anyhow!("the key {}: {} refuses DUMP: {why}", key.escape_ascii(), self.source))
+        });
+        let keys = named.collect::<anyhow::Result<_>>()?;
+        Ok(Found { offset: 0, now_ms, keys, offsets: vec![0; names.len()] })
+    }
+
+    /// Reads keys without a transaction. Also returns the time of the source.
+    pub(super) fn read_apart(&mut self, names: &[Name]) -> anyhow::Result<(u64, Vec<Content>)> {
+        let (mut values, mut rest) = (Vec::new(), names);
+        loop {
+            let mut bytes = 0;
+            let fitting = rest.iter().take_while(|(_, key)| {
+                bytes += key.len();
+                bytes <= PIPELINE_BYTES
+            });
+            let some;
+            (some, rest) = rest.split_at(fitting.count().max(1).min(rest.len()));
+            let questions =
+                keys::about(some, &["DUMP", if self.is_quorate { "PEXPIRETIME" } else { "PTTL" }]);
+            let mut answers = self.try_all(&[&[words([b"TIME"])], &questions[..]].concat())?;
+            let now_ms =
+                time_ms(&answers.remove(0)).with_context(|| format!("{} has no time", self.source))?;
+            let (answers, since_ms) =
+                (keys::answers(&questions, answers)?, if self.is_quorate { 0 } else { now_ms });
+            values.extend(answers.chunks(2).map(|answers| keys::value(answers, since_ms)));
+            if rest.is_empty() {
+                return Ok((now_ms, values));
+            }
+        }
     }
 
     /// Adds the reply of one transaction to `found`.
@@ -483,13 +528,6 @@ pub(super) fn time_ms(answer: &Frame) -> Option<u64> {
     let Frame::Array(parts) = answer else { return None };
     let [seconds, micros] = &parts[..] else { return None };
     Some(text(seconds).parse::<u64>().ok()? * 1_000 + text(micros).parse::<u64>().ok()? / 1_000)
-}
-
-/// The address of the master in a part of the answer to `CLUSTER SLOTS`.
-fn master_of(range: &Frame) -> Option<String> {
-    let Frame::Array(range) = range else { return None };
-    let Frame::Array(master) = range.get(2)? else { return None };
-    Some(format!("{}:{}", text(master.first()?), text(master.get(1)?)))
 }
 
 /// Turns a connection error into a message with the address of the source, and with a remedy if one is known.

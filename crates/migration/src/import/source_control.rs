@@ -6,6 +6,7 @@
 
 mod cluster;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -47,6 +48,31 @@ pub(super) struct Settings {
     /// The original settings of the source's replicas.
     #[serde(default)]
     pub(super) replicas: Vec<OfReplica>,
+    /// In a Redis Cluster: the nodes whose settings differ from those above, by their addresses.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) nodes: BTreeMap<String, [String; 2]>,
+}
+
+impl Settings {
+    /// Combines the settings of the nodes of a Redis Cluster. The first node must accept writes.
+    pub(super) fn of_nodes<'a>(mut nodes: impl Iterator<Item = (&'a Address, Self)>) -> Self {
+        let mut all = nodes.next().map(|(_, first)| first).unwrap_or_default();
+        for (address, own) in nodes {
+            // A node that an earlier cutover has left closed no longer has its original settings.
+            if own != all.of_node(address) && own.min_replicas_to_write != REPLICAS_NEVER {
+                all.nodes.insert(address.to_string(), [own.min_replicas_to_write, own.min_replicas_max_lag]);
+            }
+        }
+        all
+    }
+
+    /// The settings of one node of a Redis Cluster.
+    pub(super) fn of_node(&self, address: &Address) -> Self {
+        let usual = || [self.min_replicas_to_write.clone(), self.min_replicas_max_lag.clone()];
+        let [min_replicas_to_write, min_replicas_max_lag] =
+            self.nodes.get(&address.to_string()).cloned().unwrap_or_else(usual);
+        Self { min_replicas_to_write, min_replicas_max_lag, ..Self::default() }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +97,7 @@ pub(super) enum Closing {
 
 /// The control connection to the source, or to one of its replicas.
 pub(super) struct SourceControl {
-    source: Source,
+    pub(super) source: Source,
     wait: Duration,
     connection: Arc<Mutex<Option<ServerConnection>>>,
     run_id: String,
@@ -198,7 +224,7 @@ impl SourceControl {
         let Source { address, login, tls, .. } = &self.source;
         let mut probe = ServerConnection::open_to(address, login.as_ref(), tls.as_ref(), self.wait)
             .with_context(|| self.source.to_string())?;
-        match probe.call(&["DEL", MISSING], OPEN_WAIT) {
+        match probe.call(&["DEL", &self.source.share.key_like(MISSING)], OPEN_WAIT) {
             Err(_) => bail!(
                 "{} lets writes wait, so applications do not use it. Has it been migrated already?",
                 self.source
@@ -222,8 +248,13 @@ impl SourceControl {
         Ok(Settings {
             min_replicas_to_write: self.setting("min-replicas-to-write")?,
             min_replicas_max_lag: self.setting("min-replicas-max-lag")?,
-            replicas: Vec::new(),
+            ..Settings::default()
         })
+    }
+
+    /// The settings of this server alone, without those of its replicas.
+    pub(super) fn own_settings(&self) -> anyhow::Result<Settings> {
+        if self.has_settings { self.settings_of() } else { Ok(Settings::default()) }
     }
 
     /// Reads the settings that [`Self::open`] restores later. With `must_answer`, every replica must be
@@ -259,7 +290,7 @@ impl SourceControl {
     }
 
     fn replica(&self, address: &Address) -> anyhow::Result<Self> {
-        let source = Source { address: address.clone(), ..self.source.clone() };
+        let source = self.source.at(address);
         let connection =
             ServerConnection::open_to(address, source.login.as_ref(), source.tls.as_ref(), self.wait);
         let connection = Arc::new(Mutex::new(Some(connection.with_context(|| source.to_string())?)));
@@ -289,10 +320,25 @@ impl SourceControl {
         )?;
         if self.has_settings {
             self.refuse_writes()?;
-            self.ask(&["CONFIG", "REWRITE"])
-                .context("the source would accept writes again after a restart")?;
+            self.store_settings()?;
         }
         Ok(())
+    }
+
+    /// Closes a node of a Redis Cluster that has no slots, because it could be promoted or get slots. The node
+    /// is paused only if no setting suffices, because a paused replica applies nothing.
+    pub(super) fn close_without_slots(&self) -> anyhow::Result<()> {
+        if self.closing != Closing::Refuses {
+            return self.close(LONG_PAUSE);
+        }
+        self.refuse_writes()?;
+        self.store_settings()
+    }
+
+    fn store_settings(&self) -> anyhow::Result<()> {
+        self.ask(&["CONFIG", "REWRITE"])
+            .context("the source would accept writes again after a restart")
+            .map(drop)
     }
 
     fn refuse_writes(&self) -> anyhow::Result<()> {
@@ -330,7 +376,7 @@ impl SourceControl {
         let is_open = self.closing != Closing::IsStopped
             && self.has_settings
             && self.setting("min-replicas-to-write")? != REPLICAS_NEVER;
-        if is_open || info.text("role") == "slave" {
+        if is_open || info.text("role") == "slave" && !self.source.share.is_empty() {
             bail!("something has changed the role or the settings of {} meanwhile", self.source);
         }
         Ok(())
@@ -354,11 +400,7 @@ impl SourceControl {
         if self.closing == Closing::IsStopped {
             return Ok(());
         }
-        if self.has_settings && !settings.min_replicas_to_write.is_empty() {
-            self.restore(settings)?;
-        }
-        // A source that refuses this command has not been paused either.
-        self.call(&["CLIENT", "UNPAUSE"])?;
+        self.open_alone(settings)?;
         // After a failover, `settings` may not list all replicas that still refuse writes.
         let own = Settings { replicas: Vec::new(), ..settings.clone() };
         for address in replicas(&self.info("replication")?) {
@@ -387,6 +429,18 @@ impl SourceControl {
         Ok(())
     }
 
+    /// Makes this server accept writes again, but not its replicas.
+    pub(super) fn open_alone(&self, settings: &Settings) -> anyhow::Result<()> {
+        if self.closing == Closing::IsStopped {
+            return Ok(());
+        }
+        if self.has_settings && !settings.min_replicas_to_write.is_empty() {
+            self.restore(settings)?;
+        }
+        // A source that refuses this command has not been paused either.
+        self.call(&["CLIENT", "UNPAUSE"]).map(drop)
+    }
+
     fn restore(&self, settings: &Settings) -> anyhow::Result<()> {
         self.ask(&["CONFIG", "SET", "min-replicas-to-write", &settings.min_replicas_to_write])?;
         self.ask(&["CONFIG", "SET", "min-replicas-max-lag", &settings.min_replicas_max_lag])?;
@@ -404,10 +458,10 @@ impl SourceControl {
         }
     }
 
-    /// Promotes the source to master. It still refuses writes.
+    /// Promotes the source to master, unless it is a node of a Redis Cluster. It still refuses writes.
     pub(super) fn promote(&self) -> anyhow::Result<()> {
         match self.info("replication")?.text("role") {
-            "slave" => self.ask(&["REPLICAOF", "NO", "ONE"]).map(drop),
+            "slave" if !self.source.is_node => self.ask(&["REPLICAOF", "NO", "ONE"]).map(drop),
             _ => Ok(()),
         }
     }

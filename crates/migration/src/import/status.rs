@@ -5,9 +5,11 @@ use quorate_cutover::Phase;
 use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 
 use super::follow::databases_in;
-use super::live_migration::LiveMigration;
+use super::live_migration::{LiveMigration, servers_in};
+use super::source::Source;
 use super::source_control::SourceControl;
 use super::steps::Known;
+use super::topology::{Topology, at_once, try_at_once};
 use super::writer::Writer;
 use crate::{Failed, print, table};
 
@@ -22,8 +24,14 @@ impl LiveMigration<'_> {
         let Known { it, idle_ms, .. } = &known;
         let databases = databases_in(it.databases).map(|database| database.to_string());
         let databases = databases.collect::<Vec<_>>().join(", ");
-        let old = SourceControl::connect(&self.source, self.timeout(), "quorate-status", (self.scans, false));
-        let accepts = old.as_ref().map_err(|why| format!("{why:#}")).map(|old| old.check_open().is_ok());
+        let (ids, addresses) = servers_in(&it.source);
+        let connect = |shard: &Source| {
+            SourceControl::connect(shard, self.timeout(), "quorate-status", (self.scans, false))
+        };
+        let shards = Topology::find(&self.source, &addresses, &ids)
+            .and_then(|topology| try_at_once(topology.shards()?, connect));
+        let open = shards.as_ref().map_err(|why| format!("{why:#}"));
+        let open = open.map(|shards| at_once(shards, |shard| shard.check_open().is_ok()));
         let lives = known.lives();
         let mut rows = vec![
             ("phase", format!("{} since {}", it.phase.name(), utc(it.since_ms))),
@@ -39,21 +47,27 @@ impl LiveMigration<'_> {
             ),
             (
                 "source",
-                match &accepts {
-                    Ok(true) => "accepts writes".to_owned(),
-                    Ok(false) => "refuses writes".to_owned(),
+                match &open {
+                    Ok(open) if !open.contains(&false) => "accepts writes".to_owned(),
+                    Ok(open) if !open.contains(&true) => "refuses writes".to_owned(),
+                    Ok(_) => "refuses writes to some of its keys".to_owned(),
                     Err(why) => why.clone(),
                 },
             ),
         ];
-        if let (Phase::Following, Ok(old), false) = (it.phase, &old, self.is_quorate) {
+        if let (Phase::Following, Ok(shards), false) = (it.phase, &shards, self.is_quorate) {
             writer.settle(it.home)?;
-            let record = writer.record()?;
-            let end = old.info("replication")?.number("master_repl_offset");
-            let behind = end.saturating_sub(record.map_or(0, |record| record.to));
+            let mut behind = 0;
+            for shard in shards {
+                let record = writer.record(&shard.source.share)?;
+                let end = shard.info("replication")?.number("master_repl_offset");
+                behind += end.saturating_sub(record.map_or(0, |record| record.to));
+            }
             rows.push(("behind", format!("{behind} bytes")));
         }
         let is_open = it.phase == Phase::TakenOver;
+        // One shard in the wrong state is enough for a problem.
+        let accepts = open.map(|open| if is_open { open.contains(&true) } else { !open.contains(&false) });
         let problem = match (is_open, accepts) {
             (true, Ok(true)) => Some("both sides accept writes: stop the source"),
             (false, Ok(false)) => Some("both sides refuse writes: repeat the last command, or use --abort"),

@@ -9,16 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
-use quorate_cutover::{Migration, Phase, UserVersions};
+use anyhow::{Context as _, anyhow, bail};
+use quorate_cutover::{Migration, Phase, UserVersions, outdated_positions};
 use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 use quorate_resp::Frame;
 
 use super::groups::Runner;
-use super::record::{RECORD, Record};
-use super::source::text;
+use super::record::{RECORD, Record, RecordPlace};
+use super::share::Share;
+use super::source::{Source, text};
 use super::writer::Writer;
 use crate::Target;
+use crate::keys::error_in;
 
 /// The time between keepalives. Without them, a run that only waits would look like a run that has ended.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(4);
@@ -75,15 +77,20 @@ pub(crate) fn name_of_run(command: &str) -> String {
 impl Writer {
     /// Takes a step in one group, and returns all migrations of that group after the step.
     pub(crate) fn step(&self, group: usize, words: &[&str]) -> Result<Vec<Known>, Trouble> {
-        let answer = self.send_step(group, words).map_err(|why| Trouble { why, is_open: true })?;
-        if let Frame::Error(why) = &answer {
-            return Err(anyhow!("{}", String::from_utf8_lossy(why).trim_start_matches("ERR ")).into());
-        }
-        let Frame::Array(moves) = &answer else {
-            return Err(anyhow!("the cluster has not answered IMPORT: {answer:?}").into());
-        };
-        Ok(moves.iter().map(known).collect::<Option<_>>().context("an unknown answer")?)
+        migrations_in(self.send_step(group, words))
     }
+}
+
+/// The migrations in the reply to a step.
+pub(super) fn migrations_in(answer: anyhow::Result<Frame>) -> Result<Vec<Known>, Trouble> {
+    let answer = answer.map_err(|why| Trouble { why, is_open: true })?;
+    if let Frame::Error(why) = &answer {
+        return Err(anyhow!("{}", String::from_utf8_lossy(why).trim_start_matches("ERR ")).into());
+    }
+    let Frame::Array(moves) = &answer else {
+        return Err(anyhow!("the cluster has not answered IMPORT: {answer:?}").into());
+    };
+    Ok(moves.iter().map(known).collect::<Option<_>>().context("an unknown answer")?)
 }
 
 impl Writer {
@@ -102,9 +109,33 @@ impl Writer {
 }
 
 impl Writer {
-    /// Stores the first record of this run. Each later write checks that the record is still there.
-    pub(super) fn begin_record(&self, record: &Record) -> anyhow::Result<()> {
-        self.ask(&["SET", RECORD, &record.to_text()]).map(drop)
+    /// Stores the first record of this run for a shard. Each later write checks that the record is still
+    /// there.
+    pub(super) fn begin_record(&self, share: &Share, record: &Record) -> anyhow::Result<()> {
+        self.ask(&RecordPlace::of(share).set(record)).map(drop)
+    }
+
+    /// Deletes the records that belong to none of these shards.
+    pub(super) fn delete_outdated_records(&self, shards: &[Source]) -> anyhow::Result<()> {
+        let current: Vec<String> = shards.iter().filter_map(|shard| shard.share.position_name()).collect();
+        for group in 0..self.count() {
+            let (is_hash, stored) = match self.send_to(group, &[vec!["HKEYS", RECORD]])?.pop() {
+                Some(Frame::Array(fields)) => (!fields.is_empty(), fields.iter().map(text).collect()),
+                _ => (false, Vec::new()),
+            };
+            let outdated = outdated_positions(stored, &current);
+            let command: Vec<&str> = match () {
+                () if !outdated.is_empty() => {
+                    ["HDEL", RECORD].into_iter().chain(outdated.iter().map(String::as_str)).collect()
+                }
+                () if !is_hash && !current.is_empty() => vec!["DEL", RECORD],
+                () => continue,
+            };
+            if let Some(why) = error_in(&self.send_to(group, &[command])?) {
+                bail!("the cluster refuses to delete an outdated position: {why}");
+            }
+        }
+        Ok(())
     }
 }
 

@@ -10,6 +10,9 @@ use crate::keys::Name;
 /// The commands of the stream that change no data, and are therefore skipped.
 const SKIPPED: [&str; 5] = ["ping", "replconf", "publish", "spublish", "select"];
 
+/// The commands that only move or drop slots.
+const OF_SLOTS: [&str; 4] = ["cluster", "restore-asking", "trimslots", "sflush"];
+
 /// A command or a transaction.
 #[derive(Debug, Default)]
 pub(super) struct Unit {
@@ -116,6 +119,19 @@ pub(super) fn names_of(database: u8, words: &[Bytes]) -> Option<Vec<Name>> {
         _ => {}
     }
     Some(names)
+}
+
+pub(super) fn is_named(words: &[Bytes], name: &str) -> bool {
+    words[0].eq_ignore_ascii_case(name.as_bytes())
+}
+
+pub(super) fn is_flush(words: &[Bytes]) -> bool {
+    is_named(words, "flushall") || is_named(words, "flushdb")
+}
+
+/// Whether a node of a Redis Cluster sends this command because it gains or loses the keys of a slot.
+pub(super) fn moves_slots(words: &[Bytes]) -> bool {
+    OF_SLOTS.iter().any(|name| is_named(words, name))
 }
 
 /// The two databases that this command swaps, if it is `SWAPDB`.

@@ -63,16 +63,20 @@ fn own_user() -> &'static str {
 /// or `None` if the migration includes no users.
 ///
 /// Without `--users`, a run only follows the changes to those users that an earlier run has copied.
-pub(super) fn copy_users(live: &LiveMigration<'_>, writer: &Writer) -> anyhow::Result<Option<UserScope>> {
+pub(super) fn copy_users(
+    live: &LiveMigration<'_>,
+    source: &Source,
+    writer: &Writer,
+) -> anyhow::Result<Option<UserScope>> {
     let copied = copied_users(writer)?;
     if !live.copies_users {
         let has_users = copied.iter().any(|users| !users.is_empty());
         if has_users {
-            write_users(writer, &SourceUsers::read(&live.source)?, copied, UserScope::Changed)?;
+            write_users(writer, &SourceUsers::read(source)?, copied, UserScope::Changed)?;
         }
         return Ok(has_users.then_some(UserScope::Changed));
     }
-    let old = SourceUsers::read(&live.source)?;
+    let old = SourceUsers::read(source)?;
     for (name, why) in &old.staying {
         complain(&format!("the user {name} of the cluster stays as it is, because {why}"));
     }

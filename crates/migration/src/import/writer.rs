@@ -13,12 +13,13 @@ use quorate_resp::{Frame, encode_command};
 use tokio::runtime::{Builder, Runtime};
 
 use super::load::{Membership, join_run};
-use super::record::{RECORD, Record};
+use super::record::{RECORD, Record, RecordPlace};
 use super::route::{Route, group_of};
+use super::share::Share;
 use super::transaction::OVERTAKEN;
 use crate::Target;
 use crate::cluster::Cluster;
-use crate::keys::{Name, Pieces, Scan, Words, select};
+use crate::keys::{Name, Pieces, Scan, Words, encoded, select};
 
 /// How long a command is retried if no server answers, while an import loads a file or follows the source
 /// before the cutover.
@@ -89,6 +90,18 @@ impl Writer {
         answers.pop().context("the cluster has not answered IMPORT")
     }
 
+    /// Like [`Self::send_step`], for several groups at the same time.
+    pub(super) fn send_steps(&self, steps: &[(usize, Vec<String>)]) -> Vec<anyhow::Result<Frame>> {
+        let request = |(group, words): &(usize, Vec<String>)| {
+            (*group, encoded(&[[&["IMPORT", "MOVE"].map(str::to_owned), &words[..]].concat()]))
+        };
+        let answers = self.at_once(steps.iter().map(request).collect(), |group| self.groups[group].clone());
+        answers
+            .into_iter()
+            .map(|answers| answers?.pop().context("the cluster has not answered IMPORT"))
+            .collect()
+    }
+
     /// Adds the number of the group to an error. If the session for this run's data has ended, the error
     /// explains the possible causes.
     fn in_group<T>(&self, group: usize, result: anyhow::Result<T>) -> anyhow::Result<T> {
@@ -135,14 +148,38 @@ impl Writer {
         *database == self.home() && name == RECORD.as_bytes()
     }
 
-    /// The combined record of all groups. `None` if a group has no record.
-    pub(super) fn record(&self) -> anyhow::Result<Option<Record>> {
-        let read = |group| {
-            let text = self.runtime.block_on(self.data(group).ask(&["GET", RECORD]))?;
-            Ok(text.as_text().and_then(|text| serde_json::from_slice(text).ok()))
+    /// The combined record of all groups for this shard. `None` if a group has no such record.
+    pub(super) fn record(&self, share: &Share) -> anyhow::Result<Option<Record>> {
+        let read = |group| match self.send_to(group, &[RecordPlace::of(share).get()])?.pop() {
+            // The number of shards has changed.
+            Some(Frame::Error(why)) if why.starts_with(b"WRONGTYPE") => Ok(None),
+            Some(Frame::Error(why)) => {
+                Err(anyhow!("the cluster refuses GET: {}", String::from_utf8_lossy(&why)))
+            }
+            answer => Ok(answer.and_then(|text| serde_json::from_slice(text.as_text()?).ok())),
         };
         let records = (0..self.count()).map(read).collect::<anyhow::Result<Vec<Option<Record>>>>()?;
         Ok(records.into_iter().reduce(|all, next| all?.and(&next?)).flatten())
+    }
+
+    /// Sends each of these groups its commands, all at the same time. Returns the replies of each group.
+    pub(super) fn send_each(&self, parts: Vec<(usize, BytesMut)>) -> Vec<anyhow::Result<Vec<Frame>>> {
+        self.at_once(parts, |group| self.data(group))
+    }
+
+    fn at_once(
+        &self,
+        parts: Vec<(usize, BytesMut)>,
+        connection: impl Fn(usize) -> Cluster,
+    ) -> Vec<anyhow::Result<Vec<Frame>>> {
+        let send = |(group, request)| {
+            let connection = connection(group);
+            (group, self.runtime.spawn(async move { connection.send_encoded(request).await }))
+        };
+        let sent: Vec<_> = parts.into_iter().map(send).collect();
+        sent.into_iter()
+            .map(|(group, answers)| self.in_group(group, self.runtime.block_on(answers)?))
+            .collect()
     }
 
     /// Sends commands in one pipeline to one group. The commands must leave the selected database as it was.
@@ -175,15 +212,12 @@ impl Writer {
                 places.push(place);
             }
         }
-        let send = |(group, (request, places)): (usize, (BytesMut, Vec<usize>))| {
-            let group = self.data(group);
-            (places, self.runtime.spawn(async move { group.send_encoded(request).await }))
-        };
-        let sent: Vec<_> = parts.into_iter().enumerate().map(send).collect();
+        let (requests, places): (Vec<BytesMut>, Vec<Vec<usize>>) = parts.into_iter().unzip();
         let mut all: Vec<Option<Frame>> = vec![None; commands.len()];
-        for (group, (places, answers)) in sent.into_iter().enumerate() {
-            let answers = self.in_group(group, self.runtime.block_on(answers)?)?;
-            for (place, answer) in places.into_iter().zip(answers) {
+        for (places, answers) in
+            places.into_iter().zip(self.send_each(requests.into_iter().enumerate().collect()))
+        {
+            for (place, answer) in places.into_iter().zip(answers?) {
                 if all[place].is_none() || matches!(answer, Frame::Error(_)) {
                     all[place] = Some(answer);
                 }
@@ -234,12 +268,13 @@ impl Writer {
     }
 
     /// Sends one command, and turns an error reply into an error.
-    pub(super) fn ask(&self, command: &[&str]) -> anyhow::Result<Frame> {
+    pub(super) fn ask<A: AsRef<[u8]> + Clone>(&self, command: &[A]) -> anyhow::Result<Frame> {
+        let name = String::from_utf8_lossy(command[0].as_ref());
         match self.send(&[command.to_vec()])?.pop() {
             Some(Frame::Error(text)) => {
-                Err(anyhow!("the cluster refuses {}: {}", command[0], String::from_utf8_lossy(&text)))
+                Err(anyhow!("the cluster refuses {name}: {}", String::from_utf8_lossy(&text)))
             }
-            answer => answer.with_context(|| format!("the cluster has not answered {}", command[0])),
+            answer => answer.with_context(|| format!("the cluster has not answered {name}")),
         }
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod files;
 pub(crate) mod live;
 pub(crate) mod migrating_back;
 pub(crate) mod older_sources;
+pub(crate) mod redis_cluster;
 pub(crate) mod repeated_steps;
 pub(crate) mod scan;
 pub(crate) mod sentinels;

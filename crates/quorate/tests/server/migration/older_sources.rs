@@ -14,6 +14,7 @@ use crate::commands::differential::Redis;
 use crate::commands::dumps::assert_equal;
 use crate::migration::files::{Target, saved};
 use crate::migration::live::Import;
+use crate::migration::redis_cluster::RedisCluster;
 use crate::support::ports::free_port;
 use crate::support::scripted_source::{OldServer, list};
 use crate::support::{Client, Cluster, bulk, ok, quorate, run, text, wait_for};
@@ -331,38 +332,12 @@ fn an_import_does_not_count_for_wait() {
     }
 }
 
-/// Members of a Redis Cluster, each with a part of the slots.
-pub(crate) fn redis_cluster(slots: &[[&str; 2]]) -> Vec<Redis> {
-    let start = |_| {
-        Redis::start_as(&format!(
-            "cluster-enabled yes\ncluster-port {}\nrepl-diskless-sync-delay 0\n",
-            free_port()
-        ))
-    };
-    let all: Vec<Redis> = slots.iter().map(start).collect();
-    let mut first = Client::connect(all[0].port);
-    for (redis, [from, to]) in all.iter().zip(slots) {
-        let mut client = Client::connect(redis.port);
-        assert_eq!(client.call(&["CLUSTER", "ADDSLOTSRANGE", from, to]), ok());
-        let Frame::Array(port) = client.call(&["CONFIG", "GET", "cluster-port"]) else { panic!("no port") };
-        let meet = ["CLUSTER", "MEET", "127.0.0.1", &redis.port.to_string(), &text(&port[1])];
-        assert_eq!(first.call(&meet), ok());
-    }
-    for redis in &all {
-        let mut client = Client::connect(redis.port);
-        wait_for("the Redis Cluster", || {
-            text(&client.call(&["CLUSTER", "INFO"])).contains("cluster_state:ok").then_some(())
-        });
-    }
-    all
-}
-
 #[test]
 fn a_redis_cluster_with_one_shard_moves() {
-    let (redis, cluster) = (redis_cluster(&[["0", "16383"]]), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis[0].port), cluster.addresses());
+    let (redis, cluster) = (RedisCluster::start(&[["0", "16383"]], 0), Cluster::start(1));
+    let (source, servers) = (redis.url(0), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
-    let (mut theirs, mut ours) = (Client::connect(redis[0].port), cluster.server(0).client());
+    let (mut theirs, mut ours) = (Client::connect(redis.ports[0]), cluster.server(0).client());
     let count =
         |theirs: &mut Client| (0..300).for_each(|key| drop(theirs.call(&["INCR", &format!("n{key}")])));
     count(&mut theirs);
@@ -380,19 +355,6 @@ fn a_redis_cluster_with_one_shard_moves() {
         let key = format!("n{key}");
         assert_eq!(ours.call(&["GET", &key]), theirs.call(&["GET", &key]), "{key}");
     }
-}
-
-#[test]
-fn a_part_of_a_redis_cluster_is_refused() {
-    let (redis, cluster) = (redis_cluster(&[["0", "8191"], ["8192", "16383"]]), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis[1].port), cluster.addresses());
-    for more in [&[][..], &["--check"], &["--scan"], &["--switch"]] {
-        let arguments = [&["import", &source, "--servers", &servers], more].concat();
-        let (status, out, err) = run(&arguments, b"");
-        assert!(status == 1 && (out + &err).contains("one of 2 masters of a Redis Cluster"), "{err}");
-    }
-    let mut ours = cluster.server(0).client();
-    assert_eq!(ours.call(&["SET", "a", "b"]), ok());
 }
 
 /// `DUMP` would block the source for seconds.

@@ -7,7 +7,7 @@ use quorate_resp::Frame;
 
 use crate::commands::differential::Redis;
 use crate::migration::live::Import;
-use crate::migration::older_sources::redis_cluster;
+use crate::migration::redis_cluster::RedisCluster;
 use crate::support::disguised_redis::{Disguise, Replacements};
 use crate::support::{Client, Cluster, bulk, ok, quorate, run, text, wait_for};
 
@@ -54,20 +54,9 @@ impl Drop for Running {
 }
 
 #[test]
-fn a_part_of_a_valkey_cluster_is_refused() {
-    let (redis, cluster) = (redis_cluster(&[["0", "8191"], ["8192", "16383"]]), Cluster::start(1));
-    let valkey = Disguise::start(redis[1].port, VALKEY);
-    for more in [&["--check"][..], &[], &["--scan"], &["--switch"]] {
-        let (status, said) = import(&[&[&*valkey.url], more].concat(), &cluster);
-        assert!(status == 1 && said.contains("one of 2 masters of a Redis Cluster"), "{said}");
-    }
-    assert_eq!(cluster.server(0).client().call(&["SET", "a", "b"]), ok());
-}
-
-#[test]
 fn a_valkey_cluster_with_one_shard_moves() {
-    let (redis, cluster) = (redis_cluster(&[["0", "16383"]]), Cluster::start(1));
-    let (valkey, mut theirs) = (Disguise::start(redis[0].port, VALKEY), Client::connect(redis[0].port));
+    let (redis, cluster) = (RedisCluster::start(&[["0", "16383"]], 0), Cluster::start(1));
+    let (valkey, mut theirs) = (Disguise::start(redis.ports[0], VALKEY), Client::connect(redis.ports[0]));
     (0..20).for_each(|key| assert_eq!(theirs.call(&["SET", &format!("key{key}"), "x"]), ok()));
     let (status, said) = import(&["--switch", &valkey.url], &cluster);
     assert!(status == 0, "{said}");
@@ -76,9 +65,7 @@ fn a_valkey_cluster_with_one_shard_moves() {
 
 #[test]
 fn only_a_source_that_does_not_answer_may_be_declared_lost() {
-    let (masters, cluster) = (redis_cluster(&[["0", "8191"], ["8192", "16383"]]), Cluster::start(1));
-    let (status, said) = import(&[&format!("redis://127.0.0.1:{}", masters[0].port)], &cluster);
-    assert!(status == 1 && said.contains("2 masters") && !said.contains("--source-lost"), "{said}");
+    let cluster = Cluster::start(1);
     let (old, source) = redis();
     drop(Import::start(&[&source, "--servers", &cluster.addresses()]));
     assert_eq!(Client::connect(old.port).call(&["CONFIG", "SET", "requirepass", "secret"]), ok());

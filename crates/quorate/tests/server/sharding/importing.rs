@@ -1,4 +1,4 @@
-//! Migrations from files, from Redis and from clusters with one group into a sharded cluster.
+//! Migrations from files, from Redis and from other clusters into a sharded cluster, and out of it.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -65,7 +65,10 @@ fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
             for group in 1..=3 {
                 let _import = Import::start(&arguments);
                 let value = format!("before {group} restarts");
-                theirs.call(&["MSET", "a", &value, "b", &value]);
+                // A sharded source refuses keys of several slots.
+                if theirs.call(&["MSET", "a", &value, "b", &value]) != ok() {
+                    assert_eq!(theirs.call(&["SET", "a", &value]), ok());
+                }
                 machines.restart(0, group);
                 wait_for("the change", || (proxy.client().call(&["GET", "a"]) == bulk(&value)).then_some(()));
             }
@@ -126,6 +129,49 @@ fn a_cluster_with_one_group_moves_into_groups_while_all_its_servers_are_used() {
         &mut machines.proxy(&[]).client(),
         &[("dbsize", ":0"), ("set a 1", "+OK"), ("select 3", "+OK"), ("dbsize", ":0")],
     );
+}
+
+#[test]
+fn two_groups_become_three_while_they_are_used() {
+    let (old, mut machines) = (Machines::start(1, 2, &[]), Machines::start(1, 3, &[]));
+    let proxy = old.proxy_of(0, &[]);
+    let source = format!("redis://127.0.0.1:{}", proxy.port);
+    assert!(old.run(&["import", &source, "--replace"]).1.contains("belongs to the cluster of --servers"));
+    move_while_used(&source, &[proxy.port; 3], &mut machines);
+    assert_same(&mut proxy.client(), &mut machines.proxy(&[]).client());
+    answers(&mut proxy.client(), &[("set a 1", "-READONLY"), ("set b 1", "-READONLY")]);
+    // The server of any group leads to the same migration.
+    machines.succeeds(&[
+        "import",
+        "--abort",
+        "--discard-writes",
+        &format!("redis://127.0.0.1:{}", proxy.port + 20),
+    ]);
+    answers(&mut proxy.client(), &[("set a 1", "+OK"), ("set b 1", "+OK")]);
+}
+
+#[test]
+fn three_groups_become_one_while_a_server_of_the_source_restarts_and_a_group_is_emptied() {
+    let (mut old, cluster) = (Machines::start(1, 3, &[]), Cluster::start(1));
+    let (proxy, source) = (old.proxy(&[]), format!("redis://127.0.0.1:{}", old.plans[0].port + 10));
+    let (mut theirs, mut ours) = (proxy.client(), cluster.server(0).client());
+    fill(&mut theirs);
+    let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+    old.kill_group(2);
+    wait_for("the end of the run", || {
+        let clients = text(&old.groups[0][0].client().call(&["CLIENT", "LIST"]));
+        (!clients.contains("quorate-move")).then_some(())
+    });
+    old.start_group(2);
+    answers(&mut theirs, &[("set a 1", "+OK"), ("set b 1", "+OK"), ("set c 1", "+OK")]);
+    wait_for("the changes", || (ours.call(&["EXISTS", "a", "b", "c"]) == Frame::Integer(3)).then_some(()));
+    answers(&mut old.groups[2][0].client(), &[("flushdb", "+OK")]);
+    wait_for("the flush", || (ours.call(&["EXISTS", "a"]) == Frame::Integer(0)).then_some(()));
+    assert_eq!(ours.call(&["EXISTS", "b", "c"]), Frame::Integer(2));
+    fill(&mut theirs);
+    let (status, out, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
+    assert!(status == 0, "{out}{err}");
+    assert_same(&mut theirs, &mut ours);
 }
 
 #[test]
