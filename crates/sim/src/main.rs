@@ -115,6 +115,9 @@ enum Command {
         /// Let two sources with users compete for the same databases.
         #[arg(long, conflicts_with = "sabotage")]
         shared: bool,
+        /// The source is a Redis Cluster whose slots move and whose masters fail
+        #[arg(long, conflicts_with = "shared")]
+        redis_cluster: bool,
     },
     /// Simulates a sharded cluster behind two proxies, while its servers are killed and frozen.
     Groups {
@@ -216,8 +219,13 @@ fn execute(command: Command) -> anyhow::Result<bool> {
         Command::Machines { from, sabotage: true, .. } => cli::machines::hunt(&mut out, from),
         Command::Machines { from, count, .. } => cli::machines::run(&mut out, from, count),
         Command::Moves { from, sabotage: true, .. } => cli::migrations::hunt(&mut out, from),
-        Command::Moves { from, count, sabotage: false, shared } => {
-            cli::migrations::run(&mut out, from, count, shared)
+        Command::Moves { from, count, sabotage: false, shared, redis_cluster } => {
+            let run = match () {
+                () if shared => quorate_sim::migrations::run_shared,
+                () if redis_cluster => quorate_sim::migrations::run_sharded,
+                () => quorate_sim::migrations::run,
+            };
+            cli::migrations::run(&mut out, from, count, run)
         }
         Command::Explore => explore_all(&mut out),
         Command::Speed { from, count } => speed(&mut out, from, count),

@@ -1,7 +1,9 @@
 //! Tests that migrations between a source and a cluster lose nothing, and that the simulator would notice a
 //! loss.
 
-use quorate_sim::migrations::{BUGS, SHARED_BUGS, hunt, hunt_shared, run, run_shared};
+use quorate_sim::migrations::{
+    BUGS, SHARDED_BUGS, SHARED_BUGS, hunt, hunt_sharded, hunt_shared, run, run_sharded, run_shared,
+};
 
 #[test]
 fn no_side_loses_a_number() {
@@ -30,6 +32,20 @@ fn every_rule_for_users_and_shared_databases_is_needed() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
+#[test]
+fn a_redis_cluster_loses_no_number() {
+    for seed in 1..=200 {
+        run_sharded(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}"));
+    }
+}
+
+#[test]
+fn every_rule_for_a_redis_cluster_is_needed() {
+    let bugs = SHARDED_BUGS.iter().map(|(bug, _)| *bug).chain(["replica-left-open"]);
+    let missed: Vec<&str> = bugs.filter(|bug| hunt_sharded(bug, 1).is_none()).collect();
+    assert!(missed.is_empty(), "not found: {missed:?}");
+}
+
 /// The code asks for a bug by its name, so a misspelled bug would never be on.
 #[test]
 fn the_code_knows_every_bug_by_name() {
@@ -42,6 +58,7 @@ fn the_code_knows_every_bug_by_name() {
     let unknown: Vec<&str> = BUGS
         .iter()
         .chain(&SHARED_BUGS)
+        .chain(&SHARDED_BUGS)
         .map(|(bug, _)| *bug)
         .filter(|bug| !code.contains(&format!("\"{bug}\"")))
         .collect();

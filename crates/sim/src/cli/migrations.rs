@@ -2,12 +2,15 @@
 
 use std::io;
 
-use quorate_sim::migrations::{self, BUGS, SHARED_BUGS, Summary};
+use quorate_sim::migrations::{self, BUGS, SHARDED_BUGS, SHARED_BUGS, Summary, Violation};
 
-/// Runs `count` seeds, and returns false if a seed fails. With `is_shared`, two sources compete for the same
-/// databases.
-pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bool) -> io::Result<bool> {
-    let run = if is_shared { migrations::run_shared } else { migrations::run };
+/// Runs `count` seeds of one scenario, and returns false if a seed fails.
+pub(crate) fn run(
+    out: &mut impl io::Write,
+    from: u64,
+    count: u64,
+    run: fn(u64) -> Result<Summary, Violation>,
+) -> io::Result<bool> {
     let mut all = Summary::default();
     for seed in from..from.saturating_add(count) {
         match run(seed) {
@@ -29,7 +32,7 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bo
         "{count} seeds pass: {confirmed} confirmed numbers; clusters took over {taken_over} times, sources \
          {given_back} times"
     )?;
-    if is_shared {
+    if handed_over > 0 {
         writeln!(out, "one migration took a database from another {handed_over} times")?;
     }
     Ok(true)
@@ -38,6 +41,7 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bo
 /// Searches for a seed that finds each deliberate bug. Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
     let is_found = hunt_all(out, &SHARED_BUGS, |bug| migrations::hunt_shared(bug, from))?;
+    let is_found = hunt_all(out, &SHARDED_BUGS, |bug| migrations::hunt_sharded(bug, from))? && is_found;
     Ok(hunt_all(out, &BUGS, |bug| migrations::hunt(bug, from))? && is_found)
 }
 

@@ -1,5 +1,7 @@
 //! The cluster in a simulated migration: the real state machine, which applies every write at once.
 
+use std::collections::BTreeMap;
+
 use quorate_cutover::{Migration, Phase};
 use quorate_keyspace::view::{Context, Limits};
 use quorate_keyspace::{Call, Command, Reply as Data, Transaction, commands};
@@ -157,6 +159,23 @@ impl Cluster {
         Some((history.parse().ok()?, position.parse().ok()?))
     }
 
+    /// The stored progress for each master of a Redis Cluster, by the name of its position.
+    pub(super) fn records(&self) -> BTreeMap<String, (u64, usize)> {
+        let texts = |command| {
+            let Data::Array(items) = self.read(call(&[command, RECORD])) else { return Vec::new() };
+            let text = |item: &Data| {
+                let Data::Value(value) = item else { return None };
+                Some(String::from_utf8_lossy(&value.to_bytes()).into_owned())
+            };
+            items.iter().filter_map(text).collect()
+        };
+        let parse = |(name, text): (String, String)| {
+            let (history, position) = text.split_once(' ')?;
+            Some((name, (history.parse().ok()?, position.parse().ok()?)))
+        };
+        texts("hkeys").into_iter().zip(texts("hvals")).filter_map(parse).collect()
+    }
+
     /// Writes a number for an application. Returns whether the cluster has confirmed the write.
     pub(crate) fn push(&mut self, now_ms: u64, number: u64) -> bool {
         matches!(
@@ -180,6 +199,16 @@ impl Cluster {
         commands.extend(
             record.map(|(history, position)| call(&["set", RECORD, &format!("{history} {position}")])),
         );
+        self.transact(now_ms, (session, seq), commands)
+    }
+
+    /// Runs commands of an import as one transaction. Returns whether the import is still allowed to write.
+    pub(super) fn transact(
+        &mut self,
+        now_ms: u64,
+        (session, seq): (SessionKey, u64),
+        commands: Vec<Call>,
+    ) -> bool {
         let command = Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }));
         let (seq, acknowledged) = (Seq(seq), Seq(seq - 1));
         let write = LoggedWrite::Once { session, seq, acknowledged, is_counted: true, command };

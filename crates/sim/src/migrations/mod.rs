@@ -8,12 +8,13 @@
 //! writes. At the end, each confirmed number is there once.
 //!
 //! A second scenario ([`run_shared`]) has two sources that compete for the same databases. It also migrates
-//! their users.
+//! their users. In a third scenario ([`run_sharded`]), the source is a Redis Cluster.
 
 mod applications;
 pub(crate) mod cluster;
 mod runs;
 mod scenario;
+mod sharded;
 mod shared;
 mod source;
 
@@ -50,6 +51,27 @@ pub const SHARED_BUGS: [(&str, &str); 5] = [
     ),
     ("user-of-old-run", "a run that has slept through the cutover brings back an old password"),
     ("deleted-user-stays", "a user that the source has deleted can log in to the cluster"),
+];
+
+/// The deliberate bugs that [`run_sharded`] must find, and what they cause.
+pub const SHARDED_BUGS: [(&str, &str); 11] = [
+    (
+        "foreign-slot-changed",
+        "a slot has moved, and its deletion on one master arrives after its arrival on another",
+    ),
+    ("position-of-other-slots", "a master gains a slot, and the keys of that slot are not copied again"),
+    ("outdated-position-kept", "a slot moves away and back, and changes run twice"),
+    ("moving-slot-ignored", "the cluster takes over without the keys that have already left their master"),
+    ("moved-slots-unnoticed", "a slot moves during the cutover, and its keys are lost"),
+    (
+        "copy-ahead-of-promoted",
+        "a master fails over during the copy, and the first writes of its replica are skipped",
+    ),
+    ("failover-unnoticed", "a replica is promoted during the cutover, and its writes are lost"),
+    ("silent-node-skipped", "a node that was cut off accepts writes after the cutover"),
+    ("flush-of-all-slots", "FLUSHALL on one master deletes the keys of all masters"),
+    ("silent-master-skipped", "the cluster takes over without the writes of a master that does not answer"),
+    ("uncovered-slots-ignored", "the cluster takes over without the keys of slots that have no master"),
 ];
 
 /// A property that does not hold, and the last events before that.
@@ -92,6 +114,19 @@ pub fn run(seed: u64) -> Result<Summary, Violation> {
 /// If a property does not hold.
 pub fn run_shared(seed: u64) -> Result<Summary, Violation> {
     shared::Scenario::new(seed).run()
+}
+
+/// Runs one seed with a Redis Cluster as the source.
+///
+/// # Errors
+/// If a property does not hold.
+pub fn run_sharded(seed: u64) -> Result<Summary, Violation> {
+    sharded::Scenario::new(seed).run()
+}
+
+/// Tries seeds with a Redis Cluster until one fails with the bug and passes without it.
+pub fn hunt_sharded(bug: &'static str, from: u64) -> Option<u64> {
+    hunt_in(run_sharded, bug, from)
 }
 
 /// Tries seeds until one fails with the bug and passes without it.
