@@ -35,7 +35,7 @@ const QUESTIONS: &[&str] = &[
     "type K",
     "get K",
     "lrange K 0 -1",
-    "sort K alpha",
+    "sort_ro K alpha",
     "hget K f",
     "hlen K",
     "hget K f77",
