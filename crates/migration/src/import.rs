@@ -10,7 +10,7 @@
 //! | `source`, `source_control`, `sentinels` | query the source, close and open it, and redirect its Sentinels |
 //! | `replication_spool`, `stream` | receive and parse the replication stream |
 //! | `scan`, `events` | read the keys and their changes without replication (`--scan`) |
-//! | `load`, `file_summary` | write all keys of a snapshot or file, and summarise the result |
+//! | `files`, `load`, `file_summary` | check files, write all keys of a snapshot or file, and summarise the result |
 //! | `follow`, `transaction`, `record`, `recopy` | apply each change exactly once |
 //! | `compare`, `values` | compare both sides before the cutover |
 //! | `writer`, `route`, `steps`, `groups` | send data and steps to the groups of the cluster |
@@ -21,6 +21,7 @@ mod copying;
 mod events;
 mod executor;
 mod file_summary;
+mod files;
 mod follow;
 mod groups;
 mod large_collection;
@@ -45,26 +46,22 @@ mod values;
 mod writer;
 
 use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use bytes::Bytes;
 use clap::Args;
 use quorate_basis::log_output;
-use quorate_basis::progress::Progress;
-use quorate_basis::wording::plural;
 use quorate_cutover::Command;
-use quorate_rdb::{Item, Key, Reader};
 
 use super::keys::{Name, error_in, select};
-use super::{Failed, Target, ask_info, complain, print};
+use super::{Failed, Target};
 use file_summary::Found;
-use live_migration::{LiveMigration, ask_any};
+use live_migration::LiveMigration;
 pub(super) use migrate_back::Exporter;
 use preflight::KnownCommands;
+use source::Questions;
 pub(super) use source::{Connecting, Source};
-use source::{Questions, SCHEME};
 use writer::Writer;
 
 /// The most keys that one command deletes.
@@ -139,46 +136,7 @@ pub fn import(args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {
         log_output::write_aside();
         return import_server(url, args, known);
     }
-    if args.switch || args.abort || args.status || args.users || args.scan {
-        return Err(Failed::not_executed(format!(
-            "--switch, --abort, --status, --users and --scan need a running server, such as {SCHEME}old-host:6379"
-        )));
-    }
-    let is_stdin = args.source == Path::new("-");
-    let name = if is_stdin { "standard input".to_owned() } else { args.source.display().to_string() };
-    if args.check {
-        let found =
-            if is_stdin { survey(io::stdin().lock(), 0, &name)? } else { survey_file(&args.source, &name)? };
-        return Ok(print(found.to_string())?);
-    }
-    args.target.read_secrets()?;
-    let groups = each_group(&args.target)?;
-    if !args.replace {
-        refuse_data(&groups)?;
-    }
-    let (input, bytes): (Box<dyn Read + Send>, u64) = if is_stdin {
-        (Box::new(io::stdin()), 0)
-    } else {
-        // The whole file is checked before anything is written.
-        survey_file(&args.source, &name)?;
-        let (file, bytes) = open(&args.source)?;
-        (Box::new(file), bytes)
-    };
-    let mut progress = Progress::new(format!("importing {name}"), &complain);
-    let (found, ended) = load::load(load::items_of(input), &groups, None, args.replace, &mut |done| {
-        progress.at(done, bytes);
-    });
-    drop(progress);
-    match ended {
-        Ok(()) if found.left_out.is_empty() => Ok(print(format!("imported {found}"))?),
-        Ok(()) => Err(Failed::not_executed(format!("imported {found}").trim_end())),
-        Err(error) if found.keys == 0 => Err(Failed::not_executed(format!("{name}: {error:#}"))),
-        Err(error) => Err(Failed::not_executed(format!(
-            "{name}: {error:#}. The import is incomplete: {} of its keys are in the cluster. To continue, run the same command with \
-             --replace",
-            found.keys
-        ))),
-    }
+    files::import(args)
 }
 
 fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {
@@ -285,61 +243,10 @@ pub(super) fn delete(names: &[Name], target: &Target, is_alone: bool) -> anyhow:
     Ok(())
 }
 
-fn open(path: &Path) -> anyhow::Result<(File, u64)> {
-    let file = File::open(path).with_context(|| path.display().to_string())?;
-    let bytes = file.metadata().with_context(|| path.display().to_string())?.len();
-    Ok((file, bytes))
-}
-
-fn survey_file(path: &Path, name: &str) -> anyhow::Result<Found> {
-    let (file, bytes) = open(path)?;
-    survey(file, bytes, name)
-}
-
-/// Reads a whole RDB file, and notes what a cluster cannot hold.
-fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
-    let mut progress = Progress::new(format!("checking {name}"), &complain);
-    let mut found = Found::default();
-    let read = || -> Result<(), quorate_rdb::RdbError> {
-        let mut reader = Reader::new(input)?;
-        while let Some(item) = reader.read()? {
-            match item {
-                Item::Part { key: Key { value: Ok(_), .. }, is_last: false, .. }
-                | Item::Script(_)
-                | Item::Count(_) => {}
-                Item::Key(key) | Item::Part { key, .. } => match key.value {
-                    Ok(_) => found.note_key(key.deadline_ms),
-                    Err(foreign) => found.leave_out(&key.name, foreign),
-                },
-                Item::Library(_) => found.libraries += 1,
-                Item::Note(name, value) => found.note(&name, &value),
-            }
-            progress.at(reader.position(), bytes);
-        }
-        Ok(())
-    };
-    read().with_context(|| name.to_owned())?;
-    Ok(found)
-}
-
 /// The targets for all groups. An import cannot be limited to one group.
 fn each_group(target: &Target) -> Result<Vec<Target>, Failed> {
     if target.access.group.is_some() {
         return Err(Failed::not_executed("an import concerns all groups: leave out --group"));
     }
     Ok(target.each_group()?)
-}
-
-/// Fails if the cluster has keys, because the file could have keys with the same names.
-fn refuse_data(groups: &[Target]) -> Result<(), Failed> {
-    let keys =
-        groups.iter().map(|group| Ok(ask_any(group, |server| ask_info(server, group.timeout))?.keys()));
-    match keys.sum::<anyhow::Result<u64>>()? {
-        0 => Ok(()),
-        keys => Err(Failed::not_executed(format!(
-            "the cluster has {} already. With --replace, keys with the same names are replaced, and the \
-             other keys stay",
-            plural(keys, "key")
-        ))),
-    }
 }
