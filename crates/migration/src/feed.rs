@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use bytes::Bytes;
 use quorate_keyspace::DATABASES;
 use quorate_resp::Frame;
 
@@ -49,6 +50,20 @@ pub(crate) fn changes(answer: Frame) -> Option<(Vec<Change>, Position)> {
     in_order(entries(answer))
 }
 
+/// The command that asks for the changes of one database after this position. In a sharded cluster, a command
+/// can read only one database.
+pub(crate) fn question_for_database(database: u8, (index, number): Position) -> Vec<String> {
+    let (count, position) = (CHANGES_MAX.to_string(), format!("{index}-{number}"));
+    ["XREAD", "COUNT", &count, "STREAMS", &feed(database), &position].map(str::to_owned).to_vec()
+}
+
+/// Whether the reply to [`question_for_database`] has a change that a client has made. Keys and fields also
+/// expire while no client writes.
+pub(crate) fn has_write(answer: Frame) -> bool {
+    let is_write = |event: Bytes| ![&b"mark"[..], b"expired", b"hexpired"].contains(&&event[..]);
+    entries(answer).iter().any(|(.., fields)| field(fields, "event").is_some_and(is_write))
+}
+
 /// Parses a position such as `4711-2`.
 pub(crate) fn parse_position(text: &str) -> Option<Position> {
     let (index, number) = text.split_once('-')?;
@@ -87,15 +102,16 @@ fn entries(answer: Frame) -> Vec<Entry> {
     all
 }
 
+fn field(fields: &[Frame], name: &str) -> Option<Bytes> {
+    let mut pairs = fields.chunks_exact(2);
+    let found = pairs.find(|pair| pair[0].as_text().is_some_and(|text| **text == *name.as_bytes()));
+    found.and_then(|pair| pair[1].as_text().cloned())
+}
+
 /// Merges the changes of all databases into one order. Stops at the last position up to which the reply has
 /// all changes of every feed. Also returns the position after the merged changes.
 fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
-    let text = |fields: &[Frame], name: &str| {
-        let mut pairs = fields.chunks_exact(2);
-        let found = pairs.find(|pair| pair[0].as_text().is_some_and(|text| **text == *name.as_bytes()));
-        found.and_then(|pair| pair[1].as_text().cloned())
-    };
-    let is_mark = |entry: &Entry| text(&entry.2, "event").is_some_and(|event| *event == *b"mark");
+    let is_mark = |entry: &Entry| field(&entry.2, "event").is_some_and(|event| *event == *b"mark");
     if !entries.iter().all(is_mark) {
         // A mark is an entry that only reports a position. That position may lie beyond changes that did not
         // fit into the reply.
@@ -112,7 +128,7 @@ fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
     entries.sort_by_key(|entry| entry.0);
     let position = entries.last()?.0;
     let changes = entries.iter().filter(|entry| !is_mark(entry)).map(|(_, database, fields)| {
-        text(fields, "key")
+        field(fields, "key")
             .map_or(Change::Emptied(*database), |key| Change::Key(Arc::new((*database, key.to_vec()))))
     });
     Some((changes.collect(), position))

@@ -73,6 +73,8 @@ pub struct ImportArgs {
     /// The source: a running Redis, Valkey or Quorate, such as `redis://old-host:6379`, or an RDB file, such
     /// as dump.rdb. `-` reads an RDB file from standard input
     source: PathBuf,
+    #[command(flatten)]
+    files: files::FileArgs,
     /// Shows what the source has that a cluster cannot hold, and what the migration needs. Changes no data. A
     /// running source is asked to store its current settings (CONFIG REWRITE), because the cutover needs that
     /// command to work
@@ -133,6 +135,7 @@ pub struct ImportArgs {
 /// Runs the command.
 pub fn import(args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {
     if let Some(url) = args.source.to_str().filter(|source| Source::is_url(source)) {
+        args.files.refuse_for_server()?;
         log_output::write_aside();
         return import_server(url, args, known);
     }

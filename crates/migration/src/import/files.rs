@@ -1,78 +1,210 @@
-//! `quorate import FILE`: checks an RDB file, and loads it into the cluster.
+//! `quorate import FILE…`: checks RDB files, and then loads them into the cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
+use clap::Args;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
+use quorate_keyspace::slots::slot_of;
+use quorate_keyspace::{DATABASES, Home};
 use quorate_rdb::{Item, Key, Reader};
+use quorate_resp::Frame;
 
 use super::live_migration::ask_any;
-use super::source::SCHEME;
-use super::{Found, ImportArgs, each_group, load};
-use crate::{Failed, Target, ask_info, complain, print};
+use super::load::{self, Items};
+use super::source::{SCHEME, Source};
+use super::writer::Writer;
+use super::{Found, ImportArgs, each_group};
+use crate::keys::error_in;
+use crate::{Failed, Target, ask_info, complain, feed, print, wait};
 
-/// Runs the command for a file.
-pub(super) fn import(args: &ImportArgs) -> Result<(), Failed> {
-    if args.switch || args.abort || args.status || args.users || args.scan {
-        return Err(Failed::not_executed(format!(
-            "--switch, --abort, --status, --users and --scan need a running server, such as {SCHEME}old-host:6379"
-        )));
+/// For how long no client may write before `--empty-first` deletes anything.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// The arguments of `quorate import` that concern only files.
+#[derive(Args, Debug)]
+pub(super) struct FileArgs {
+    /// Further RDB files, such as one from each master of a Redis Cluster. All files are checked before
+    /// anything is written
+    #[arg(value_name = "FILE")]
+    more: Vec<PathBuf>,
+    /// With files, after a rehearsal: deletes all keys and functions of the cluster once the files have been
+    /// checked. Needs --yes, and refuses while applications write to the cluster
+    #[arg(long, conflicts_with_all = ["check", "replace"])]
+    empty_first: bool,
+    /// With --empty-first: really deletes the data of the cluster
+    #[arg(long, requires = "empty_first", conflicts_with_all = ["check", "replace"])]
+    yes: bool,
+}
+
+impl FileArgs {
+    /// Fails if one of these arguments is given, although the source is a running server.
+    pub(super) fn refuse_for_server(&self) -> Result<(), Failed> {
+        if self.empty_first {
+            return Err(Failed::not_executed(
+                "--empty-first needs files. For a running server, use --replace",
+            ));
+        }
+        if !self.more.is_empty() {
+            return Err(Failed::not_executed(ONE_SERVER));
+        }
+        Ok(())
     }
-    let is_stdin = args.source == Path::new("-");
-    let name = if is_stdin { "standard input".to_owned() } else { args.source.display().to_string() };
+}
+
+const ONE_SERVER: &str = "a running server must be the only source: give one server, or only files";
+
+/// What the check has found in one file.
+#[derive(Default)]
+struct Survey {
+    found: Found,
+    /// For each database and slot, the smallest name of a key. The files of a master and of its replica have
+    /// the same samples, and finding that out needs no memory for all names.
+    samples: BTreeMap<(u64, u16), Vec<u8>>,
+}
+
+/// Runs the command for files.
+pub(super) fn import(args: &ImportArgs) -> Result<(), Failed> {
+    let paths: Vec<&Path> = [&args.source].into_iter().chain(&args.files.more).map(|path| &**path).collect();
+    check_arguments(args, &paths)?;
     if args.check {
-        let found =
-            if is_stdin { survey(io::stdin().lock(), 0, &name)? } else { survey_file(&args.source, &name)? };
-        return Ok(print(found.to_string())?);
+        let found = survey_all(&paths)?;
+        let line = |(path, found): (&&Path, &Found)| match paths.len() {
+            1 => found.to_string(),
+            _ => format!("{}: {found}", name_of(path)),
+        };
+        return Ok(print(paths.iter().zip(&found).map(line).collect::<String>())?);
     }
     args.target.read_secrets()?;
     let groups = each_group(&args.target)?;
-    if !args.replace {
+    if !args.replace && !args.files.empty_first {
         refuse_data(&groups)?;
     }
-    let (input, bytes): (Box<dyn Read + Send>, u64) = if is_stdin {
-        (Box::new(io::stdin()), 0)
-    } else {
-        // The whole file is checked before anything is written.
-        survey_file(&args.source, &name)?;
-        let (file, bytes) = open(&args.source)?;
-        (Box::new(file), bytes)
-    };
+    if !is_stdin(paths[0]) {
+        survey_all(&paths)?;
+    }
+    let (items, bytes) = items_of(&paths)?;
+    if args.files.empty_first {
+        empty(&args.target, &groups, args.files.yes)?;
+    }
+    let name = if let [path] = paths[..] { name_of(path) } else { plural(paths.len() as u64, "file") };
     let mut progress = Progress::new(format!("importing {name}"), &complain);
-    let (found, ended) = load::load(load::items_of(input), &groups, None, args.replace, &mut |done| {
-        progress.at(done, bytes);
-    });
+    let (found, ended) = load::load(items, &groups, None, args.replace, &mut |done| progress.at(done, bytes));
     drop(progress);
+    let (whose, flag) = (
+        if paths.len() == 1 { "its" } else { "their" },
+        if args.files.empty_first { "" } else { " with --replace" },
+    );
     match ended {
         Ok(()) if found.left_out.is_empty() => Ok(print(format!("imported {found}"))?),
         Ok(()) => Err(Failed::not_executed(format!("imported {found}").trim_end())),
         Err(error) if found.keys == 0 => Err(Failed::not_executed(format!("{name}: {error:#}"))),
         Err(error) => Err(Failed::not_executed(format!(
-            "{name}: {error:#}. The import is incomplete: {} of its keys are in the cluster. To continue, run the same command with \
-             --replace",
+            "{name}: {error:#}. The import is incomplete: {} of {whose} keys are in the cluster. To continue, \
+             run the same command{flag}",
             found.keys
         ))),
     }
 }
 
-fn open(path: &Path) -> anyhow::Result<(File, u64)> {
-    let file = File::open(path).with_context(|| path.display().to_string())?;
-    let bytes = file.metadata().with_context(|| path.display().to_string())?.len();
-    Ok((file, bytes))
+fn check_arguments(args: &ImportArgs, paths: &[&Path]) -> anyhow::Result<()> {
+    if args.switch || args.abort || args.status || args.users || args.scan {
+        bail!(
+            "--switch, --abort, --status, --users and --scan need a running server, such as {SCHEME}old-host:6379"
+        );
+    }
+    // The URL is not shown, because it can contain a password.
+    if paths.iter().any(|path| path.to_str().is_some_and(Source::is_url)) {
+        bail!(ONE_SERVER);
+    }
+    let is_pipe =
+        |path: &&&Path| is_stdin(path) || path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
+    if let Some(pipe) = paths.iter().find(is_pipe)
+        && (paths.len() > 1 || args.files.empty_first)
+    {
+        bail!(
+            "{} can be read only once, so it cannot be checked first. Several sources and --empty-first need \
+             regular files",
+            name_of(pipe)
+        );
+    }
+    Ok(())
 }
 
-fn survey_file(path: &Path, name: &str) -> anyhow::Result<Found> {
-    let (file, bytes) = open(path)?;
-    survey(file, bytes, name)
+fn is_stdin(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+fn name_of(path: &Path) -> String {
+    if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() }
+}
+
+/// Opens a file. Also returns its size in bytes, which is 0 for standard input.
+fn open(path: &Path) -> anyhow::Result<(Box<dyn Read + Send>, u64)> {
+    if is_stdin(path) {
+        return Ok((Box::new(io::stdin()), 0));
+    }
+    let file = File::open(path).with_context(|| name_of(path))?;
+    let bytes = file.metadata().with_context(|| name_of(path))?.len();
+    Ok((Box::new(file), bytes))
+}
+
+/// The items of all files as one sequence, and the size of all files in bytes.
+fn items_of(paths: &[&Path]) -> anyhow::Result<(Items, u64)> {
+    let (mut files, mut bytes) = (Vec::new(), 0);
+    for path in paths {
+        let (input, size) = open(path)?;
+        files.push((load::items_of(input), bytes));
+        bytes += size;
+    }
+    files.reverse();
+    let mut libraries = BTreeSet::new();
+    let next = move || {
+        while let Some((items, before)) = files.last_mut() {
+            match items()? {
+                // Every master of a Redis Cluster has the same libraries.
+                Some((Item::Library(text), _)) if !libraries.insert(text.clone()) => {}
+                Some((item, position)) => return Ok(Some((item, *before + position))),
+                None => drop(files.pop()),
+            }
+        }
+        Ok(None)
+    };
+    Ok((Box::new(next), bytes))
+}
+
+/// Checks each file. Fails if the samples show that two files have the same key, because the order of the
+/// files would then decide its value.
+fn survey_all(paths: &[&Path]) -> anyhow::Result<Vec<Found>> {
+    let (mut all, mut owners) = (Vec::new(), BTreeMap::new());
+    for path in paths {
+        let Survey { found, samples } = survey(path)?;
+        for ((database, _), key) in samples {
+            if let Some(other) = owners.insert((database, key.clone()), path) {
+                bail!(
+                    "{} and {} both have the key {}. Give one file of each master, and none of its replicas, \
+                     and move no slots while you get the files",
+                    name_of(other),
+                    name_of(path),
+                    key.escape_ascii()
+                );
+            }
+        }
+        all.push(found);
+    }
+    Ok(all)
 }
 
 /// Reads a whole RDB file, and notes what a cluster cannot hold.
-fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
-    let mut progress = Progress::new(format!("checking {name}"), &complain);
-    let mut found = Found::default();
+fn survey(path: &Path) -> anyhow::Result<Survey> {
+    let (input, bytes) = open(path)?;
+    let mut progress = Progress::new(format!("checking {}", name_of(path)), &complain);
+    let Survey { mut found, mut samples } = Survey::default();
     let read = || -> Result<(), quorate_rdb::RdbError> {
         let mut reader = Reader::new(input)?;
         while let Some(item) = reader.read()? {
@@ -80,10 +212,17 @@ fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
                 Item::Part { key: Key { value: Ok(_), .. }, is_last: false, .. }
                 | Item::Script(_)
                 | Item::Count(_) => {}
-                Item::Key(key) | Item::Part { key, .. } => match key.value {
-                    Ok(_) => found.note_key(key.deadline_ms),
-                    Err(foreign) => found.leave_out(&key.name, foreign),
-                },
+                Item::Key(key) | Item::Part { key, .. } => {
+                    match key.value {
+                        Ok(_) => found.note_key(key.deadline_ms),
+                        Err(foreign) => found.leave_out(&key.name, foreign),
+                    }
+                    let sample = samples.entry((key.database, slot_of(&key.name)));
+                    let sample = sample.or_insert_with(|| key.name.clone());
+                    if key.name < *sample {
+                        *sample = key.name;
+                    }
+                }
                 Item::Library(_) => found.libraries += 1,
                 Item::Note(name, value) => found.note(&name, &value),
             }
@@ -91,20 +230,79 @@ fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
         }
         Ok(())
     };
-    read().with_context(|| name.to_owned())?;
-    Ok(found)
+    read().with_context(|| name_of(path))?;
+    Ok(Survey { found, samples })
 }
 
-/// Fails if the cluster has keys, because the file could have keys with the same names.
-fn refuse_data(groups: &[Target]) -> Result<(), Failed> {
-    let keys =
-        groups.iter().map(|group| Ok(ask_any(group, |server| ask_info(server, group.timeout))?.keys()));
-    match keys.sum::<anyhow::Result<u64>>()? {
+fn count_keys(groups: &[Target]) -> anyhow::Result<u64> {
+    groups.iter().map(|group| Ok(ask_any(group, |server| ask_info(server, group.timeout))?.keys())).sum()
+}
+
+/// Fails if the cluster has keys, because the files could have keys with the same names.
+fn refuse_data(groups: &[Target]) -> anyhow::Result<()> {
+    match count_keys(groups)? {
         0 => Ok(()),
-        keys => Err(Failed::not_executed(format!(
+        keys => bail!(
             "the cluster has {} already. With --replace, keys with the same names are replaced, and the \
-             other keys stay",
+             other keys stay. With --empty-first, all keys are deleted first",
             plural(keys, "key")
-        ))),
+        ),
     }
+}
+
+/// Deletes all keys and functions of the cluster.
+fn empty(target: &Target, groups: &[Target], is_confirmed: bool) -> anyhow::Result<()> {
+    let servers: Vec<String> = target.access.servers.iter().map(ToString::to_string).collect();
+    let (cluster, keys) =
+        (format!("the cluster at {}", servers.join(",")), plural(count_keys(groups)?, "key"));
+    if !is_confirmed {
+        bail!(
+            "{cluster} has {keys}, and nothing was changed. To delete all its keys and functions, and to \
+             import the files, add --yes"
+        );
+    }
+    let writer = Writer::open(groups, target.timeout)?;
+    // The command of a rehearsal, with its --yes, is still in a script or in the history of a shell when the
+    // cluster is in production.
+    if is_written(&writer)? {
+        bail!(
+            "applications are writing to {cluster}, so nothing was deleted. If this is the right cluster, stop \
+             them, and run the same command again"
+        );
+    }
+    for group in 0..groups.len() {
+        for command in [&["FLUSHALL"][..], &["FUNCTION", "FLUSH"]] {
+            ask(&writer, group, command)
+                .context("the cluster may be partly emptied, and nothing was imported")?;
+        }
+    }
+    Ok(print(format!("deleted {keys}\n"))?)
+}
+
+/// Whether a client changes a key within [`QUIET`].
+fn is_written(writer: &Writer) -> anyhow::Result<bool> {
+    let end = |group| feed::end(ask(writer, group, &feed::question_for_end())?);
+    let ends = (0..writer.count()).map(end).collect::<anyhow::Result<Vec<_>>>()?;
+    wait(QUIET);
+    for (group, end) in ends.into_iter().enumerate() {
+        let is_here = |database: &u8| {
+            *database == 0 || usize::from(Home::Database(*database).group(writer.count() as u8)) == group + 1
+        };
+        for database in (0..DATABASES as u8).filter(is_here) {
+            if feed::has_write(ask(writer, group, &feed::question_for_database(database, end))?) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Sends one command to a group, and turns an error reply into an error.
+fn ask<A: AsRef<str>>(writer: &Writer, group: usize, command: &[A]) -> anyhow::Result<Frame> {
+    let command: Vec<&str> = command.iter().map(AsRef::as_ref).collect();
+    let mut answers = writer.send_to(group, std::slice::from_ref(&command))?;
+    if let Some(text) = error_in(&answers) {
+        bail!("the cluster refuses {}: {text}", command[0]);
+    }
+    answers.pop().with_context(|| format!("the cluster has not answered {}", command[0]))
 }
