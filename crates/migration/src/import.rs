@@ -60,8 +60,8 @@ use file_summary::Found;
 use live_migration::LiveMigration;
 pub(super) use migrate_back::Exporter;
 use preflight::KnownCommands;
-use source::Questions;
-pub(super) use source::{Connecting, Source};
+pub(super) use source::{Connecting, Questions, Source, text, time_ms};
+pub(super) use values::{are_equal, has_expired_fields_only, parts};
 use writer::Writer;
 
 /// The most keys that one command deletes.

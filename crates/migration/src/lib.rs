@@ -3,8 +3,8 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`import`] | `quorate import`: loads an RDB file, or migrates a running source |
-//! | [`export`] | `quorate export`: writes an RDB file, or migrates back |
+//! | [`import`] | `quorate import`: loads RDB files, or migrates a running source |
+//! | [`export`] | `quorate export`: writes an RDB file, fills a running Redis, or migrates back |
 //! | [`restore_keys`] | `quorate restore --only`: restores some keys into a running cluster |
 //! | `cluster` | an exactly-once connection to one group |
 //! | `keys` | the commands that find, read and write keys |

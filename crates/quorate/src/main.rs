@@ -83,9 +83,9 @@ enum Command {
     Upgrade(cli::UpgradeArgs),
     /// Makes servers take a snapshot, and waits until it is durable
     Snapshot(cli::SnapshotArgs),
-    /// Migrates a running Redis, Valkey or Quorate into the cluster, or loads an RDB file
+    /// Migrates a running Redis, Valkey or Quorate into the cluster, or loads RDB files
     Import(cli::ImportArgs),
-    /// Writes all data to an RDB file, or migrates back to Redis or Valkey
+    /// Writes all data to an RDB file or into a Redis Cluster, or migrates back to Redis or Valkey
     Export(cli::ExportArgs),
     /// Takes a consistent backup while the cluster serves, or keeps an archive for point-in-time recovery
     Backup(cli::BackupArgs),

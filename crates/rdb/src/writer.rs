@@ -71,7 +71,7 @@ impl<W: Write> Writer<W> {
         self.flush()
     }
 
-    /// Writes a key. All keys of a database must be written consecutively.
+    /// Writes a key. The databases can come in any order, and more than once.
     ///
     /// # Errors
     /// If the output cannot be written.

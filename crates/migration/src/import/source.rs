@@ -60,7 +60,7 @@ pub(crate) struct Connecting {
 
 impl Connecting {
     /// The source with this URL, with its password and certificates.
-    pub(super) fn source(&self, url: &str) -> anyhow::Result<Source> {
+    pub(crate) fn source(&self, url: &str) -> anyhow::Result<Source> {
         let mut source: Source = url.parse()?;
         if source.database != 0 {
             complain(&format!("an import copies all databases, not only {}", source.database));
@@ -121,19 +121,19 @@ fn password(file: Option<&Path>, whose: &str) -> anyhow::Result<Option<String>> 
 /// `redis://[[user]:password@]host[:port][/database]`, or `rediss://…`
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
-    pub(super) address: Address,
+    pub(crate) address: Address,
     /// The user name is empty if the URL has none, because Redis before 6.0 has no users.
-    pub(super) login: Option<Login>,
+    pub(crate) login: Option<Login>,
     /// The URL has a single word before the host. That word is the password, or the user if the password
     /// comes from a file or the environment.
     pub(super) is_login_short: bool,
     /// The database in the URL. It only causes a warning, because all databases are copied.
     pub(super) database: u64,
-    pub(super) is_encrypted: bool,
+    pub(crate) is_encrypted: bool,
     /// Set by [`Connecting`] if the connection is encrypted.
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// How long the source may take to reply.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Source {
@@ -206,15 +206,15 @@ fn decode(text: &str) -> anyhow::Result<String> {
 }
 
 /// A connection for queries to the source. It reconnects if the source has closed it while it was idle.
-pub(super) struct Questions {
+pub(crate) struct Questions {
     connection: ServerConnection,
     source: Source,
     /// Identifies the process of the source, so that a restart is noticed.
     run_id: String,
     /// The source belongs to a Redis Cluster, and refuses transactions with keys of several slots.
-    is_clustered: bool,
+    pub(crate) is_clustered: bool,
     /// The source is a Quorate cluster.
-    pub(super) is_quorate: bool,
+    pub(crate) is_quorate: bool,
     is_kvrocks: bool,
     /// The database of the last `SELECT`. `used` is when the connection was last used.
     selected: Option<Vec<u8>>,
@@ -242,7 +242,7 @@ impl Questions {
 
     /// Connects without checking that the source is supported. Such a source may have only a part of the
     /// keys.
-    pub(super) fn open_to_any(source: &Source) -> anyhow::Result<Self> {
+    pub(crate) fn open_to_any(source: &Source) -> anyhow::Result<Self> {
         let connect = || {
             let (login, tls) = (source.login.as_ref(), source.tls.as_ref());
             let connection = ServerConnection::open_to(&source.address, login, tls, source.timeout)?;
@@ -331,20 +331,20 @@ impl Questions {
     }
 
     /// Sends one command, and turns an error reply into an error.
-    pub(super) fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> anyhow::Result<Frame> {
+    pub(crate) fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> anyhow::Result<Frame> {
         let answer = self.try_all(&[command.iter().map(AsRef::as_ref).collect()])?.pop();
         self.accepted(command, answer.context("no answer")?)
     }
 
     /// Sends commands in one pipeline, and turns an error reply into an error. All replies but the last must
     /// be small.
-    pub(super) fn ask_all<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
+    pub(crate) fn ask_all<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
         let answers = self.try_all(commands)?;
         commands.iter().zip(answers).map(|(command, answer)| self.accepted(command, answer)).collect()
     }
 
     /// Sends commands in one pipeline. Returns their replies, including error replies.
-    pub(super) fn try_all<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
+    pub(crate) fn try_all<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
         // A command must not be sent twice, so check the connection beforehand.
         if self.used.elapsed() >= IDLE_MAX {
             self.keep_alive()?;
@@ -370,12 +370,12 @@ impl Questions {
         Err(anyhow!("{} refuses {name}: {}{instead}", self.source, String::from_utf8_lossy(&text)))
     }
 
-    pub(super) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
+    pub(crate) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
         Ok(Info::parse(&self.ask(&["INFO", section])?)?)
     }
 
     /// The names and texts of all libraries of functions.
-    pub(super) fn libraries(&mut self) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
+    pub(crate) fn libraries(&mut self) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
         let question = ["FUNCTION", "LIST", "WITHCODE"].to_vec();
         let libraries = match self.try_all(&[question])?.pop() {
             Some(Frame::Array(libraries)) => libraries,
@@ -402,7 +402,7 @@ impl Questions {
     }
 
     /// Selects a database. Returns false if the server does not have it.
-    pub(super) fn has_database(&mut self, database: u8) -> anyhow::Result<bool> {
+    pub(crate) fn has_database(&mut self, database: u8) -> anyhow::Result<bool> {
         let select = ["SELECT".to_owned(), database.to_string()];
         let answer = self.try_all(&[select.to_vec()])?.pop().context("no answer")?;
         // A Redis Cluster has one database, and other sources have as many databases as their settings say.
@@ -479,7 +479,7 @@ fn at_one_moment(keys: &[Name]) -> Vec<Words> {
 }
 
 /// Converts the reply to `TIME` into milliseconds.
-pub(super) fn time_ms(answer: &Frame) -> Option<u64> {
+pub(crate) fn time_ms(answer: &Frame) -> Option<u64> {
     let Frame::Array(parts) = answer else { return None };
     let [seconds, micros] = &parts[..] else { return None };
     Some(text(seconds).parse::<u64>().ok()? * 1_000 + text(micros).parse::<u64>().ok()? / 1_000)
@@ -499,7 +499,7 @@ fn explained(source: &Source, error: io::Error) -> anyhow::Error {
     remedy.into_iter().fold(error, anyhow::Error::context)
 }
 
-pub(super) fn text(frame: &Frame) -> String {
+pub(crate) fn text(frame: &Frame) -> String {
     if let Frame::Integer(number) = frame {
         return number.to_string();
     }

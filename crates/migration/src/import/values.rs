@@ -17,10 +17,15 @@ const STREAMS: [u8; 5] = [15, 19, 21, 26, 27];
 /// The most commands that are sent at once.
 const QUESTIONS_MAX: usize = 1_000;
 
-pub(super) fn are_equal(one: &[u8], other: &[u8], now_ms: u64) -> bool {
+pub(crate) fn are_equal(one: &[u8], other: &[u8], now_ms: u64) -> bool {
     let bytes = |payload: &[u8]| payload[..payload.len().saturating_sub(FOOTER_BYTES)].to_vec();
     bytes(one) == bytes(other)
         || content(one, now_ms).is_some_and(|content_of_one| Some(content_of_one) == content(other, now_ms))
+}
+
+/// Whether the payload is a hash whose fields have all expired, so that its key no longer exists.
+pub(crate) fn has_expired_fields_only(payload: &[u8], now_ms: u64) -> bool {
+    content(payload, now_ms).is_some_and(|content| content == [b"HSET"])
 }
 
 /// Whether the payload is a stream with consumer groups.
@@ -61,7 +66,7 @@ fn content(payload: &[u8], now_ms: u64) -> Option<Words> {
 
 /// Splits the check of a value that is too large for one reply into batches of read commands. Each batch
 /// comes with the replies that a server with this value gives. `None` if the payload is malformed.
-pub(super) fn parts(key: &[u8], payload: &[u8]) -> Option<impl Iterator<Item = (Vec<Words>, Vec<Frame>)>> {
+pub(crate) fn parts(key: &[u8], payload: &[u8]) -> Option<impl Iterator<Item = (Vec<Words>, Vec<Frame>)>> {
     let mut commands = dump::commands(key, payload, PIECE_BYTES)?.into_iter().peekable();
     let (key, mut length) = (key.to_vec(), None);
     Some(std::iter::from_fn(move || {
@@ -166,6 +171,7 @@ mod tests {
         seal(&mut rest, 12);
         assert!(are_equal(&expiring, &rest, 7));
         assert!(!are_equal(&expiring, &rest, 4));
+        assert!(has_expired_fields_only(&expiring, 10) && !has_expired_fields_only(&expiring, 9));
     }
 
     #[test]

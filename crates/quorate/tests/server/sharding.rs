@@ -3,6 +3,7 @@
 mod backups;
 mod clients;
 mod cluster_ports;
+mod exporting;
 mod files;
 mod imported_users;
 mod importing;

@@ -9,7 +9,7 @@ use quorate_resp::Frame;
 use super::{Machines, answers, call};
 use crate::commands::differential::Redis;
 use crate::migration::files::saved;
-use crate::support::{Client, ok, wait_for};
+use crate::support::{Client, ok, run, wait_for};
 
 pub(super) const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
 
@@ -100,4 +100,51 @@ fn a_rehearsal_leaves_nothing_behind_but_a_cluster_in_use_is_not_emptied() {
     assert!(said.contains("\nimported 1 key and 1 library"), "{said}");
     answers(&mut client, &[("dbsize", ":0"), ("select 0", "+OK"), ("dbsize", ":1"), ("get a", "$5 final")]);
     answers(&mut client, &[("fcall one 1 b", ":1"), ("fcall two 1 a", "-ERR"), ("fcall two 1 b", "-ERR")]);
+}
+
+#[test]
+fn redis_loads_the_one_file_of_all_groups() {
+    let machines = Machines::start(1, 2, &[]);
+    let proxy = machines.proxy(&[]);
+    let mut client = proxy.client();
+    client.call(&["FUNCTION", "LOAD", LIBRARY]);
+    // Database 2 lies between the two parts of database 0 in the file.
+    answers(
+        &mut client,
+        &[("set b 1", "+OK"), ("xadd a 1-1 f v", "$3"), ("select 2", "+OK"), ("set c 2", "+OK")],
+    );
+    let (out, backup) = (machines.path("dump.rdb"), machines.path("backup.snap"));
+    let loads = |lines: &[(&str, &str)]| {
+        let redis = Redis::start_with(&fs::read(&out).unwrap());
+        let mut theirs = Client::connect(redis.port);
+        wait_for("the keys", || matches!(theirs.call(&["DBSIZE"]), Frame::Integer(_)).then_some(()));
+        answers(&mut theirs, lines);
+        fs::remove_file(&out).unwrap();
+    };
+    let all =
+        [("get b", "$1 1"), ("xlen a", ":1"), ("fcall one 0", ":1"), ("select 2", "+OK"), ("get c", "$1 2")];
+    let said = machines.succeeds(&["export", "--out", &out]);
+    assert!(
+        said.contains("dump.rdb: 3 keys; Redis 7.0") && said.contains("1 key in database 2. A Redis"),
+        "{said}"
+    );
+    loads(&all);
+    let said = machines.succeeds(&["export", "--out", &out, "--group", "2"]);
+    assert!(said.contains("only the keys of group 2 of 2") && !said.contains("database"), "{said}");
+    loads(&[("dbsize", ":1"), ("xlen a", ":1")]);
+
+    machines.succeeds(&["backup", "--out", &backup]);
+    let from = |words: &[&str]| run(&[&["export", "--out", &out, "--from"], words].concat(), b"");
+    assert_eq!(from(&[&backup]).0, 0);
+    loads(&all);
+    let [first, second] = [1, 2].map(|group| machines.path(&format!("group-{group}/backup.snap")));
+    for words in [&[&*backup, "--group", "2"][..], &[&second], &[&second, "--groups", "2"]] {
+        assert_eq!(from(words).0, 0, "{words:?}");
+        loads(&[("dbsize", ":1"), ("xlen a", ":1")]);
+    }
+    fs::rename(&second, &first).unwrap();
+    assert!(from(&[&backup]).2.contains("group-2/backup.snap: no such file"));
+    fs::copy(&first, &second).unwrap();
+    assert!(from(&[&backup]).2.contains("it is the state of group 2 of 2, not of group 1 of 2"));
+    assert!(!fs::exists(&out).unwrap());
 }
