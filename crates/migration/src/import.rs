@@ -78,8 +78,8 @@ const DELETED_MAX: usize = 1_000;
 /// The arguments of `quorate import`.
 #[derive(Args, Debug)]
 pub struct ImportArgs {
-    /// The source: a running Redis, Valkey or Quorate, such as `redis://old-host:6379`, or an RDB file, such
-    /// as dump.rdb. `-` reads an RDB file from standard input
+    /// The source: a running Redis, Valkey or Quorate, or any node of such a cluster, such as
+    /// `redis://old-host:6379`, or an RDB file, such as dump.rdb. `-` reads an RDB file from standard input
     source: PathBuf,
     #[command(flatten)]
     files: files::FileArgs,
@@ -111,8 +111,8 @@ pub struct ImportArgs {
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "source_lost")]
     node_lost: Vec<String>,
     /// Confirms that you have stopped all applications. With --switch: for a source that cannot pause its
-    /// writes. With --scan alone: copies the source once and compares it, for a source that reports no changes,
-    /// such as Kvrocks
+    /// writes. With --scan alone: copies the source once and compares it, for a source that reports no
+    /// changes, such as Kvrocks
     #[arg(long, conflicts_with_all = ["source_lost", "abort", "status", "check"])]
     writes_stopped: bool,
     /// With --abort, after a rehearsal: also deletes what applications have written to the cluster since the
@@ -148,7 +148,7 @@ pub struct ImportArgs {
 /// Runs the command.
 pub fn import(args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {
     if let Some(url) = args.source.to_str().filter(|source| Source::is_url(source)) {
-        args.files.refuse_for_server()?;
+        args.files.refuse_for_server(args.writes_stopped && args.scan && !args.switch)?;
         log_output::write_aside();
         return import_server(url, args, known);
     }
@@ -194,7 +194,7 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
         () if args.status => live.status(),
         () if args.switch => live.run(Command::Switch { source_is_lost }),
         () if args.abort => live.run(Command::Abort { source_is_lost, discards_writes }),
-        () if is_stopped && args.scan && !args.users => live.copy_once(),
+        () if is_stopped && args.scan && !args.users => live.copy_once(args),
         () if is_stopped => {
             Err(Failed::not_executed("--writes-stopped needs --switch, or --scan without --users"))
         }

@@ -1,5 +1,5 @@
-//! The acts of a run that follow the changes of the source, and compare both sides for the cutover. A *run* is
-//! one execution of `quorate import`.
+//! The acts of a run that follow the changes of the source, and compare both sides for the cutover. A *run*
+//! is one execution of `quorate import`.
 
 use std::time::{Duration, Instant};
 

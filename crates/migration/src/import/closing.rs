@@ -1,6 +1,6 @@
-//! The acts of a run that check, close and open the source. To *close* the source is to make it refuse writes,
-//! and to *open* it is to make it accept them again. A *run* is one execution of `quorate import` or `quorate
-//! export`.
+//! The acts of a run that check, close and open the source. To *close* the source is to make it refuse
+//! writes, and to *open* it is to make it accept them again. A *run* is one execution of `quorate import` or
+//! `quorate export`.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -28,7 +28,8 @@ const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
 /// How long the last comparison may take, which runs while writes are paused.
 const LAST_MAX: Duration = Duration::from_millis(300);
-/// Further rounds are compared while they take longer than this, and each takes half as long as the one before.
+/// Further rounds are compared while they take longer than this, and each takes half as long as the one
+/// before.
 const LAST_AIM: Duration = Duration::from_millis(30);
 /// The most rounds of comparing the changed keys. The rounds end earlier if a round takes less than
 /// [`LAST_MAX`].

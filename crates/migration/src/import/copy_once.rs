@@ -1,6 +1,6 @@
 //! `quorate import --scan --writes-stopped`: copies a source that offers neither replication nor key events,
-//! such as Kvrocks, and then compares both sides. The operator has stopped the applications. Like the import of
-//! a file, this is not a live migration: the cluster stores no phase, and the source is not closed.
+//! such as Kvrocks, and then compares both sides. The operator has stopped the applications. Like the import
+//! of a file, this is not a live migration: the cluster stores no phase, and the source is not closed.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::scan::{Reading, all_keys, databases_of};
 use super::source::{Questions, Source, time_ms};
 use super::topology::Topology;
 use super::writer::{OUTAGE_MAX, Writer};
-use super::{load, refuse_data};
+use super::{ImportArgs, files, load};
 use crate::keys::{Name, Value};
 use crate::{Failed, complain, print};
 
@@ -24,15 +24,13 @@ const KEYS_MAX: usize = 500;
 const BYTES_MAX: usize = 1 << 20;
 
 impl LiveMigration<'_> {
-    pub(super) fn copy_once(&self) -> Result<(), Failed> {
+    pub(super) fn copy_once(&self, args: &ImportArgs) -> Result<(), Failed> {
         let topology = Topology::find(&self.source, &[], &[])?;
         let shards = topology.settled_shards()?;
         for shard in shards.iter().filter(|_| topology.is_quorate) {
             self.refuse_itself(&Questions::open_to_any(shard)?.info("all")?)?;
         }
-        if !self.replaces {
-            refuse_data(self.groups)?;
-        }
+        files::make_room(args, self.groups)?;
         let mut is_complete = true;
         for shard in shards {
             let mut progress = Progress::new(format!("copying {shard}"), &complain);
@@ -52,8 +50,8 @@ impl LiveMigration<'_> {
         match described(&Vec::from_iter(&different)) {
             Some(differences) => Err(Failed::not_executed(format!(
                 "{differences}. Either applications still write to the source, or the cluster had these keys \
-                 before, or it cannot hold them. Stop the applications, empty the cluster, and run the same \
-                 command again"
+                 before, or it cannot hold them. Stop the applications, and run the same command with \
+                 --empty-first"
             ))),
             None if is_complete => Ok(print("both sides have the same keys and values\n")?),
             None => Err(Failed::not_executed(

@@ -26,7 +26,8 @@ use super::topology::try_at_once;
 use super::users::{SourceUsers, copy_users};
 use crate::{complain, print};
 
-/// The replication stream of a shard whose full copy is not loaded yet. Its changes are already being spooled.
+/// The replication stream of a shard whose full copy is not loaded yet. Its changes are already being
+/// spooled.
 pub(super) struct Stream {
     source: Source,
     inflow: Arc<ReplicationSpool>,
@@ -77,11 +78,12 @@ fn changes(source: &Source, live: &LiveMigration<'_>, record: Option<&Record>) -
     }
 }
 
-/// The record for a stream that continues under another replication id, after a failover of the source. `None`
-/// if the cluster has changes that the promoted server never received.
+/// The record for a stream that continues under another replication id, after a failover of the source.
+/// `None` if the cluster has changes that the promoted server never received.
 fn renamed(source: &Source, record: &Record, id: String) -> anyhow::Result<Option<Record>> {
     let info = Questions::open(source)?.info("replication")?;
-    // `second_repl_offset` is the first position that the previous master and the promoted server do not share.
+    // `second_repl_offset` is the first position that the previous master and the promoted server do not
+    // share.
     let shared = info.number("second_repl_offset").checked_sub(1);
     let has_all = id == record.id || shared.is_some_and(|shared| record.progress().survives_failover(shared));
     Ok(has_all.then(|| Record { id, ..record.clone() }))
@@ -152,8 +154,8 @@ impl<'a> Executor<'a> {
             drop(progress);
             ended.context("the copy is incomplete; run the same command again")?;
             print(if is_alone { format!("copied {found}") } else { format!("{source}: copied {found}") })?;
-            // Opens new sessions. The earlier sessions may have expired during the copy, or the cluster may have
-            // closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
+            // Opens new sessions. The earlier sessions may have expired during the copy, or the cluster may
+            // have closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
             self.writer.enrol(&self.membership())?;
             let databases = self.databases();
             let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };

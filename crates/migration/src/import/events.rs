@@ -241,8 +241,8 @@ impl State {
     }
 }
 
-/// The databases of a group, in sets whose feeds one command can read. In a sharded cluster, a command can use
-/// only one database.
+/// The databases of a group, in sets whose feeds one command can read. In a sharded cluster, a command can
+/// use only one database.
 fn readable_together(share: &Share) -> Vec<Vec<u8>> {
     let all = 0..DATABASES as u8;
     if share.is_all() {

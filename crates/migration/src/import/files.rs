@@ -26,15 +26,16 @@ use crate::{Failed, Target, ask_info, complain, feed, print, wait};
 /// For how long no client may write before `--empty-first` deletes anything.
 const QUIET: Duration = Duration::from_secs(2);
 
-/// The arguments of `quorate import` that concern only files.
+/// The arguments of `quorate import` that concern no live migration.
 #[derive(Args, Debug)]
 pub(super) struct FileArgs {
     /// Further RDB files, such as one from each master of a Redis Cluster. All files are checked before
     /// anything is written
     #[arg(value_name = "FILE")]
     more: Vec<PathBuf>,
-    /// With files, after a rehearsal: deletes all keys and functions of the cluster once the files have been
-    /// checked. Needs --yes, and refuses while applications write to the cluster
+    /// With files or with --scan --writes-stopped, after a rehearsal: deletes all keys and functions of the
+    /// cluster once the source has been checked. Needs --yes, and refuses while applications write to the
+    /// cluster
     #[arg(long, conflicts_with_all = ["check", "replace"])]
     empty_first: bool,
     /// With --empty-first: really deletes the data of the cluster
@@ -43,9 +44,10 @@ pub(super) struct FileArgs {
 }
 
 impl FileArgs {
-    /// Fails if one of these arguments is given, although the source is a running server.
-    pub(super) fn refuse_for_server(&self) -> Result<(), Failed> {
-        if self.empty_first {
+    /// Fails if one of these arguments is given, although the source is a running server. `copies_once` means
+    /// that the server is treated like a file.
+    pub(super) fn refuse_for_server(&self, copies_once: bool) -> Result<(), Failed> {
+        if self.empty_first && !copies_once {
             return Err(Failed::not_executed(
                 "--empty-first needs files. For a running server, use --replace",
             ));
@@ -109,6 +111,15 @@ pub(super) fn import(args: &ImportArgs) -> Result<(), Failed> {
              run the same command{flag}",
             found.keys
         ))),
+    }
+}
+
+/// Makes sure that the cluster is empty, unless keys may be replaced.
+pub(super) fn make_room(args: &ImportArgs, groups: &[Target]) -> anyhow::Result<()> {
+    match () {
+        () if args.files.empty_first => empty(&args.target, groups, args.files.yes),
+        () if args.replace => Ok(()),
+        () => refuse_data(groups),
     }
 }
 
@@ -238,7 +249,7 @@ fn count_keys(groups: &[Target]) -> anyhow::Result<u64> {
     groups.iter().map(|group| Ok(ask_any(group, |server| ask_info(server, group.timeout))?.keys())).sum()
 }
 
-/// Fails if the cluster has keys, because the files could have keys with the same names.
+/// Fails if the cluster has keys, because the source could have keys with the same names.
 fn refuse_data(groups: &[Target]) -> anyhow::Result<()> {
     match count_keys(groups)? {
         0 => Ok(()),
@@ -258,7 +269,7 @@ fn empty(target: &Target, groups: &[Target], is_confirmed: bool) -> anyhow::Resu
     if !is_confirmed {
         bail!(
             "{cluster} has {keys}, and nothing was changed. To delete all its keys and functions, and to \
-             import the files, add --yes"
+             import, add --yes"
         );
     }
     let writer = Writer::open(groups, target.timeout)?;

@@ -149,7 +149,8 @@ impl<'a> Follower<'a> {
         self.step_within(PATIENCE).map(drop)
     }
 
-    /// Applies the changes that have arrived, or that arrive within `patience`. Returns whether there were any.
+    /// Applies the changes that have arrived, or that arrive within `patience`. Returns whether there were
+    /// any.
     pub(super) fn step_within(&mut self, patience: Duration) -> anyhow::Result<bool> {
         self.keep_sessions()?;
         let (mut units, mut commands, mut bytes) = (Vec::new(), 0, 0);

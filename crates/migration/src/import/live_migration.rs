@@ -80,8 +80,8 @@ impl LiveMigration<'_> {
         self.first().timeout
     }
 
-    /// Runs a command until it ends. An import of a sharded source continues in a new run after slots have moved
-    /// or a server has failed.
+    /// Runs a command until it ends. An import of a sharded source continues in a new run after slots have
+    /// moved or a server has failed.
     pub(super) fn run(&self, command: Command) -> Result<(), Failed> {
         let mut continues = None;
         loop {

@@ -216,8 +216,8 @@ impl ReplicationSpool {
     }
 
     /// Receives data until this thread is the last user of the spool. With `hides_version`, the import claims
-    /// to be Valkey 7.2 once it has the snapshot. Otherwise `CLUSTER SETSLOT` would fail on the source, because
-    /// it waits for the acknowledgements of all replicas of Valkey 8 and later.
+    /// to be Valkey 7.2 once it has the snapshot. Otherwise `CLUSTER SETSLOT` would fail on the source,
+    /// because it waits for the acknowledgements of all replicas of Valkey 8 and later.
     fn receive(
         self: &Arc<Self>,
         mut link: ReplicationConnection,

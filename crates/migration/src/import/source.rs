@@ -461,8 +461,8 @@ impl Questions {
         Ok(found)
     }
 
-    /// Reads keys of a sharded Quorate cluster, whose transactions cannot span slots. Its changes are followed
-    /// as events, so no position is needed.
+    /// Reads keys of a sharded Quorate cluster, whose transactions cannot span slots. Its changes are
+    /// followed as events, so no position is needed.
     fn read_of_group(&mut self, names: &[Name]) -> anyhow::Result<Found> {
         let (now_ms, values) = self.read_apart(names)?;
         let named = names.iter().zip(values).map(|((_, key), value)| {

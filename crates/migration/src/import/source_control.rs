@@ -325,8 +325,8 @@ impl SourceControl {
         Ok(())
     }
 
-    /// Closes a node of a Redis Cluster that has no slots, because it could be promoted or get slots. The node
-    /// is paused only if no setting suffices, because a paused replica applies nothing.
+    /// Closes a node of a Redis Cluster that has no slots, because it could be promoted or get slots. The
+    /// node is paused only if no setting suffices, because a paused replica applies nothing.
     pub(super) fn close_without_slots(&self) -> anyhow::Result<()> {
         if self.closing != Closing::Refuses {
             return self.close(LONG_PAUSE);

@@ -1,9 +1,10 @@
 //! Migrates a Redis Cluster of three masters and three replicas. Slots move, masters are emptied and fail
-//! over, and nodes restart, are cut off or die. Meanwhile, runs of `quorate import` crash and sleep between any
-//! two of their requests. A *run* is one execution of that command.
+//! over, and nodes restart, are cut off or die. Meanwhile, runs of `quorate import` crash and sleep between
+//! any two of their requests. A *run* is one execution of that command.
 //!
-//! The comparison before the cutover is left out, because it would repair the mistakes that this scenario must
-//! find. After the cutover, no node may accept writes, and the cluster must have each confirmed number once.
+//! The comparison before the cutover is left out, because it would repair the mistakes that this scenario
+//! must find. After the cutover, no node may accept writes, and the cluster must have each confirmed number
+//! once.
 
 mod importer;
 mod nodes;

@@ -1,10 +1,13 @@
 //! `quorate import` with a Redis Cluster as the source.
 
+use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
+use tempfile::TempDir;
 
 use crate::commands::differential::Redis;
 use crate::migration::live::Import;
@@ -131,8 +134,8 @@ impl RedisCluster {
         }
     }
 
-    /// Increments a counter on each of three masters during `work`, and until the master refuses. Returns each
-    /// counter with its last confirmed value.
+    /// Increments a counter on each of three masters during `work`, and until the master refuses. Returns
+    /// each counter with its last confirmed value.
     pub(crate) fn counting(&self, work: impl FnOnce() + Send) -> Vec<(String, i64)> {
         let stops = &AtomicBool::new(false);
         let count = |(node, tag): (usize, &str)| {
@@ -331,4 +334,46 @@ fn a_source_without_replication_and_events_is_copied_once_and_compared() {
     theirs.call(&["DEL", "h7"]);
     let (status, said) = import(&[&arguments[..], &["--replace"]].concat(), &cluster);
     assert!(status == 1 && said.contains("1 key differs: h7"), "{said}");
+    let (status, said) = import(&[&arguments[..], &["--empty-first", "--yes"]].concat(), &cluster);
+    assert!(status == 0 && said.contains("copied 1500 keys"), "{said}");
+}
+
+#[test]
+fn the_commands_of_the_guide_work() {
+    let (old, cluster, folder) =
+        (RedisCluster::start(&THIRDS, 1), Cluster::start(1), TempDir::new().unwrap());
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/redis-cluster.md");
+    let mut page = std::fs::read_to_string(page).unwrap().replace("10.0.0.1:6379", &cluster.addresses());
+    for node in 0..3 {
+        page = page.replace(&format!("old-{}:6379", node + 1), &old.address(node));
+    }
+    let blocks = page.split("```sh\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0));
+    let lines: Vec<&str> =
+        blocks.flat_map(str::lines).filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    let servers = lines[0].strip_prefix("export QUORATE_SERVERS=").expect("the address of the cluster");
+    let (mut ours, mut following, mut has_switched) = (cluster.server(0).client(), None, false);
+    old.fill();
+    for line in &lines[1..] {
+        let words: Vec<&str> = line.split(' ').collect();
+        if words == ["quorate", "import", &old.url(0)] {
+            following = Some(Import::start(&[words[2], "--servers", servers]));
+            continue;
+        }
+        let mut command = if words[0] == "quorate" { quorate() } else { Command::new(words[0]) };
+        let (status, said) =
+            Running::start(command.args(&words[1..]).env("QUORATE_SERVERS", servers).current_dir(&folder))
+                .ended();
+        assert_eq!(status, 0, "{line}: {said}");
+        if words.contains(&"--switch") {
+            has_switched = following.take().is_some();
+            assert_eq!(ours.call(&["SET", "c", "written in Quorate"]), ok());
+        }
+    }
+    // The write has gone back to the source, and has come again in a file.
+    assert!(has_switched);
+    assert_eq!(old.call(1, &["GET", "c"]), bulk("written in Quorate"));
+    assert_eq!(
+        (ours.call(&["GET", "c"]), ours.call(&["DBSIZE"])),
+        (bulk("written in Quorate"), Frame::Integer(91))
+    );
 }

@@ -130,7 +130,8 @@ impl Importer {
         Ok(())
     }
 
-    /// Performs the rest of an act, after its commands to the nodes. `None` if the act needs further requests.
+    /// Performs the rest of an act, after its commands to the nodes. `None` if the act needs further
+    /// requests.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are steps for the cluster, or do nothing")]
     fn perform(
         &mut self,
@@ -239,8 +240,8 @@ impl Importer {
 
     /// Applies some writes of a random master, because the streams have no common order.
     fn transfer(&mut self, old: &Nodes, new: (&mut Cluster, u64), prng: &mut Prng) -> Result<(), String> {
-        let place = prng.below(self.shards.len() as u64) as usize;
-        let shard = &mut self.shards[place];
+        let place = prng.below(self.shards.len().max(1) as u64) as usize;
+        let shard = self.shards.get_mut(place).ok_or("no master answers")?;
         let node = &old.all[shard.node];
         if !node.answers() || !node.is_master || node.history != shard.history {
             return Err(format!("the stream of node {} has ended", shard.node));

@@ -1,5 +1,5 @@
-//! A simulated Redis Cluster, with only as much of Redis as a migration needs. A simulated *slot* stands for a
-//! range of real slots, and has one key: a list of unique numbers.
+//! A simulated Redis Cluster, with only as much of Redis as a migration needs. A simulated *slot* stands for
+//! a range of real slots, and has one key: a list of unique numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,7 +153,8 @@ impl Nodes {
         (0..NODES).find(|node| self.is_serving(*node) && self.all[*node].slots.contains(&slot))
     }
 
-    /// An application writes a number. The number is confirmed once no failover can lose it, as with `WAIT 1`.
+    /// An application writes a number. The number is confirmed once no failover can lose it, as with
+    /// `WAIT 1`.
     pub(super) fn write(&mut self, slot: u8, number: u64) -> Option<String> {
         let redirected = self.moving.filter(|it| it.slot == slot && it.has_key_moved).map(|it| it.to);
         let master = redirected.or(self.owner(slot)).filter(|master| self.accepts(*master))?;
