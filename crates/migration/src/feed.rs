@@ -59,14 +59,7 @@ pub(crate) fn changes(answer: Frame) -> Option<(Vec<Change>, Position)> {
     in_order(entries(answer))
 }
 
-/// The command that asks for the changes of one database after this position. In a sharded cluster, a command
-/// can read only one database.
-pub(crate) fn question_for_database(database: u8, (index, number): Position) -> Vec<String> {
-    let (count, position) = (CHANGES_MAX.to_string(), format!("{index}-{number}"));
-    ["XREAD", "COUNT", &count, "STREAMS", &feed(database), &position].map(str::to_owned).to_vec()
-}
-
-/// Whether the reply to [`question_for_database`] has a change that a client has made. Keys and fields also
+/// Whether the reply to [`question_about`] has a change that a client has made. Keys and fields also
 /// expire while no client writes.
 pub(crate) fn has_write(answer: Frame) -> bool {
     let is_write = |event: Bytes| ![&b"mark"[..], b"expired", b"hexpired"].contains(&&event[..]);

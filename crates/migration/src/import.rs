@@ -69,6 +69,7 @@ use live_migration::LiveMigration;
 pub(super) use migrate_back::Exporter;
 use preflight::KnownCommands;
 pub(super) use source::{Connecting, Questions, Source, text, time_ms};
+pub(super) use topology::redis_cluster::View;
 pub(super) use values::{are_equal, has_expired_fields_only, parts};
 use writer::Writer;
 

@@ -5,12 +5,14 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::address::Address;
+use quorate_cutover::{Slots, SourceNode};
 use quorate_keyspace::dump::{self, Dialect};
 use quorate_keyspace::slots::{SLOTS, slot_of};
 use quorate_keyspace::{DATABASES, Keyspace, Record};
 
 use super::backups::values;
-use crate::import::{Questions, Source, text};
+use crate::complain;
+use crate::import::{Questions, Source, View};
 use crate::keys::{Name, Value, error_in};
 
 /// The most keys in a batch.
@@ -42,14 +44,14 @@ pub(super) struct Destination {
 pub(super) struct Master {
     pub(super) url: Source,
     pub(super) questions: Questions,
-    slots: Vec<RangeInclusive<u16>>,
+    slots: Slots,
 }
 
 /// Keys for one master, with their values. A large value is alone in its batch.
 pub(super) type Batch = [(Name, Value)];
 
 /// The address and the slots of each master, sorted by address.
-type Layout = Vec<(Address, Vec<RangeInclusive<u16>>)>;
+type Layout = Vec<(Address, Slots)>;
 
 impl Destination {
     /// Connects to all masters. Fails unless they can hold the data of a cluster, and accept writes.
@@ -62,17 +64,24 @@ impl Destination {
         let mut all = Self {
             is_clustered,
             masters: Vec::new(),
-            owners: owners(&layout).with_context(|| url.to_string())?,
+            owners: Vec::new(),
             databases: DATABASES as u8,
             dialect: Dialect::Redis,
             has_field_ttls: true,
             url,
         };
         for (address, slots) in layout {
-            let mut url = all.url.clone();
-            url.address = address;
-            all.add(Master { questions: Questions::open_to_any(&url)?, url, slots })?;
+            let url = all.url.at(&address);
+            match Questions::open_to_any(&url) {
+                Ok(questions) => all.add(Master { url, questions, slots })?,
+                // After a failover, the failed master stays in the cluster, without slots.
+                Err(why) if slots.is_empty() => {
+                    complain(&format!("{why:#}. It has no slots, and is left out"))
+                }
+                Err(why) => return Err(why),
+            }
         }
+        all.owners = owners(all.masters.iter().map(|master| &master.slots)).context(all.url.to_string())?;
         Ok(all)
     }
 
@@ -148,10 +157,13 @@ impl Destination {
 
     /// Fails if a master has failed over or a slot has moved, because keys may then be lost.
     pub(super) fn check_layout(&mut self) -> anyhow::Result<()> {
-        let before: Layout =
+        let mut before: Layout =
             self.masters.iter().map(|it| (it.url.address.clone(), it.slots.clone())).collect();
+        before.retain(|(_, slots)| !slots.is_empty());
         for master in &mut self.masters {
-            if layout(&master.url, &mut master.questions)? != before {
+            let mut now = layout(&master.url, &mut master.questions)?;
+            now.retain(|(_, slots)| !slots.is_empty());
+            if now != before {
                 bail!("{} has changed its masters or slots meanwhile", self.url);
             }
         }
@@ -191,8 +203,8 @@ impl Destination {
 
 impl Master {
     /// Whether this master has one of these slots.
-    pub(super) fn has_any(&self, slots: &RangeInclusive<u16>) -> bool {
-        self.slots.iter().any(|own| own.start() <= slots.end() && slots.start() <= own.end())
+    pub(super) fn has_any(&self, mut slots: RangeInclusive<u16>) -> bool {
+        slots.any(|slot| self.slots.contains(slot))
     }
 }
 
@@ -208,47 +220,38 @@ fn version(text: &str) -> (u32, u32) {
 
 fn layout(url: &Source, questions: &mut Questions) -> anyhow::Result<Layout> {
     if !questions.is_clustered {
-        return Ok(vec![(url.address.clone(), vec![0..=SLOTS - 1])]);
+        return Ok(vec![(url.address.clone(), Slots::new([(0, SLOTS - 1)]))]);
     }
-    let nodes = text(&questions.ask(&["CLUSTER", "NODES"])?);
-    parse_nodes(&nodes, &url.address.host, url.is_encrypted).with_context(|| url.to_string())
+    let view = View::parse(url, &questions.ask(&["CLUSTER", "NODES"])?)?;
+    masters_in(view, &url.address).with_context(|| url.to_string())
 }
 
-/// Parses the reply to `CLUSTER NODES`. A node that has never met another node does not know its own address,
-/// and gets `own_host`. With `prefers_names`, host names are used, because certificates are issued for them.
-fn parse_nodes(nodes: &str, own_host: &str, prefers_names: bool) -> anyhow::Result<Layout> {
+/// The masters that the node at this address knows.
+fn masters_in(View { mut own, others }: View, address: &Address) -> anyhow::Result<Layout> {
+    if let Some(slot) = own.moving {
+        bail!("slot {slot} is moving. Let it arrive, or run `redis-cli --cluster fix`");
+    }
+    // A node that has never met another node does not know its own address.
+    if others.is_empty() {
+        own.address = address.to_string();
+    }
+    let masters = others.into_iter().chain([own]).filter(|node| node.is_master);
     let mut layout = Layout::new();
-    for line in nodes.lines() {
-        let malformed = || format!("an unknown line in CLUSTER NODES: {line}");
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let [_, place, flags, _, _, _, _, _, slots @ ..] = &words[..] else { bail!(malformed()) };
-        let has = |flag: &str| flags.split(',').any(|it| it == flag);
-        // After a failover, the failed master stays in the list, without slots.
-        if !has("master") || slots.is_empty() && (has("fail") || has("noaddr")) {
-            continue;
+    for SourceNode { address, slots, .. } in masters {
+        match address.parse() {
+            Ok(address) => layout.push((address, slots)),
+            Err(_) if slots.is_empty() => {}
+            Err(_) => bail!("the master of the slots {slots} has no address"),
         }
-        if slots.iter().any(|range| range.starts_with('[')) {
-            bail!("a slot is moving. Let it arrive, or run `redis-cli --cluster fix`");
-        }
-        let (ip, port) =
-            place.split(['@', ',']).next().and_then(|it| it.rsplit_once(':')).with_context(malformed)?;
-        let name = place.split(',').nth(1).filter(|name| prefers_names && !name.is_empty());
-        let host = name.unwrap_or(if ip.is_empty() { own_host } else { ip }).to_owned();
-        let range = |range: &&str| {
-            let (first, last) = range.split_once('-').unwrap_or((range, range));
-            Some(first.parse().ok()?..=last.parse().ok().filter(|last| *last < SLOTS)?)
-        };
-        let slots = slots.iter().map(range).collect::<Option<_>>().with_context(malformed)?;
-        layout.push((Address { host, port: port.parse().with_context(malformed)? }, slots));
     }
     layout.sort_by_key(|(address, _)| address.to_string());
     Ok(layout)
 }
 
-/// For each slot, the place of its master in the layout.
-fn owners(layout: &Layout) -> anyhow::Result<Vec<usize>> {
+/// For each slot, the place of the master that has it.
+fn owners<'a>(masters: impl Iterator<Item = &'a Slots> + Clone) -> anyhow::Result<Vec<usize>> {
     let owner = |slot: u16| {
-        let owner = layout.iter().position(|(_, slots)| slots.iter().any(|range| range.contains(&slot)));
+        let owner = masters.clone().position(|slots| slots.contains(slot));
         owner.with_context(|| format!("no master has slot {slot}. Run `redis-cli --cluster fix`"))
     };
     (0..SLOTS).map(owner).collect()
@@ -256,31 +259,40 @@ fn owners(layout: &Layout) -> anyhow::Result<Vec<usize>> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_resp::Frame;
+
     use super::*;
 
     const NODES: &str = "\
-        a 10.0.0.2:7000@17000,two.example myself,master - 0 0 2 connected 0-99 101-16383\n\
+        a 10.0.0.2:7000@17000 myself,master - 0 0 2 connected 0-99 101-16383\n\
         b 10.0.0.1:7000@17000 master - 0 0 1 connected 100\n\
         c 10.0.0.3:7000@17000 slave a 0 0 2 connected\n\
-        d 10.0.0.4:7000@17000 master,fail - 0 0 3 disconnected\n\
-        e ::1:7001@17001, master - 0 0 0 connected\n";
+        d :0@0 master,noaddr - 0 0 3 disconnected\n\
+        e 10.0.0.5:7000@17000 master - 0 0 0 connected\n";
+
+    fn layout_of(nodes: &str) -> anyhow::Result<Layout> {
+        let url: Source = "redis://here:7000".parse()?;
+        masters_in(View::parse(&url, &Frame::Bulk(nodes.to_owned().into()))?, &url.address)
+    }
 
     #[test]
-    fn all_masters_that_have_not_failed_are_found() {
+    fn all_masters_with_an_address_are_found() {
         let hosts = |layout: &Layout| layout.iter().map(|(it, _)| it.host.clone()).collect::<Vec<_>>();
-        let layout = parse_nodes(NODES, "here", false).unwrap();
-        assert_eq!(hosts(&layout), ["10.0.0.1", "10.0.0.2", "::1"]);
-        assert_eq!(owners(&layout).unwrap()[99..=101], [1, 0, 1]);
-        assert_eq!(hosts(&parse_nodes(NODES, "here", true).unwrap()), ["10.0.0.1", "::1", "two.example"]);
-        let alone = parse_nodes("a :7000@17000 myself,master - 0 0 0 connected 0-16383", "here", false);
-        assert_eq!(hosts(&alone.unwrap()), ["here"]);
+        let layout = layout_of(NODES).unwrap();
+        assert_eq!(hosts(&layout), ["10.0.0.1", "10.0.0.2", "10.0.0.5"]);
+        assert_eq!(owners(layout.iter().map(|(_, slots)| slots)).unwrap()[99..=101], [1, 0, 1]);
+        assert_eq!(
+            hosts(&layout_of("a :7000@17000 myself,master - 0 0 0 connected 0-16383").unwrap()),
+            ["here"]
+        );
     }
 
     #[test]
     fn each_slot_needs_one_master() {
-        let gap = parse_nodes(&NODES.replace(" 100\n", "\n"), "here", false).unwrap();
-        assert!(owners(&gap).unwrap_err().to_string().starts_with("no master has slot 100"));
-        let moving = parse_nodes(&NODES.replace(" 100\n", " 100 [100->-a]\n"), "here", false);
-        assert!(moving.unwrap_err().to_string().starts_with("a slot is moving"));
+        let gap = layout_of(&NODES.replace(" 100\n", "\n")).unwrap();
+        let error = owners(gap.iter().map(|(_, slots)| slots)).unwrap_err();
+        assert!(error.to_string().starts_with("no master has slot 100"));
+        let moving = layout_of(&NODES.replace("16383\n", "16383 [99->-b]\n"));
+        assert!(moving.unwrap_err().to_string().starts_with("slot 99 is moving"));
     }
 }

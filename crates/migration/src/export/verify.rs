@@ -44,7 +44,7 @@ impl Differences {
         for master in &mut destination.masters {
             for database in 0..destination.databases {
                 let is_shared = match database {
-                    0 => master.has_any(&placement.slots()),
+                    0 => master.has_any(placement.slots()),
                     _ => Home::Database(database).group(placement.groups()) == placement.group(),
                 };
                 if is_shared {

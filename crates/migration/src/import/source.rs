@@ -148,7 +148,7 @@ pub(crate) struct Source {
 
 impl Source {
     /// Another server with the same login and certificates.
-    pub(super) fn at(&self, address: &Address) -> Self {
+    pub(crate) fn at(&self, address: &Address) -> Self {
         Self { address: address.clone(), ..self.clone() }
     }
 

@@ -19,14 +19,14 @@ const ID_CHARACTERS: usize = 16;
 pub(in crate::import) const QUESTION: [&str; 2] = ["CLUSTER", "NODES"];
 
 /// What one node says about itself, and about the others.
-pub(in crate::import) struct View {
-    pub(in crate::import) own: SourceNode,
-    pub(in crate::import) others: Vec<SourceNode>,
+pub(crate) struct View {
+    pub(crate) own: SourceNode,
+    pub(crate) others: Vec<SourceNode>,
 }
 
 impl View {
     /// Parses the reply of `source` to [`QUESTION`].
-    pub(in crate::import) fn parse(source: &Source, answer: &Frame) -> anyhow::Result<Self> {
+    pub(crate) fn parse(source: &Source, answer: &Frame) -> anyhow::Result<Self> {
         let (mut own, mut others) = (None, Vec::new());
         for line in text(answer).lines().filter(|line| !line.is_empty()) {
             let (node, flags) = node_of(line, source.is_encrypted)
