@@ -76,12 +76,13 @@ impl Destination {
                 Ok(questions) => all.add(Master { url, questions, slots })?,
                 // After a failover, the failed master stays in the cluster, without slots.
                 Err(why) if slots.is_empty() => {
-                    complain(&format!("{why:#}. It has no slots, and is left out"))
+                    complain(&format!("{why:#}. It has no slots, and is left out"));
                 }
                 Err(why) => return Err(why),
             }
         }
-        all.owners = owners(all.masters.iter().map(|master| &master.slots)).context(all.url.to_string())?;
+        all.owners = owners(&Vec::from_iter(all.masters.iter().map(|master| &master.slots)))
+            .context(all.url.to_string())?;
         Ok(all)
     }
 
@@ -249,9 +250,9 @@ fn masters_in(View { mut own, others }: View, address: &Address) -> anyhow::Resu
 }
 
 /// For each slot, the place of the master that has it.
-fn owners<'a>(masters: impl Iterator<Item = &'a Slots> + Clone) -> anyhow::Result<Vec<usize>> {
+fn owners(masters: &[&Slots]) -> anyhow::Result<Vec<usize>> {
     let owner = |slot: u16| {
-        let owner = masters.clone().position(|slots| slots.contains(slot));
+        let owner = masters.iter().position(|slots| slots.contains(slot));
         owner.with_context(|| format!("no master has slot {slot}. Run `redis-cli --cluster fix`"))
     };
     (0..SLOTS).map(owner).collect()
@@ -280,7 +281,10 @@ mod tests {
         let hosts = |layout: &Layout| layout.iter().map(|(it, _)| it.host.clone()).collect::<Vec<_>>();
         let layout = layout_of(NODES).unwrap();
         assert_eq!(hosts(&layout), ["10.0.0.1", "10.0.0.2", "10.0.0.5"]);
-        assert_eq!(owners(layout.iter().map(|(_, slots)| slots)).unwrap()[99..=101], [1, 0, 1]);
+        assert_eq!(
+            owners(&Vec::from_iter(layout.iter().map(|(_, slots)| slots))).unwrap()[99..=101],
+            [1, 0, 1]
+        );
         assert_eq!(
             hosts(&layout_of("a :7000@17000 myself,master - 0 0 0 connected 0-16383").unwrap()),
             ["here"]
@@ -290,7 +294,7 @@ mod tests {
     #[test]
     fn each_slot_needs_one_master() {
         let gap = layout_of(&NODES.replace(" 100\n", "\n")).unwrap();
-        let error = owners(gap.iter().map(|(_, slots)| slots)).unwrap_err();
+        let error = owners(&Vec::from_iter(gap.iter().map(|(_, slots)| slots))).unwrap_err();
         assert!(error.to_string().starts_with("no master has slot 100"));
         let moving = layout_of(&NODES.replace("16383\n", "16383 [99->-b]\n"));
         assert!(moving.unwrap_err().to_string().starts_with("slot 99 is moving"));

@@ -10,12 +10,13 @@ use quorate_keyspace::DATABASES;
 use quorate_rdb::{Item, Key};
 
 use super::compare::{described, equal_in_cluster, only_in_cluster};
+use super::files::refuse_data;
 use super::live_migration::LiveMigration;
+use super::load;
 use super::scan::{Reading, all_keys, databases_of};
 use super::source::{Questions, Source, time_ms};
 use super::topology::Topology;
 use super::writer::{OUTAGE_MAX, Writer};
-use super::{load, refuse_data};
 use crate::keys::{Name, Value};
 use crate::{Failed, complain, print};
 

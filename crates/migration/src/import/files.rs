@@ -238,13 +238,13 @@ fn count_keys(groups: &[Target]) -> anyhow::Result<u64> {
     groups.iter().map(|group| Ok(ask_any(group, |server| ask_info(server, group.timeout))?.keys())).sum()
 }
 
-/// Fails if the cluster has keys, because the files could have keys with the same names.
-fn refuse_data(groups: &[Target]) -> anyhow::Result<()> {
+/// Fails if the cluster has keys, because the source could have keys with the same names.
+pub(super) fn refuse_data(groups: &[Target]) -> anyhow::Result<()> {
     match count_keys(groups)? {
         0 => Ok(()),
         keys => bail!(
             "the cluster has {} already. With --replace, keys with the same names are replaced, and the \
-             other keys stay. With --empty-first, all keys are deleted first",
+             other keys stay. For files, --empty-first deletes all keys first",
             plural(keys, "key")
         ),
     }
