@@ -300,7 +300,7 @@ fn is_written(writer: &Writer) -> anyhow::Result<bool> {
             *database == 0 || usize::from(Home::Database(*database).group(writer.count() as u8)) == group + 1
         };
         for database in (0..DATABASES as u8).filter(is_here) {
-            if feed::has_write(ask(writer, group, &feed::question_for_database(database, end))?) {
+            if feed::has_write(ask(writer, group, &feed::question_about(&[database], end, None))?) {
                 return Ok(true);
             }
         }

@@ -10,7 +10,7 @@ use super::{Machines, answers, call, items};
 use crate::commands::differential::Redis;
 use crate::commands::dumps::{self, VALUES, assert_equal, words};
 use crate::migration::live::Import;
-use crate::migration::older_sources::redis_cluster;
+use crate::migration::redis_cluster::RedisCluster;
 use crate::support::{Client, ok, quorate, text, wait_for};
 
 fn url_of(redis: &Redis) -> String {
@@ -20,14 +20,14 @@ fn url_of(redis: &Redis) -> String {
 #[test]
 fn a_redis_cluster_that_a_cutover_has_closed_gets_all_groups() {
     let machines = Machines::start(1, 2, &[]);
-    let (redis, proxy) = (redis_cluster(&[["0", "5000"], ["5001", "16383"]]), machines.proxy(&[]));
-    let (mut ours, url) = (proxy.client(), url_of(&redis[0]));
+    let (redis, proxy) = (RedisCluster::start(&[["0", "5000"], ["5001", "16383"]], 0), machines.proxy(&[]));
+    let (mut ours, url) = (proxy.client(), redis.url(0));
     for value in VALUES {
         assert!(!matches!(dumps::call(&mut ours, &words(value)), Frame::Error(_)), "{value}");
     }
     ours.call(&["PEXPIRE", "text", "1000000"]);
     ours.call(&["FUNCTION", "LOAD", LIBRARY]);
-    let mut masters: Vec<Client> = redis.iter().map(|redis| Client::connect(redis.port)).collect();
+    let mut masters: Vec<Client> = redis.ports.iter().copied().map(Client::connect).collect();
     assert_eq!(call(&mut masters[1], "set a stale"), ok());
     for master in &mut masters {
         master.call(&["FUNCTION", "LOAD", &LIBRARY.replace("one", "two")]);
