@@ -28,11 +28,13 @@ const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
 /// How long the last comparison may take, which runs while writes are paused.
 const LAST_MAX: Duration = Duration::from_millis(300);
+/// The shards are compared one after the other, and each needs several round trips even for a single key. So
+/// if the rounds no longer get shorter, each shard may take [`LAST_MAX`], up to this time for all shards.
+const LAST_OF_ALL_MAX: Duration = Duration::from_secs(3);
 /// Further rounds are compared while they take longer than this, and each takes half as long as the one
 /// before.
 const LAST_AIM: Duration = Duration::from_millis(30);
-/// The most rounds of comparing the changed keys. The rounds end earlier if a round takes less than
-/// [`LAST_MAX`].
+/// The most rounds of comparing the changed keys. [`is_last_round`] ends them earlier.
 const ROUNDS_MAX: usize = 50;
 /// The most milliseconds by which the expiry times of a key may differ. Redis 6.2 does not report expiry
 /// times exactly.
@@ -75,9 +77,8 @@ impl<'a> Comparison<'a> {
         for _ in 0..ROUNDS_MAX {
             let begun = Instant::now();
             self.finish(followers)?;
-            // A round compares what has changed during the round before, so the rounds get shorter.
             let took = begun.elapsed();
-            if took < LAST_MAX && (took < LAST_AIM || took > before / 2) {
+            if is_last_round(took, before, self.shards.len()) {
                 return Ok(());
             }
             before = took;
@@ -146,6 +147,15 @@ impl<'a> Comparison<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether the writes may be paused after a round that has taken this long. A round compares what has changed
+/// during the round `before`, so the rounds get shorter.
+fn is_last_round(took: Duration, before: Duration, shards: usize) -> bool {
+    if took < LAST_MAX {
+        return took < LAST_AIM || took > before / 2;
+    }
+    took >= before && took < LAST_MAX.saturating_mul(shards as u32).min(LAST_OF_ALL_MAX)
 }
 
 /// Lets the other shards follow their streams while one shard is compared.
@@ -378,5 +388,23 @@ impl Changed {
             self.names.remove(name);
         }
         last <= position
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_round_trips_of_many_shards_do_not_prevent_a_cutover() {
+        let is_last = |took_ms, before_ms, shards| {
+            is_last_round(Duration::from_millis(took_ms), Duration::from_millis(before_ms), shards)
+        };
+        assert!(is_last(20, 900, 1) && is_last(200, 250, 1) && !is_last(200, 900, 1));
+        assert!(!is_last(500, 490, 1));
+        assert!(is_last(500, 490, 16));
+        // The next round may be shorter.
+        assert!(!is_last(500, 600, 16));
+        assert!(!is_last(3_100, 3_000, 16));
     }
 }
