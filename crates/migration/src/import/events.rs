@@ -24,6 +24,9 @@ pub(super) const HISTORY: &str = "key-events";
 const CHANNELS: &str = "__keyevent@*__:*";
 /// The longest delay before the receiving thread sends the `PING` that [`Events::arrived`] waits for.
 const WAIT: Duration = Duration::from_millis(5);
+/// The time between two reads of a Quorate cluster's change feed, unless [`Events::arrived`] waits. Each read
+/// that finds a change causes transactions in all groups of the destination.
+const FEED_EVERY: Duration = Duration::from_millis(100);
 /// The time between pings. Without pings, a dead connection would look like a source without changes.
 const ASK_EVERY: Duration = Duration::from_secs(5);
 /// A key that is written and deleted at once, to test whether the source reports all kinds of changes.
@@ -188,7 +191,7 @@ impl State {
                 self.changed.notify_all();
             }
             if counts.asked == counts.answered {
-                drop(self.changed.wait_timeout(counts, WAIT));
+                drop(self.changed.wait_timeout(counts, FEED_EVERY));
             }
         }
         Ok(())

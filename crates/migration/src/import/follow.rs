@@ -132,16 +132,18 @@ impl<'a> Follower<'a> {
     /// Reads keys of the source at one instant. Also returns the position that the cluster must reach before
     /// the keys can be compared.
     pub(super) fn read(&self, old: &mut Questions, names: &[Name]) -> anyhow::Result<(Found, u64)> {
+        let found = self.read_values(old, names)?;
+        let end = self.events.as_ref().map_or(Ok(found.offset), Events::arrived)?;
+        Ok((found, end))
+    }
+
+    /// Like [`Self::read`], but does not wait for the notifications of the latest changes.
+    pub(super) fn read_values(&self, old: &mut Questions, names: &[Name]) -> anyhow::Result<Found> {
         let before = self.inflow.end();
-        let mut found = old.read(names)?;
-        let Some(events) = &self.events else {
-            let offset = found.offset;
-            return Ok((found, offset));
-        };
+        let found = old.read(names)?;
         // A key may have changed while it was read. With the position from before the read, that change still
         // counts as new, so the key is copied again.
-        found.offset = before;
-        Ok((found, events.arrived()?))
+        Ok(if self.events.is_some() { Found { offset: before, ..found } } else { found })
     }
 
     /// Applies the changes that have arrived, or waits briefly for changes.
@@ -298,7 +300,7 @@ impl<'a> Follower<'a> {
         let (from, database) =
             if commands.is_empty() { (end, selected) } else { (self.record.to, self.selected) };
         let next = Record { from, database, to: end, ..self.record.clone() };
-        let answers = match self.transaction(&commands, next)? {
+        let answers = match self.advance(&commands, next)? {
             Done::Ran(answers) => answers,
             // The work exceeds the budget of one transaction, or a command is invalid.
             Done::Refused(_) if units.len() > 1 => {

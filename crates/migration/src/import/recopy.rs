@@ -133,7 +133,7 @@ impl Follower<'_> {
         names.dedup();
         let mut old = Questions::open(&self.source)?;
         for names in names.chunks(KEYS_MAX) {
-            let (found, _) = self.read(&mut old, names)?;
+            let found = self.read_values(&mut old, names)?;
             let offsets = self.offsets(&found);
             let (mut commands, mut bytes) = (Vec::new(), 0);
             for (name, value) in names.iter().zip(found.keys) {
@@ -166,7 +166,7 @@ impl Follower<'_> {
             self.ahead.extend(names.iter().cloned().zip(offsets));
         }
         let (to, database) = end;
-        match self.transaction(&[], Record { from: to, to, database, ..self.record.clone() })? {
+        match self.advance(&[], Record { from: to, to, database, ..self.record.clone() })? {
             Done::Ran(_) => self.selected = database,
             Done::Refused(why) => bail!("{why}"),
         }

@@ -65,6 +65,17 @@ impl Follower<'_> {
         Ok(done)
     }
 
+    /// Like [`Self::transaction`], for a record that differs only in its positions. The next import cannot
+    /// continue at a position of a stream of notifications, so such a position alone is not worth a
+    /// transaction in every group.
+    pub(super) fn advance(&mut self, commands: &[Step], next: Record) -> anyhow::Result<Done> {
+        if self.events.is_none() || !commands.is_empty() {
+            return self.transaction(commands, next);
+        }
+        self.record = next;
+        Ok(Done::Ran(Vec::new()))
+    }
+
     /// Sends all groups their parts at the same time.
     fn in_groups(&mut self, groups: usize, commands: &[Step], next: &Record) -> anyhow::Result<Vec<Frame>> {
         let routes: Vec<Route> =
