@@ -126,6 +126,11 @@ pub(crate) fn check_covered(is_silent: bool) -> Option<Result<(), LayoutFlaw>> {
     is_on(if is_silent { "silent-master-skipped" } else { "uncovered-slots-ignored" }).then_some(Ok(()))
 }
 
+/// The copy of a lost master is used, although its replica has later writes.
+pub(crate) fn has_replica() -> Option<bool> {
+    is_on("replica-of-lost-master-ignored").then_some(false)
+}
+
 /// The cutover happens while a slot is moving.
 pub(crate) fn check_settled() -> Option<Result<(), LayoutFlaw>> {
     is_on("moving-slot-ignored").then_some(Ok(()))

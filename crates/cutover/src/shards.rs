@@ -5,7 +5,8 @@
 //!    the copy of each slot is what its master has.
 //! 2. **A position in a stream belongs to one set of slots.** A master whose slots have changed is copied
 //!    again.
-//! 3. **Each slot has exactly one master, which answers**, and no slot is moving.
+//! 3. **Each slot has exactly one master, which answers**, and no slot is moving. If the operator declares a
+//!    master lost, and no replica is left, its slots keep their last copy.
 //! 4. **The cutover closes every node**, because any replica can be promoted. Afterwards it checks that all
 //!    nodes still have the roles and the slots that they had when the streams began.
 
@@ -103,8 +104,14 @@ pub struct SourceNode {
     pub address: String,
     /// Why the node cannot be used, or `None` if it answers.
     pub silence: Option<String>,
+    /// Another node cannot reach this node either. Otherwise a silent node is running.
+    pub is_suspected: bool,
+    /// The operator has declared that this silent node will never come back.
+    pub is_lost: bool,
     /// Whether the node is a master. A master can have no slots.
     pub is_master: bool,
+    /// The id of the master that a replica follows.
+    pub follows: Option<String>,
     /// The slots of a master.
     pub slots: Slots,
     /// The configuration epoch of a master. It grows if the master gains a slot, so it also reveals a slot
@@ -125,9 +132,9 @@ impl SourceNode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LayoutFlaw {
     /// This master has slots, and does not answer.
-    SilentMaster(SourceNode),
+    SilentMaster(Box<SourceNode>),
     /// This node does not answer, so it cannot be closed or opened.
-    SilentNode(SourceNode),
+    SilentNode(Box<SourceNode>),
     /// No master has these slots.
     Uncovered(Slots),
     /// Two masters have this slot.
@@ -146,14 +153,48 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// The masters that have slots, in the order of their slots.
+    /// Marks the nodes with these addresses or ids as lost, unless they are evidently running.
+    pub fn declare_lost(&mut self, names: &[String]) {
+        for node in &mut self.nodes {
+            let is_named = names.contains(&node.address) || names.contains(&node.id);
+            node.is_lost = is_named && node.silence.is_some() && node.is_suspected;
+        }
+    }
+
+    /// The lost masters whose slots no other node has, or can take over. The copy is all that is left of
+    /// their keys.
+    pub fn abandoned(&self) -> Vec<&SourceNode> {
+        let is_replaced = |lost: &SourceNode| {
+            let has_slots =
+                |node: &SourceNode| lost.slots.ranges.iter().any(|(first, _)| node.slots.contains(*first));
+            self.nodes.iter().any(|node| node.is_shard() && has_slots(node))
+        };
+        let is_candidate = |node: &&SourceNode| node.is_lost && !node.slots.is_empty();
+        self.nodes
+            .iter()
+            .filter(is_candidate)
+            .filter(|lost| !is_replaced(lost) && !self.has_replica(lost))
+            .collect()
+    }
+
+    /// Whether this master has a replica that answers. That replica may have confirmed writes that the copy
+    /// lacks.
+    fn has_replica(&self, master: &SourceNode) -> bool {
+        sabotage!(has_replica());
+        self.nodes.iter().any(|node| node.silence.is_none() && node.follows.as_ref() == Some(&master.id))
+    }
+
+    /// The masters that have slots and answer, in the order of their slots.
     ///
     /// # Errors
-    /// Unless each slot has exactly one master that answers.
+    /// Unless each slot has exactly one master that answers or is [abandoned](Self::abandoned).
     pub fn shards(&self) -> Result<Vec<&SourceNode>, LayoutFlaw> {
         let mut shards: Vec<&SourceNode> = self.nodes.iter().filter(|node| node.is_shard()).collect();
         shards.sort_by_key(|node| &node.slots);
         let mut ranges: Vec<(u16, u16)> = shards.iter().flat_map(|node| node.slots.ranges.clone()).collect();
+        if !shards.is_empty() {
+            ranges.extend(self.abandoned().iter().flat_map(|node| node.slots.ranges.clone()));
+        }
         ranges.sort_unstable();
         let (mut next, mut gaps) = (0, Vec::new());
         for (first, last) in ranges.into_iter().chain([(SLOTS, SLOTS)]) {
@@ -170,7 +211,7 @@ impl Layout {
         let Some((first, _)) = gaps.ranges.first() else { return Ok(()) };
         let silent = self.nodes.iter().find(|node| node.silence.is_some() && node.slots.contains(*first));
         sabotage!(check_covered(silent.is_some()));
-        Err(silent.cloned().map_or(LayoutFlaw::Uncovered(gaps), LayoutFlaw::SilentMaster))
+        Err(silent.cloned().map(Box::new).map_or(LayoutFlaw::Uncovered(gaps), LayoutFlaw::SilentMaster))
     }
 
     /// Checks that no slot is moving. The keys of such a slot are on two masters.
@@ -182,16 +223,14 @@ impl Layout {
         self.nodes.iter().find_map(|node| node.moving).map_or(Ok(()), |slot| Err(LayoutFlaw::Moving(slot)))
     }
 
-    /// Checks that every node can be closed or opened. `lost` has the addresses or ids of the nodes that the
-    /// operator has declared lost.
+    /// Checks that every node can be closed or opened.
     ///
     /// # Errors
-    /// If another node does not answer.
-    pub fn check_reachable(&self, lost: &[String]) -> Result<(), LayoutFlaw> {
+    /// If a node does not answer, and was not declared lost.
+    pub fn check_reachable(&self) -> Result<(), LayoutFlaw> {
         sabotage!(check_reachable());
-        let is_lost = |node: &SourceNode| lost.contains(&node.address) || lost.contains(&node.id);
-        let silent = self.nodes.iter().find(|node| node.silence.is_some() && !is_lost(node));
-        silent.map_or(Ok(()), |node| Err(LayoutFlaw::SilentNode(node.clone())))
+        let silent = self.nodes.iter().find(|node| node.silence.is_some() && !node.is_lost);
+        silent.map_or(Ok(()), |node| Err(LayoutFlaw::SilentNode(Box::new(node.clone()))))
     }
 
     /// Checks that `now` has the nodes, roles and slots of this layout. A node that did not answer in this
@@ -253,9 +292,27 @@ mod tests {
             Some(LayoutFlaw::Contested(7))
         );
         let silent = SourceNode { silence: Some("refused".to_owned()), ..low.clone() };
-        assert_eq!(flaw(&[silent.clone(), high.clone()]), Some(LayoutFlaw::SilentMaster(silent.clone())));
+        assert_eq!(
+            flaw(&[silent.clone(), high.clone()]),
+            Some(LayoutFlaw::SilentMaster(Box::new(silent.clone())))
+        );
         // A replica has taken its place.
         assert_eq!(flaw(&[silent, high, master("c", &[(0, 99)])]), None);
+    }
+
+    #[test]
+    fn a_master_can_be_given_up_only_if_it_is_down_and_has_no_replica() {
+        let silent = SourceNode { silence: Some("refused".to_owned()), ..master("a", &[(0, 99)]) };
+        let replica =
+            SourceNode { id: "r".to_owned(), follows: Some("a".to_owned()), ..SourceNode::default() };
+        let is_given_up = |is_suspected, replica: Option<&SourceNode>| {
+            let nodes = [SourceNode { is_suspected, ..silent.clone() }, master("b", &[(100, 16_383)])];
+            let mut layout = Layout { nodes: nodes.into_iter().chain(replica.cloned()).collect() };
+            layout.declare_lost(&["a:1".to_owned()]);
+            layout.shards().is_ok()
+        };
+        assert!(is_given_up(true, None));
+        assert!(!is_given_up(false, None) && !is_given_up(true, Some(&replica)));
     }
 
     #[test]

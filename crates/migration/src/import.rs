@@ -14,7 +14,7 @@
 //! | `copy_once` | copies a source whose changes cannot be followed |
 //! | `files`, `load`, `file_summary` | check files, write all keys of a snapshot or file, and summarise the result |
 //! | `follow`, `transaction`, `record`, `recopy` | apply each change exactly once |
-//! | `compare`, `values` | compare both sides before the cutover |
+//! | `compare`, `values`, `key_counts` | compare both sides before the cutover, and before a new copy |
 //! | `writer`, `route`, `steps`, `groups` | send data and steps to the groups of the cluster |
 //! | `users` | copy the users |
 
@@ -29,6 +29,7 @@ mod file_summary;
 mod files;
 mod follow;
 mod groups;
+mod key_counts;
 mod large_collection;
 mod live_migration;
 mod load;

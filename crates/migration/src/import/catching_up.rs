@@ -28,7 +28,10 @@ impl Executor<'_> {
     /// Compares all keys while applications use the source.
     pub(super) fn compare(&mut self) -> anyhow::Result<()> {
         // The comparison can take hours, so a node that would stop the cutover is reported before it.
-        self.nodes()?.topology.check_reachable(&self.live.lost)?;
+        self.nodes()?.topology.check_reachable()?;
+        let abandoned: Vec<_> =
+            self.nodes()?.topology.abandoned().into_iter().map(|(_, share)| share).collect();
+        self.abandoned_keys = self.count_copies(&abandoned)?.iter().map(|count| count.keys).sum();
         self.silent = self.silent_changes()?;
         if self.misses_functions() {
             // If the masters differ, the first one wins.
@@ -68,7 +71,7 @@ impl Executor<'_> {
             return Ok(());
         }
         let (old, new) = self.lasting_keys()?;
-        if old != new {
+        if old + self.abandoned_keys != new {
             bail!("the two sides differ: the source has {old} keys without a TTL, and the cluster has {new}");
         }
         Ok(())

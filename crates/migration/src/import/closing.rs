@@ -7,20 +7,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use quorate_cutover::{Command, Migration, Phase};
-use quorate_resp::Frame;
 
 use super::events::silent_changes;
 use super::executor::Executor;
-use super::follow::{Follower, databases_in, step_all};
-use super::live_migration::{servers_in, sizes};
+use super::follow::{Follower, step_all};
+use super::live_migration::servers_in;
 use super::record::{RECORD, settings_of_older};
 use super::sentinels::refuse_without;
-use super::source::{Questions, Source};
+use super::source::Questions;
 use super::source_control::{Closing, Settings, SourceControl, check_role, counted_as_replica};
 use super::source_nodes::SourceNodes;
 use super::topology::{Topology, try_at_once};
-use crate::server_connection::Info;
-use crate::{complain, keys};
+use crate::complain;
 
 /// The advice for a source that does not answer.
 const LOST: &str = "If the source does not come back, add --source-lost to --switch or --abort";
@@ -37,24 +35,44 @@ impl Executor<'_> {
         self.nodes().map(SourceNodes::first)
     }
 
-    /// The prefix of the connection names of all runs of this cluster, and the name for this run.
-    fn connection_names(&self) -> (String, String) {
-        let cluster =
-            self.live.info().map_or_else(|_| String::new(), |info| info.text("quorate_cluster").to_owned());
-        let prefix = format!("quorate-move-{cluster}-");
-        (prefix.clone(), format!("{prefix}{}", std::process::id()))
+    /// A name for the connections of this run. The names of all runs of this cluster differ only after their
+    /// last hyphen. A process id would not do, because it is the same in every container.
+    fn new_connection_name(&self) -> anyhow::Result<String> {
+        let (info, number) = (self.live.info()?, getrandom::u64().context("no random numbers")?);
+        Ok(format!("quorate-move-{}-{number:016x}", info.text("quorate_cluster")))
     }
 
     pub(super) fn end_earlier_runs(&self) -> anyhow::Result<()> {
-        let (prefix, name) = self.connection_names();
-        self.nodes()?.end_others(&prefix, &name)
+        let name = &self.connection_name;
+        self.nodes()?.end_others(name.trim_end_matches(|letter| letter != '-'), name)
+    }
+
+    /// For `--switch --source-lost`, which closes nothing: fails if a server of a sharded source still
+    /// answers.
+    pub(super) fn check_all_lost(&self) -> anyhow::Result<()> {
+        let Some(now) = self.now().filter(|now| now.phase != Phase::TakenOver) else { return Ok(()) };
+        let (ids, addresses) = servers_in(&now.source);
+        let found = (!ids.is_empty()).then(|| Topology::find(&self.live.source, &addresses, &ids).ok());
+        let Some(Topology { servers, layout, .. }) = found.flatten() else { return Ok(()) };
+        let instead = if layout.is_some() {
+            ". If only some nodes are lost, name them with --node-lost instead"
+        } else {
+            ""
+        };
+        bail!(
+            "{} still answers, and would go on accepting writes. Stop all servers of the source before you use \
+             --source-lost{instead}",
+            servers.first().unwrap_or(&self.live.source)
+        )
     }
 
     /// Finds the servers of the source. If the given server is down, asks the servers that the migration has
     /// stored.
     pub(super) fn find_topology(&self) -> anyhow::Result<Topology> {
         let (ids, addresses) = servers_in(&self.now().map(|now| now.source).unwrap_or_default());
-        Topology::find(&self.live.source, &addresses, &ids).map_err(|why| self.with_advice(why))
+        Topology::find(&self.live.source, &addresses, &ids)
+            .map_err(|why| self.with_advice(why))?
+            .without(&self.live.lost)
     }
 
     pub(super) fn connect(&mut self) -> anyhow::Result<()> {
@@ -79,17 +97,17 @@ impl Executor<'_> {
         if !matches!(self.command, Command::Abort { .. }) {
             questions.check_supported()?;
         }
-        let ((_, name), is_quorate) = (self.connection_names(), topology.is_quorate);
-        let nodes = SourceNodes::connect(topology, &live.lost, |server| {
+        self.connection_name = self.new_connection_name()?;
+        let (name, is_quorate) = (&self.connection_name, topology.is_quorate);
+        let nodes = SourceNodes::connect(topology, |server| {
             let mut old =
-                SourceControl::connect(server, live.timeout(), &name, (live.scans, live.is_stopped))?;
+                SourceControl::connect(server, live.timeout(), name, (live.scans, live.is_stopped))?;
             if is_quorate {
                 live.refuse_itself(&old.info("all")?)?;
                 old.meet_cluster()?;
             }
             Ok(old)
-        });
-        let nodes = nodes.map_err(|why| self.with_advice(why))?;
+        })?;
         if !live.scans
             && matches!(self.command, Command::Import | Command::Switch { .. })
             && let Some(warning) = counted_as_replica(&mut questions)
@@ -128,64 +146,6 @@ impl Executor<'_> {
         if is_silent && has_copy { anyhow!("{why:#}. {LOST}") } else { why }
     }
 
-    /// The number of keys without a TTL: in the source, and in the cluster's databases of the migration.
-    pub(super) fn lasting_keys(&self) -> anyhow::Result<(u64, u64)> {
-        let (old, new) = (self.nodes()?.infos("keyspace")?, self.live.current_infos()?);
-        // Each group has one key in which the import stores its position. That key does not count.
-        Ok((
-            old.iter().map(|info| lasting(info, u16::MAX)).sum(),
-            new.iter().map(|info| lasting(info, self.databases()).saturating_sub(1)).sum(),
-        ))
-    }
-
-    /// [`Self::check_keys_of`] the shards that this run does not follow.
-    pub(super) fn check_keys(&mut self) -> anyhow::Result<()> {
-        let is_followed = |shard: &Source| self.followers.iter().any(|it| it.source.address == shard.address);
-        let mut shards = self.nodes()?.topology.shards()?.to_vec();
-        shards.retain(|shard| !is_followed(shard));
-        self.check_keys_of(&shards)
-    }
-
-    /// Fails if one of these shards has fewer than half as many keys without a TTL as its copy. The shard has
-    /// then probably lost its data, and copying it again would destroy the last copy.
-    pub(super) fn check_keys_of(&mut self, shards: &[Source]) -> anyhow::Result<()> {
-        let (_, all) = self.lasting_keys()?;
-        self.had_keys = all > 0 || self.live.keys()? > self.live.groups.len() as u64;
-        let is_whole = all == 0 || shards.iter().all(|shard| shard.share.is_all());
-        let copies = if is_whole { vec![all; shards.len()] } else { self.lasting_copies(shards)? };
-        for (shard, new) in shards.iter().zip(copies) {
-            let old = lasting(&self.nodes()?.of(shard)?.info("keyspace")?, u16::MAX);
-            if old < new / 2 {
-                bail!(
-                    "{shard} has {old} keys, and the copy has {new}. Perhaps the source has lost its data, so the \
-                     copy is kept. To go on with the copy, run the same command with --switch --source-lost. To \
-                     delete the copy, use --abort --source-lost"
-                );
-            }
-        }
-        Ok(())
-    }
-
-    /// For each of these shards, the number of its keys without a TTL in the cluster.
-    fn lasting_copies(&self, shards: &[Source]) -> anyhow::Result<Vec<u64>> {
-        let mut counts = vec![0; shards.len()];
-        for database in databases_in(self.databases()) {
-            let mut scan = self.writer.scan(database);
-            while let Some(mut names) = self.writer.names(&mut scan)? {
-                names.retain(|name| !self.writer.is_record(name));
-                let questions = keys::about(&names, &["PEXPIRETIME"]);
-                let deadlines = keys::answers(&questions, self.writer.send_elsewhere(&questions)?)?;
-                for ((_, key), _) in names.iter().zip(deadlines).filter(|(_, due)| *due == Frame::Integer(-1))
-                {
-                    if let Some(place) = shards.iter().position(|shard| shard.share.has(database, key)) {
-                        counts[place] += 1;
-                    }
-                }
-            }
-        }
-        Ok(counts)
-    }
-
     pub(super) fn check_open(&mut self) -> anyhow::Result<()> {
         self.nodes()?.check_unchanged()?;
         self.settings = self.nodes()?.check_open(self.live.sentinel.is_some())?;
@@ -208,12 +168,17 @@ impl Executor<'_> {
         if !self.misses_functions() {
             return Ok(0);
         }
-        Ok(self.nodes()?.infos("commandstats")?.iter().map(silent_changes).sum())
+        Ok(self
+            .nodes()?
+            .infos("commandstats")?
+            .iter()
+            .map(|info| silent_changes(info, self.live.scans))
+            .sum())
     }
 
     /// Whether some changes of the functions are in no stream that the import follows.
     pub(super) fn misses_functions(&self) -> bool {
-        self.live.scans || self.followers.len() > 1
+        self.live.scans || self.followers.iter().any(|follower| !follower.source.share.is_all())
     }
 
     pub(super) fn check_closed(&mut self) -> anyhow::Result<()> {
@@ -274,10 +239,4 @@ impl Executor<'_> {
         };
         self.nodes()?.open(&settings)
     }
-}
-
-/// The number of keys without a TTL in these databases of a server.
-fn lasting(info: &Info, databases: u16) -> u64 {
-    let sizes = databases_in(databases).map(|database| sizes(info, database));
-    sizes.map(|(keys, expiring)| keys.saturating_sub(expiring)).sum()
 }

@@ -18,6 +18,7 @@ use quorate_resp::Frame;
 
 use super::follow::{Follower, Touched, databases_in};
 use super::source::Questions;
+use super::source_control::PAUSE;
 use super::values::{are_equal, has_groups, parts};
 use super::writer::Writer;
 use crate::keys::{self, Name, PIECE_BYTES, Scan, Value};
@@ -28,6 +29,9 @@ const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
 /// How long the last comparison may take, which runs while writes are paused.
 const LAST_MAX: Duration = Duration::from_millis(300);
+/// The shards are compared one after the other, so the last comparison may also take this long for each
+/// shard.
+const SHARD_MAX: Duration = Duration::from_millis(50);
 /// Further rounds are compared while they take longer than this, and each takes half as long as the one
 /// before.
 const LAST_AIM: Duration = Duration::from_millis(30);
@@ -71,13 +75,14 @@ impl<'a> Comparison<'a> {
                 break;
             }
         }
-        let mut before = Duration::MAX;
+        let (mut before, last_max) =
+            (Duration::MAX, LAST_MAX.max(SHARD_MAX * self.shards.len() as u32).min(PAUSE / 4));
         for _ in 0..ROUNDS_MAX {
             let begun = Instant::now();
             self.finish(followers)?;
             // A round compares what has changed during the round before, so the rounds get shorter.
             let took = begun.elapsed();
-            if took < LAST_MAX && (took < LAST_AIM || took > before / 2) {
+            if took < last_max && (took < LAST_AIM || took > before / 2) {
                 return Ok(());
             }
             before = took;

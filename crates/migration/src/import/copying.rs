@@ -17,12 +17,13 @@ use super::executor::Executor;
 use super::follow::{Follower, bit, databases_in};
 use super::live_migration::LiveMigration;
 use super::load::{self, Items};
-use super::record::{PART, Record};
+use super::record::{PART, Record, RecordPlace};
 use super::replication_spool::{Begins, ReplicationSpool, Snapshot};
 use super::scan::{Reading, all_keys};
 use super::share::Share;
 use super::source::{Questions, Source};
 use super::topology::try_at_once;
+use super::transaction::Done;
 use super::users::{SourceUsers, copy_users};
 use crate::{complain, print};
 
@@ -34,6 +35,29 @@ pub(super) struct Stream {
     events: Option<Events>,
     history: String,
     offset: u64,
+}
+
+/// The stream of a shard that an interrupted run has followed. Its changes are spooled until the next run
+/// begins, because the shard itself keeps only few changes.
+pub(super) struct Spooled {
+    source: Source,
+    inflow: Arc<ReplicationSpool>,
+    history: String,
+}
+
+impl Spooled {
+    /// `None` for key events, whose positions mean nothing to another run.
+    pub(super) fn of(follower: Follower<'_>) -> Option<Self> {
+        let Follower { source, inflow, events, record, .. } = follower;
+        events.is_none().then_some(Self { source, inflow, history: record.id })
+    }
+
+    fn continued(&self, shard: &Source, record: &Record) -> Option<Received> {
+        let is_same = (&self.source.address, &self.source.share, &self.history)
+            == (&shard.address, &shard.share, &record.id);
+        (is_same && self.inflow.continues(record.from))
+            .then(|| Received::Changes(Arc::clone(&self.inflow), None, record.clone()))
+    }
 }
 
 /// What a shard sends.
@@ -94,6 +118,9 @@ impl<'a> Executor<'a> {
     /// the cluster has been emptied or closed to the writes of applications.
     pub(super) fn ask_for_everything(&self) -> anyhow::Result<Vec<Stream>> {
         let (live, shards) = (self.live, self.nodes()?.topology.settled_shards()?);
+        if let Some((master, _)) = self.nodes()?.topology.abandoned().first() {
+            bail!("the lost master {master} was never copied, so its keys would be missing");
+        }
         if live.copies_users {
             SourceUsers::read(&shards[0])?;
         }
@@ -106,14 +133,26 @@ impl<'a> Executor<'a> {
         let (live, shards) = (self.live, self.nodes()?.topology.settled_shards()?.to_vec());
         self.writer.enrol(&self.membership())?;
         self.users = copy_users(live, &shards[0], self.writer)?;
-        self.writer.delete_outdated_records(&shards)?;
+        let mut shares = self.abandoned_copies()?;
+        shares.extend(shards.iter().map(|shard| shard.share.clone()));
+        self.writer.delete_outdated_records(&shares)?;
         // This run has begun the migration, and has already asked for the data.
         if !self.streams.is_empty() {
             return Ok(false);
         }
-        let record = |shard: Source| Ok((self.writer.record(&shard.share)?.filter(|_| has_copy), shard));
+        // One of several shards has a record only if its own copy is complete, whatever the phase.
+        let is_complete = |shard: &Source, record: &Record| {
+            if shard.share.is_all() { has_copy } else { !record.has_leftovers }
+        };
+        let record = |shard: Source| {
+            Ok((self.writer.record(&shard.share)?.filter(|it| is_complete(&shard, it)), shard))
+        };
         let known = shards.into_iter().map(record).collect::<anyhow::Result<Vec<_>>>()?;
-        let received = try_at_once(&known, |(record, shard)| changes(shard, live, record.as_ref()))?;
+        let spooled = std::mem::take(&mut self.spooled);
+        let received = try_at_once(&known, |(record, shard)| {
+            let continued = spooled.iter().find_map(|spooled| spooled.continued(shard, record.as_ref()?));
+            continued.map_or_else(|| changes(shard, live, record.as_ref()), Ok)
+        })?;
         for ((_, shard), received) in known.into_iter().zip(received) {
             match received {
                 Received::Everything(stream) => self.streams.push(stream),
@@ -134,12 +173,30 @@ impl<'a> Executor<'a> {
         Ok(self.streams.is_empty())
     }
 
+    /// The shares of the masters that are lost without a replica. Fails unless each has a complete copy.
+    fn abandoned_copies(&self) -> anyhow::Result<Vec<Share>> {
+        let with_copy = |(master, share): (&str, Share)| {
+            if self.writer.record(&share)?.is_none() {
+                bail!(
+                    "the cluster has no complete copy of the lost master {master}. To take over with what there is, \
+                     stop all nodes, and use --switch --source-lost"
+                );
+            }
+            complain(&format!("the keys of the lost master {master} stay as they were last copied"));
+            Ok(share)
+        };
+        self.nodes()?.topology.abandoned().into_iter().map(with_copy).collect()
+    }
+
     /// Copies all keys of the shards that need it. The keys of an earlier copy stay until they are replaced,
     /// because that copy may be all that is left of the data.
     pub(super) fn copy(&mut self) -> anyhow::Result<()> {
         self.copied_from = self.followers.len();
-        let is_alone = self.streams.len() + self.followers.len() == 1;
         for Stream { source, inflow, events, history, offset } in std::mem::take(&mut self.streams) {
+            let is_alone = source.share.is_all();
+            if !is_alone {
+                self.writer.ask(&RecordPlace::of(&source.share).delete())?;
+            }
             let items: Items = match events {
                 Some(_) => all_keys(&source, Reading::Together)?,
                 None => load::items_of(Snapshot { inflow: Arc::clone(&inflow), position: 0 }),
@@ -158,7 +215,16 @@ impl<'a> Executor<'a> {
             // have closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
             self.writer.enrol(&self.membership())?;
             let databases = self.databases();
-            let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };
+            let has_leftovers = self.had_keys && !is_alone;
+            let record = Record {
+                id: history,
+                from: offset,
+                database: 0,
+                to: offset,
+                ahead: 0,
+                databases,
+                has_leftovers,
+            };
             let follower = self.follower(source, (inflow, events), record)?;
             self.followers.push(follower);
         }
@@ -180,6 +246,13 @@ impl<'a> Executor<'a> {
                         follower.read_again(names, (follower.record.to, follower.selected))?;
                     }
                 }
+            }
+        }
+        for follower in followers.iter_mut().filter(|follower| follower.record.has_leftovers) {
+            if let Done::Refused(why) =
+                follower.transaction(&[], Record { has_leftovers: false, ..follower.record.clone() })?
+            {
+                bail!("{why}");
             }
         }
         Ok(())

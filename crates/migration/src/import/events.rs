@@ -277,10 +277,11 @@ fn is_pong(frame: &Frame) -> io::Result<bool> {
 }
 
 /// How often a server has run commands that cause no notification, according to its `INFO commandstats`.
-pub(super) fn silent_changes(info: &Info) -> u64 {
+/// Unless the import `scans`, only the changes of functions count.
+pub(super) fn silent_changes(info: &Info, scans: bool) -> u64 {
     let calls = |name: &&str| {
         let text = info.text(&format!("cmdstat_{name}"));
         text.strip_prefix("calls=").and_then(|text| text.split(',').next()?.parse::<u64>().ok()).unwrap_or(0)
     };
-    SILENT.iter().map(calls).sum()
+    SILENT.iter().filter(|name| scans || name.starts_with("function")).map(calls).sum()
 }

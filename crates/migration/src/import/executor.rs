@@ -11,7 +11,7 @@ use quorate_basis::progress::Progress;
 use quorate_cutover::{Act, Answer, Command, Migration, Phase, Run, UserScope};
 
 use super::compare::Comparison;
-use super::copying::Stream;
+use super::copying::{Spooled, Stream};
 use super::follow::{Follower, bit, databases_in};
 use super::groups::Runner;
 use super::live_migration::{LiveMigration, sizes};
@@ -39,7 +39,14 @@ pub(super) struct Executor<'a> {
     pub(super) run: u64,
     /// The run whose work this run continues. No other run may have come between them.
     pub(super) continues: Option<u64>,
+    /// The streams that the earlier run has left open.
+    pub(super) spooled: Vec<Spooled>,
     pub(super) nodes: Option<SourceNodes>,
+    pub(super) connection_name: String,
+    /// The addresses of the other sources that have a migration in the cluster.
+    pub(super) other_sources: Vec<String>,
+    /// The number of keys without a TTL that only the cluster has, because their masters are lost.
+    pub(super) abandoned_keys: u64,
     pub(super) settings: Settings,
     /// Each shard of the source has a stream until it is copied, and then a follower. This run has copied the
     /// shards of the followers from the place `copied_from` on.
@@ -82,7 +89,11 @@ impl<'a> Executor<'a> {
             source: String::new(),
             run: 0,
             continues: None,
+            spooled: Vec::new(),
             nodes: None,
+            connection_name: String::new(),
+            other_sources: Vec::new(),
+            abandoned_keys: 0,
             settings: Settings::default(),
             streams: Vec::new(),
             followers: Vec::new(),
@@ -157,6 +168,8 @@ impl<'a> Executor<'a> {
         // An import by an older version of Quorate has not recorded its source. At most one such import
         // exists.
         let is_ours = |known: &Known| known.it.is_from(&self.source) || known.it.source.is_empty();
+        self.other_sources =
+            moves.iter().filter(|it| !is_ours(it)).map(|known| known.it.address().to_owned()).collect();
         let found = moves.into_iter().rfind(is_ours);
         let now = found.as_ref().map(|known| known.it.clone());
         self.writer.note(now.clone(), self.run);
@@ -174,6 +187,9 @@ impl<'a> Executor<'a> {
         let found = self.note(found)?;
         if self.continues.is_some_and(|run| found.as_ref().is_none_or(|known| known.it.run != run)) {
             return Err(anyhow!("{OVERTAKEN}").into());
+        }
+        if self.command == (Command::Switch { source_is_lost: true }) {
+            self.check_all_lost()?;
         }
         let lives = found.as_ref().is_some_and(Known::lives);
         Ok(Answer::Found(found.map(|known| known.it), lives))

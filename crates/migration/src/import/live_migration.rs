@@ -14,15 +14,16 @@ use quorate_cutover::{Command, Ending, Migration, Phase, Run};
 use quorate_replica::machine::migrations::TEXT_BYTES_MAX;
 
 use super::compare::Comparison;
+use super::copying::Spooled;
 use super::executor::Executor;
 use super::follow::{bit, databases_in};
 use super::migrate_back::Exporter;
 use super::record::RECORD;
 use super::sentinels::{NotWatched, Sentinels};
 use super::source::{Questions, Source};
-use super::source_control::{self, Closing};
+use super::source_control::{self, Closing, SourceControl};
 use super::steps::{Trouble, host_name};
-use super::topology::{Topology, try_at_once};
+use super::topology::{Topology, at_once, try_at_once};
 use super::transaction::OVERTAKEN;
 use super::writer::{OUTAGE_MAX, Writer};
 use crate::server_connection::{Info, ServerConnection};
@@ -68,6 +69,7 @@ struct Interruption {
     topology: Topology,
     /// The number of the run, if it has joined the migration.
     run: Option<u64>,
+    streams: Vec<Spooled>,
 }
 
 impl LiveMigration<'_> {
@@ -83,18 +85,18 @@ impl LiveMigration<'_> {
     /// Runs a command until it ends. An import of a sharded source continues in a new run after slots have
     /// moved or a server has failed.
     pub(super) fn run(&self, command: Command) -> Result<(), Failed> {
-        let mut continues = None;
+        let (mut continues, mut spooled) = (None, Vec::new());
         loop {
-            let (result, interruption) = self.run_once(command, continues)?;
-            let Some(Interruption { why, topology, run }) = interruption else { return result };
-            if !topology.await_recovery(&self.source, &why) {
+            let (result, interruption) = self.run_once(command, continues, spooled)?;
+            let Some(Interruption { why, topology, run, streams }) = interruption else { return result };
+            if !topology.await_recovery((&self.source, &self.lost), &why) {
                 return result;
             }
             complain(&format!(
                 "the import continues after this interruption: {}",
                 why.trim_end_matches(AGAIN)
             ));
-            continues = run.or(continues);
+            (continues, spooled) = (run.or(continues), streams);
         }
     }
 
@@ -103,6 +105,7 @@ impl LiveMigration<'_> {
         &self,
         command: Command,
         continues: Option<u64>,
+        spooled: Vec<Spooled>,
     ) -> Result<(Result<(), Failed>, Option<Interruption>), Failed> {
         // Only a plain import can afford to wait long for a cluster that does not answer. The other commands
         // can hold up the writes of applications.
@@ -112,7 +115,7 @@ impl LiveMigration<'_> {
         };
         let writer = Writer::open(self.groups, patience)?;
         let mut sides = Executor::new(self, &writer, command);
-        sides.continues = continues;
+        (sides.continues, sides.spooled) = (continues, spooled);
         if let Some(one) = &self.sentinel {
             let found = match command {
                 Command::GiveBack => Sentinels::find_back(one, &self.source, self.first()),
@@ -144,7 +147,12 @@ impl LiveMigration<'_> {
         };
         let run = run.state().map(|now| now.run).filter(|own| *own == run.number());
         let is_overtaken = why.contains(OVERTAKEN);
-        Ok((result, Some(Interruption { why, topology: nodes.topology, run }).filter(|_| !is_overtaken)))
+        let mut streams = std::mem::take(&mut sides.spooled);
+        streams.extend(sides.followers.drain(..).filter_map(Spooled::of));
+        Ok((
+            result,
+            Some(Interruption { why, topology: nodes.topology, run, streams }).filter(|_| !is_overtaken),
+        ))
     }
 
     fn say(
@@ -171,10 +179,12 @@ impl LiveMigration<'_> {
                 Ok(std::mem::replace(&mut sides.unled, Ok(()))?)
             }
             Ending::TakenOver { is_new: false } if command == Command::Import => {
+                self.check_still_closed(sides).unwrap_or_else(|why| complain(&why.to_string()));
                 let since = now.map_or_else(String::new, |now| utc(now.since_ms));
                 Ok(print(format!("the cluster has taken the place of {source} at {since}: nothing to do\n"))?)
             }
             Ending::TakenOver { is_new: false } => {
+                self.check_still_closed(sides)?;
                 // An earlier run may have ended before it redirected the Sentinels.
                 if let Some(sentinels) = &sides.sentinels {
                     sentinels.switch(&mut Questions::open(source)?)?;
@@ -195,7 +205,7 @@ impl LiveMigration<'_> {
             Ending::Unknown if matches!(command, Command::Abort { .. }) => {
                 no("there is no import to abort".to_owned())
             }
-            Ending::Unknown => no(format!("nothing of {source} was copied")),
+            Ending::Unknown => no(self.not_copied(&sides.other_sources)),
             Ending::Incomplete => no(format!(
                 "the copy of {source} was never complete, so the cluster cannot continue with it. To delete it, use --abort --source-lost"
             )),
@@ -217,6 +227,38 @@ impl LiveMigration<'_> {
                 "{why}. Perhaps neither side accepts writes now: run the same command again"
             ))),
         }
+    }
+
+    /// Says that the cluster has no migration of this source. A source that is down is known only by the
+    /// address that the import has used, so the message names the `others`.
+    pub(super) fn not_copied(&self, others: &[String]) -> String {
+        let text = format!("nothing of {} was copied", self.source);
+        if others.is_empty() {
+            text
+        } else {
+            format!("{text}. The cluster knows the sources {}", others.join(", "))
+        }
+    }
+
+    /// After an earlier cutover: fails if a sharded source accepts writes again, for example after an export
+    /// into it. The cluster does not have those writes.
+    fn check_still_closed(&self, sides: &Executor<'_>) -> anyhow::Result<()> {
+        let is_sharded = sides.now().is_some_and(|now| !servers_in(&now.source).0.is_empty());
+        let Some(Ok(topology)) = (is_sharded && !self.is_stopped).then(|| sides.find_topology()) else {
+            return Ok(());
+        };
+        let shards = topology.servers.iter().filter(|server| !server.share.is_empty());
+        let open = at_once(&Vec::from_iter(shards), |shard| {
+            let control =
+                SourceControl::connect(shard, self.timeout(), "quorate-status", (self.scans, false));
+            control.and_then(|control| control.check_open()).ok().map(|()| shard.to_string())
+        });
+        let Some(shard) = open.into_iter().flatten().next() else { return Ok(()) };
+        bail!(
+            "the cluster has taken over earlier, but {shard} accepts writes, and they do not reach the cluster. If \
+             applications use the cluster, stop the source. If they use the source, delete the data of the cluster \
+             with --abort --discard-writes, and migrate again"
+        )
     }
 
     /// Whether keys differ and `--accept-differences` allows that. Fails if keys differ without that flag.

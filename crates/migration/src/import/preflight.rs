@@ -115,7 +115,8 @@ const CHECKS: [(&str, Scope, Check); 13] = [
 
 /// Prints a line for each check, or for each server if their results differ. Fails if a check fails.
 pub(super) fn examine(live: &LiveMigration<'_>, known: &KnownCommands) -> Result<(), Failed> {
-    let (topology, cluster) = (&Topology::find(&live.source, &[], &[])?, live.info().ok());
+    let (topology, cluster) =
+        (&Topology::find(&live.source, &[], &[])?.without(&live.lost)?, live.info().ok());
     let mut servers = Vec::new();
     for server in &topology.servers {
         let mut old = Questions::open_to_any(server)?;
@@ -177,7 +178,7 @@ fn server(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Checks that each key has a shard that answers, and that the cutover could close every node.
 fn shards(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let shards = it.topology.settled_shards()?.len();
-    it.topology.check_reachable(&it.live.lost)?;
+    it.topology.check_reachable()?;
     Ok(match it.topology.layout {
         None => plural(shards as u64, "group"),
         Some(_) => {

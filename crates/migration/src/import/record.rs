@@ -32,6 +32,9 @@ pub(super) struct Record {
     pub(super) ahead: u64,
     /// The databases of the import, one bit for each.
     pub(super) databases: u16,
+    /// One of several shards was copied over an earlier copy, whose other keys are not deleted yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_leftovers: bool,
 }
 
 impl Record {
@@ -40,7 +43,16 @@ impl Record {
         let Progress { to, ahead } = self.progress().and(other.progress());
         let (from, database) = (self.from, self.database).min((other.from, other.database));
         let databases = self.databases | other.databases;
-        (self.id == other.id).then_some(Self { id: self.id, from, database, to, ahead, databases })
+        let has_leftovers = self.has_leftovers || other.has_leftovers;
+        (self.id == other.id).then_some(Self {
+            id: self.id,
+            from,
+            database,
+            to,
+            ahead,
+            databases,
+            has_leftovers,
+        })
     }
 
     pub(super) fn progress(&self) -> Progress {

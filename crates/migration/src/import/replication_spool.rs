@@ -159,6 +159,12 @@ impl ReplicationSpool {
         self.lock().stream
     }
 
+    /// Whether the stream is still arriving, and the spool has all of it after this position.
+    pub(super) fn continues(&self, position: u64) -> bool {
+        let received = self.lock();
+        received.ended.is_none() && (received.first..=received.stream).contains(&position)
+    }
+
     /// The arrival time of the part of the stream that contains this position.
     pub(super) fn arrived_ms(&self, position: u64) -> u64 {
         let mut received = self.lock();

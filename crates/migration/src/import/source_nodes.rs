@@ -16,20 +16,16 @@ pub(super) struct SourceNodes {
     pub(super) topology: Topology,
     /// A connection to each server of the topology, in the same order.
     controls: Vec<SourceControl>,
-    /// The nodes that the operator has declared lost.
-    lost: Vec<String>,
 }
 
 impl SourceNodes {
     /// Connects to the servers that answer. So a run can open them even if other servers are down.
     pub(super) fn connect(
         topology: Topology,
-        lost: &[String],
         connect: impl Fn(&Source) -> anyhow::Result<SourceControl> + Sync,
     ) -> anyhow::Result<Self> {
-        topology.check_known(lost)?;
         let controls = try_at_once(&topology.servers, connect)?;
-        Ok(Self { topology, controls, lost: lost.to_vec() })
+        Ok(Self { topology, controls })
     }
 
     /// The first shard, or the only server.
@@ -65,7 +61,7 @@ impl SourceNodes {
     /// Fails unless all shards accept writes, and all nodes can be closed. Returns the settings that
     /// [`Self::open`] restores. With `has_sentinels`, the replicas of a single server must answer.
     pub(super) fn check_open(&self, has_sentinels: bool) -> anyhow::Result<Settings> {
-        self.topology.check_reachable(&self.lost)?;
+        self.topology.check_reachable()?;
         try_at_once(self.by_role().0, SourceControl::check_open)?;
         if self.topology.layout.is_none() {
             return self.first().settings(has_sentinels);
@@ -103,7 +99,7 @@ impl SourceNodes {
         let shards = self.by_role().0;
         let shard = &shards[turn % shards.len()];
         let View { own, others } = View::parse(&shard.source, &shard.ask(&QUESTION)?)?;
-        let before = |id: &str| layout.nodes.iter().find(|node| node.id == id && node.is_shard());
+        let before = |id: &str| layout.nodes.iter().find(|node| node.id == id && !node.slots.is_empty());
         let is_same = own.moving.is_none() && before(&own.id).is_some_and(|it| it.slots == own.slots);
         let new = others.iter().find(|node| node.is_shard() && before(&node.id).is_none());
         match new {
@@ -121,9 +117,10 @@ impl SourceNodes {
     /// that node may still be closed. The migration then stays in its phase, so the next run opens that node.
     pub(super) fn open(&self, settings: &Settings) -> anyhow::Result<()> {
         if self.topology.layout.is_none() {
-            return self.with_all(|server| server.open(settings));
+            self.with_all(|server| server.open(settings))?;
+        } else {
+            self.with_all(|node| node.open_alone(&settings.of_node(&node.source.address)))?;
         }
-        self.with_all(|node| node.open_alone(&settings.of_node(&node.source.address)))?;
-        self.topology.check_reachable(&self.lost)
+        self.topology.check_reachable()
     }
 }

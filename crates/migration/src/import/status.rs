@@ -18,8 +18,9 @@ impl LiveMigration<'_> {
         let writer = Writer::open(self.groups, self.timeout())?;
         let source = self.names();
         let moves = writer.step(0, &["LOOK"]).map_err(|trouble| trouble.why)?;
+        let others: Vec<String> = moves.iter().map(|known| known.it.address().to_owned()).collect();
         let Some(known) = moves.into_iter().rfind(|known| known.it.is_from(&source)) else {
-            return Ok(print(format!("nothing of {} was copied\n", self.source))?);
+            return Ok(print(format!("{}\n", self.not_copied(&others)))?);
         };
         let Known { it, idle_ms, .. } = &known;
         let databases = databases_in(it.databases).map(|database| database.to_string());
@@ -29,7 +30,7 @@ impl LiveMigration<'_> {
             SourceControl::connect(shard, self.timeout(), "quorate-status", (self.scans, false))
         };
         let shards = Topology::find(&self.source, &addresses, &ids)
-            .and_then(|topology| try_at_once(topology.shards()?, connect));
+            .and_then(|topology| try_at_once(topology.without(&self.lost)?.shards()?, connect));
         let open = shards.as_ref().map_err(|why| format!("{why:#}"));
         let open = open.map(|shards| at_once(shards, |shard| shard.check_open().is_ok()));
         let lives = known.lives();

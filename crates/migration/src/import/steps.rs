@@ -17,7 +17,7 @@ use quorate_resp::Frame;
 use super::groups::Runner;
 use super::record::{RECORD, Record, RecordPlace};
 use super::share::Share;
-use super::source::{Source, text};
+use super::source::text;
 use super::writer::Writer;
 use crate::Target;
 use crate::keys::error_in;
@@ -115,9 +115,9 @@ impl Writer {
         self.ask(&RecordPlace::of(share).set(record)).map(drop)
     }
 
-    /// Deletes the records that belong to none of these shards.
-    pub(super) fn delete_outdated_records(&self, shards: &[Source]) -> anyhow::Result<()> {
-        let current: Vec<String> = shards.iter().filter_map(|shard| shard.share.position_name()).collect();
+    /// Deletes the records that belong to none of these shares.
+    pub(super) fn delete_outdated_records(&self, shares: &[Share]) -> anyhow::Result<()> {
+        let current: Vec<String> = shares.iter().filter_map(Share::position_name).collect();
         for group in 0..self.count() {
             let (is_hash, stored) = match self.send_to(group, &[vec!["HKEYS", RECORD]])?.pop() {
                 Some(Frame::Array(fields)) => (!fields.is_empty(), fields.iter().map(text).collect()),

@@ -12,6 +12,7 @@ use quorate_basis::address::Address;
 use quorate_basis::progress::Progress;
 use quorate_cutover::{Layout, LayoutFlaw};
 
+use super::share::Share;
 use super::source::{Questions, Source};
 use super::writer::OUTAGE_MAX;
 use crate::{complain, wait};
@@ -25,11 +26,11 @@ const SETTLED: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The beginning of every error that means that a slot has moved, or a master has changed.
 pub(super) const RESHAPED: &str = "the slots or the masters of the source have changed";
-/// The errors of a Redis Cluster for a key whose slot is moving, or has no master.
-const REDIRECTIONS: [&str; 4] = [": MOVED ", ": ASK ", ": TRYAGAIN ", ": CLUSTERDOWN "];
+/// The errors of a Redis Cluster for a key whose slot is moving.
+const REDIRECTIONS: [&str; 3] = [": MOVED ", ": ASK ", ": TRYAGAIN "];
 
 /// The servers of a source.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Topology {
     /// All nodes of a Redis Cluster that answer, one server of each group of a sharded Quorate cluster, or
     /// the only server. The shards come first, in the order of their slots.
@@ -40,6 +41,8 @@ pub(super) struct Topology {
     /// source is neither a Redis Cluster nor sharded.
     pub(super) ids: Vec<String>,
     pub(super) addresses: Vec<Address>,
+    /// The groups of a sharded Quorate cluster of which no server answers.
+    pub(super) silent_groups: Vec<u8>,
     pub(super) is_quorate: bool,
 }
 
@@ -64,12 +67,13 @@ impl Topology {
             () if questions.is_clustered => Some(redis_cluster::find(given, &mut questions)?),
             () => None,
         };
-        let (servers, ids, addresses) = (vec![given.clone()], Vec::new(), Vec::new());
-        Ok(found.unwrap_or(Self { servers, layout: None, ids, addresses, is_quorate }))
+        Ok(found.unwrap_or_else(|| Self { servers: vec![given.clone()], is_quorate, ..Self::default() }))
     }
 
-    /// The servers that together have all keys. Fails if some keys have no such server.
+    /// The servers that together have all keys, except the [abandoned](Self::abandoned) keys. Fails if other
+    /// keys have no such server.
     pub(super) fn shards(&self) -> anyhow::Result<&[Source]> {
+        self.check_groups()?;
         let Some(layout) = &self.layout else { return Ok(&self.servers) };
         Ok(&self.servers[..layout.shards().map_err(explained)?.len()])
     }
@@ -80,17 +84,33 @@ impl Topology {
         self.shards()
     }
 
-    /// Fails unless every node answers, or is among the `lost` nodes.
-    pub(super) fn check_reachable(&self, lost: &[String]) -> anyhow::Result<()> {
-        self.layout.iter().try_for_each(|layout| layout.check_reachable(lost).map_err(explained))
+    /// The keys of the masters that are lost without a replica, each with the address of its master.
+    pub(super) fn abandoned(&self) -> Vec<(&str, Share)> {
+        let nodes = self.layout.iter().flat_map(Layout::abandoned);
+        nodes.map(|node| (&*node.address, Share::of_slots(&node.slots))).collect()
     }
 
-    /// Fails if `--node-lost` is given for a source that has no nodes.
-    pub(super) fn check_known(&self, lost: &[String]) -> anyhow::Result<()> {
-        match (&self.layout, lost.first()) {
+    fn check_groups(&self) -> anyhow::Result<()> {
+        let Some(group) = self.silent_groups.first() else { return Ok(()) };
+        bail!(
+            "no server of group {group} of the source answers. Start that group, and run the same command again"
+        )
+    }
+
+    /// Fails unless every node and every group answers, or was declared lost.
+    pub(super) fn check_reachable(&self) -> anyhow::Result<()> {
+        self.check_groups()?;
+        self.layout.iter().try_for_each(|layout| layout.check_reachable().map_err(explained))
+    }
+
+    /// Applies `--node-lost`.
+    pub(super) fn without(mut self, lost: &[String]) -> anyhow::Result<Self> {
+        match (&mut self.layout, lost.first()) {
+            (Some(layout), _) => layout.declare_lost(lost),
             (None, Some(node)) => bail!("--node-lost {node}: the source is not a Redis Cluster"),
-            _ => Ok(()),
+            (None, None) => {}
         }
+        Ok(self)
     }
 
     fn has_shards_of(&self, other: &Self) -> bool {
@@ -104,7 +124,7 @@ impl Topology {
     /// Decides whether an import that has failed with the error `why` can continue by itself. It can if a
     /// slot has moved or a server has failed, once the source has settled again. Waits for as long as slots
     /// move, but only for [`OUTAGE_MAX`] if some slots have no master.
-    pub(super) fn await_recovery(&self, given: &Source, why: &str) -> bool {
+    pub(super) fn await_recovery(&self, (given, lost): (&Source, &[String]), why: &str) -> bool {
         if self.ids.is_empty() || self.shards().is_err() {
             return false;
         }
@@ -113,7 +133,7 @@ impl Topology {
         let (mut last, mut whole_at): (Option<(Self, Instant)>, _) = (None, Instant::now());
         while whole_at.elapsed() < OUTAGE_MAX {
             let given = Source { timeout: ANSWER_MAX, ..given.clone() };
-            let now = Self::find(&given, &self.addresses, &self.ids);
+            let now = Self::find(&given, &self.addresses, &self.ids).and_then(|now| now.without(lost));
             if now.as_ref().is_ok_and(|now| now.shards().is_ok()) {
                 whole_at = Instant::now();
             }
@@ -142,9 +162,16 @@ impl Topology {
 /// Says what is wrong with a Redis Cluster, and what to do.
 pub(super) fn explained(flaw: LayoutFlaw) -> anyhow::Error {
     match flaw {
+        LayoutFlaw::SilentMaster(node) | LayoutFlaw::SilentNode(node) if !node.is_suspected => anyhow!(
+            "the import cannot use the node {} of the source ({}), although the other nodes still reach it. Every \
+             node must accept the same login and certificates, from this machine. Then run the same command again",
+            node.address,
+            node.silence.unwrap_or_default()
+        ),
         LayoutFlaw::SilentMaster(node) => anyhow!(
-            "the master {} of the source has the slots {}, and cannot be reached ({}). Start it, or wait until \
-             its replica has taken over, and run the same command again",
+            "the master {0} of the source has the slots {1}, and cannot be reached ({2}). Start it, or wait until \
+             its replica has taken over, and run the same command again. If it has no replica left and will never \
+             come back, add --node-lost {0} to go on with the last copy of its keys",
             node.address,
             node.slots,
             node.silence.unwrap_or_default()
@@ -157,8 +184,8 @@ pub(super) fn explained(flaw: LayoutFlaw) -> anyhow::Error {
             node.silence.unwrap_or_default()
         ),
         LayoutFlaw::Uncovered(slots) => anyhow!(
-            "no master of the source has the slots {slots}. Assign them, for example with `redis-cli --cluster \
-             fix`, and run the same command again"
+            "no master of the source has the slots {slots}. Give them back to the master that has their keys, or to \
+             any master if they have never had keys, and run the same command again"
         ),
         LayoutFlaw::Contested(slot) => anyhow!(
             "two masters of the source have slot {slot}. Run the same command again when `redis-cli --cluster \

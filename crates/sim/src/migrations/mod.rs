@@ -54,7 +54,7 @@ pub const SHARED_BUGS: [(&str, &str); 5] = [
 ];
 
 /// The deliberate bugs that [`run_sharded`] must find, and what they cause.
-pub const SHARDED_BUGS: [(&str, &str); 11] = [
+pub const SHARDED_BUGS: [(&str, &str); 12] = [
     (
         "foreign-slot-changed",
         "a slot has moved, and its deletion on one master arrives after its arrival on another",
@@ -71,6 +71,10 @@ pub const SHARDED_BUGS: [(&str, &str); 11] = [
     ("silent-node-skipped", "a node that was cut off accepts writes after the cutover"),
     ("flush-of-all-slots", "FLUSHALL on one master deletes the keys of all masters"),
     ("silent-master-skipped", "the cluster takes over without the writes of a master that does not answer"),
+    (
+        "replica-of-lost-master-ignored",
+        "the cluster takes over with the copy of a dead master, whose replica has more",
+    ),
     ("uncovered-slots-ignored", "the cluster takes over without the keys of slots that have no master"),
 ];
 

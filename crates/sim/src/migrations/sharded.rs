@@ -63,6 +63,10 @@ impl Scenario {
 
     fn play(&mut self) -> Result<Summary, String> {
         while !self.cluster.has_taken_over() {
+            // Without a copy of a shard that is lost, no cutover is possible.
+            if self.event == EVENTS_MAX && self.old.has_lost_shard {
+                return Ok(Summary::default());
+            }
             if self.event == EVENTS_MAX {
                 return Err("no cutover succeeds, although the faults have ended".to_owned());
             }

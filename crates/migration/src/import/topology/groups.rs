@@ -64,20 +64,20 @@ pub(super) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
         let candidates: BTreeSet<Address> = clients(*group).chain(guessed).collect();
         servers_of(given, (*group, groups), &Vec::from_iter(candidates), &map)
     });
-    let (servers, ids, addresses) = Default::default();
-    let mut topology = Topology { servers, layout: None, ids, addresses, is_quorate: true };
+    let mut topology = Topology { is_quorate: true, ..Topology::default() };
     for (group, servers) in numbers.into_iter().zip(found) {
         let Some((address, identity)) = servers.iter().max_by_key(|(_, identity)| identity.is_leader) else {
-            bail!(
-                "no server of group {group} of the source {given} answers. Start the group, and run the same \
-                 command again"
-            );
+            topology.silent_groups.push(group);
+            continue;
         };
         let placement =
             Placement::new(group, groups).with_context(|| format!("{given} has {groups} groups"))?;
         topology.servers.push(Source { share: Share::Group(placement), ..given.at(address) });
         topology.ids.push(identity.cluster.clone());
         topology.addresses.extend(servers.into_iter().map(|(address, _)| address));
+    }
+    if topology.servers.is_empty() {
+        bail!("no server of any group of the source {given} answers");
     }
     Ok(Some(topology))
 }

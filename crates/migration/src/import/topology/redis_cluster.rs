@@ -46,7 +46,7 @@ impl View {
 /// preferred, because certificates name hosts.
 fn node_of(line: &str, is_encrypted: bool) -> Option<(SourceNode, Vec<&str>)> {
     let words: Vec<&str> = line.split(' ').collect();
-    let [id, endpoint, flags, _, _, _, epoch, _, ref slots @ ..] = words[..] else { return None };
+    let [id, endpoint, flags, master, _, _, epoch, link, ref slots @ ..] = words[..] else { return None };
     let flags: Vec<&str> = flags.split(',').collect();
     let mut parts = endpoint.split(',');
     let (ip, port) = parts.next()?.split('@').next()?.rsplit_once(':')?;
@@ -66,7 +66,22 @@ fn node_of(line: &str, is_encrypted: bool) -> Option<(SourceNode, Vec<&str>)> {
     // A replica of Valkey can list the slots of its master.
     let slots = Slots::new(ranges.into_iter().filter(|_| is_master));
     let (id, epoch, moving) = (id.to_owned(), epoch.parse().ok()?, moving.filter(|_| is_master));
-    Some((SourceNode { id, address, silence: None, is_master, slots, epoch, moving }, flags))
+    let follows = Some(master.to_owned()).filter(|_| !is_master);
+    let is_suspected =
+        link == "disconnected" || flags.iter().any(|flag| ["fail", "fail?", "noaddr"].contains(flag));
+    let node = SourceNode {
+        id,
+        address,
+        silence: None,
+        is_suspected,
+        is_lost: false,
+        is_master,
+        follows,
+        slots,
+        epoch,
+        moving,
+    };
+    Some((node, flags))
 }
 
 /// The layout according to the nodes that have answered. `silence` says why another node has not.
@@ -76,7 +91,7 @@ pub(in crate::import) fn layout_of(views: Vec<View>, silence: impl Fn(&SourceNod
         nodes.insert(own.id.clone(), own);
         for other in others {
             let silent = || SourceNode { silence: Some(silence(&other)), moving: None, ..other.clone() };
-            nodes.entry(other.id.clone()).or_insert_with(silent);
+            nodes.entry(other.id.clone()).or_insert_with(silent).is_suspected |= other.is_suspected;
         }
     }
     Layout { nodes: nodes.into_values().collect() }
@@ -115,7 +130,7 @@ pub(super) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
         for (node, view) in new.iter().zip(at_once(&new, |node| ask(given, node))) {
             match view {
                 Ok(view) => views.push(view),
-                Err(why) => drop(silences.insert(node.id.clone(), why.root_cause().to_string())),
+                Err(why) => drop(silences.insert(node.id.clone(), format!("{why:#}"))),
             }
         }
     }
@@ -134,6 +149,7 @@ fn topology_of(given: &Source, layout: Layout) -> Topology {
         ids: layout.nodes.iter().map(|node| node.id.chars().take(ID_CHARACTERS).collect()).collect(),
         addresses: layout.nodes.iter().filter_map(address).collect(),
         layout: Some(layout),
+        silent_groups: Vec::new(),
         is_quorate: false,
     }
 }

@@ -1,5 +1,7 @@
 //! Nothing that an import writes can arrive after the cutover, and nothing that was deleted comes back.
 
+use std::process::Command;
+
 use quorate_resp::Frame;
 
 use crate::commands::differential::Redis;
@@ -7,7 +9,7 @@ use crate::migration::live::Import;
 use crate::migration::unusual_sources::{Running, import, redis};
 use crate::support::disguised_redis::Disguise;
 use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, bulk, ok, quorate, run, text};
+use crate::support::{Client, Cluster, QUORATE, bulk, ok, quorate, run, text};
 
 fn set_user(client: &mut Client, name: &str, password: &str) {
     assert_eq!(
@@ -142,4 +144,32 @@ fn the_way_back_names_the_databases_that_stay_open() {
     let (status, out, err) =
         run(&["export", "--switch", &source, "--listen", &listen, "--servers", &servers], b"");
     assert!(status == 0 && err.contains("has not closed database 5"), "{out}{err}");
+}
+
+/// In containers, every run has the same process id.
+#[test]
+fn a_run_ends_the_connection_of_an_earlier_run_with_its_own_process_id() {
+    let ((old, source), cluster) = (redis(), Cluster::start(1));
+    let mut shell = Command::new("sh");
+    let script = format!(
+        "printf 'CLIENT SETNAME quorate-move-{}-%s\\nBLPOP never 0\\n' $$ | redis-cli -p {1} >/dev/null 2>&1 & \
+         until redis-cli -p {1} CLIENT LIST | grep -q blpop; do :; done; exec \"$@\"",
+        cluster.server(0).info("quorate_cluster"),
+        old.port
+    );
+    shell.args([
+        "-c",
+        &script,
+        "sh",
+        QUORATE,
+        "import",
+        "--switch",
+        &source,
+        "--servers",
+        &cluster.addresses(),
+    ]);
+    let (status, said) = Running::start(&mut shell).ended();
+    assert_eq!(status, 0, "{said}");
+    let clients = text(&Client::connect(old.port).call(&["CLIENT", "LIST"]));
+    assert!(!clients.contains("blpop"), "{clients}");
 }

@@ -95,7 +95,14 @@ impl RedisCluster {
     }
 
     fn kill(&mut self, node: usize) {
+        let id = self.id(node);
         self.nodes[node] = None;
+        for other in (0..self.nodes.len()).filter(|other| self.nodes[*other].is_some()) {
+            wait_for("the lost link", || {
+                let nodes = text(&self.call(other, &["CLUSTER", "NODES"]));
+                nodes.lines().any(|line| line.starts_with(&id) && line.contains("disconnected")).then_some(())
+            });
+        }
     }
 
     /// Gives each of three masters 30 keys.
@@ -197,6 +204,10 @@ fn all_masters_move_while_they_are_used_and_all_nodes_are_closed() {
     }
     old.promote(3);
     assert!(text(&old.call(3, &["SET", "b", "x"])).starts_with("NOREPLICAS"));
+    switch(&[&old.url(1)], &cluster);
+    assert_eq!(old.call(1, &["CONFIG", "SET", "min-replicas-to-write", "0"]), ok());
+    let (status, said) = import(&["--switch", &old.url(2)], &cluster);
+    assert!(status == 1 && said.contains(&format!("but {} accepts writes", old.url(1))), "{said}");
     let (status, said) = import(&["--abort", "--discard-writes", &old.url(5)], &cluster);
     assert!(status == 0, "{said}");
     for node in 0..6 {
@@ -257,9 +268,16 @@ fn a_dead_master_is_replaced_and_stops_the_cutover_until_it_is_declared_lost() {
     old.kill(0);
     let (status, said) = import(&["--check", &old.url(1)], &cluster);
     assert!(status == 1 && said.contains("has the slots 0-5460, and cannot be reached"), "{said}");
+    let (status, said) = import(&["--check", &old.url(1), "--node-lost", &old.address(0)], &cluster);
+    assert!(status == 1 && said.contains("wait until its replica has taken over"), "{said}");
+    // Meanwhile, another master gets more writes than its backlog holds.
+    (0..40).for_each(|_| assert_eq!(old.call(1, &["SET", "c", &"x".repeat(50_000)]), ok()));
     old.promote(3);
     assert_eq!(old.call(3, &["APPEND", "b", " and after"]), Frame::Integer(16));
     arrives(&mut ours, "b", &bulk("before and after"));
+    assert_eq!(old.client(1).info("sync_full"), "1");
+    old.call(1, &["SET", "c", "small"]);
+    arrives(&mut ours, "c", &bulk("small"));
     drop(following);
     // The address of the dead node still leads to the migration.
     let (status, said) = import(&["--switch", &url], &cluster);
@@ -267,6 +285,49 @@ fn a_dead_master_is_replaced_and_stops_the_cutover_until_it_is_declared_lost() {
     assert_eq!(old.call(3, &["SET", "b", "still open"]), ok());
     switch(&[&url, "--node-lost", &old.address(0)], &cluster);
     assert_eq!(ours.call(&["GET", "b"]), bulk("still open"));
+}
+
+#[test]
+fn a_master_that_is_lost_without_a_replica_keeps_its_copy_and_the_others_lose_nothing() {
+    let (mut old, cluster) = (RedisCluster::start(&THIRDS, 0), Cluster::start(1));
+    let (mut ours, url, lost) = (cluster.server(0).client(), old.url(1), old.address(0));
+    old.fill();
+    drop(Import::start(&[&url, "--servers", &cluster.addresses()]));
+    old.kill(0);
+    assert_eq!(old.call(1, &["SET", "c", "after the loss"]), ok());
+    let (status, said) = import(&["--switch", "--source-lost", &url], &cluster);
+    assert!(status == 1 && said.contains("still answers") && said.contains("--node-lost"), "{said}");
+    let (_, said) = import(&["--status", &old.url(0).replace("127.0.0.1", "localhost")], &cluster);
+    assert!(said.contains(&format!("knows the sources {}", old.address(1))), "{said}");
+    switch(&[&url, "--node-lost", &lost], &cluster);
+    assert_eq!(ours.call(&["MGET", "{b}7", "c"]), Frame::Array(vec![bulk("b"), bulk("after the loss")]));
+    assert!(text(&old.call(1, &["SET", "c", "x"])).starts_with("NOREPLICAS"));
+}
+
+#[test]
+fn the_copy_of_a_lost_master_stays_if_another_master_gets_its_empty_slots() {
+    let (mut old, cluster) =
+        (RedisCluster::start(&[["0", "2999"], ["3000", "9999"], ["10000", "16383"]], 0), Cluster::start(1));
+    for mut master in (0..3).map(|node| old.client(node)) {
+        (0..600).for_each(|key| drop(master.call(&["SET", &format!("key{key}"), "x"])));
+    }
+    drop(Import::start(&[&old.url(1), "--servers", &cluster.addresses()]));
+    let id = old.id(0);
+    old.kill(0);
+    [1, 2].into_iter().for_each(|node| assert_eq!(old.call(node, &["CLUSTER", "FORGET", &id]), ok()));
+    assert_eq!(old.call(1, &["CLUSTER", "ADDSLOTSRANGE", "0", "2999"]), ok());
+    let (status, said) = import(&["--switch", &old.url(1)], &cluster);
+    assert!(status == 1 && said.contains("has no keys in 32 slots"), "{said}");
+    assert_eq!(cluster.server(0).client().call(&["DBSIZE"]), Frame::Integer(601));
+}
+
+#[test]
+fn a_node_that_refuses_the_login_cannot_be_declared_lost() {
+    let (old, cluster) = (RedisCluster::start(&[["0", "16383"]], 1), Cluster::start(1));
+    assert_eq!(old.call(1, &["CONFIG", "SET", "requirepass", "other"]), ok());
+    let (status, said) = import(&["--switch", &old.url(0), "--node-lost", &old.address(1)], &cluster);
+    assert!(status == 1 && said.contains("NOAUTH") && said.contains("other nodes still reach it"), "{said}");
+    assert_eq!(old.call(0, &["SET", "a", "b"]), ok());
 }
 
 #[test]
@@ -308,7 +369,9 @@ fn an_import_that_waits_for_a_slot_does_not_come_back_after_an_abort() {
     let following = Running::start(quorate().args(["import", &url, "--servers", &cluster.addresses()]));
     wait_for("the copy", || import(&["--status", &url], &cluster).1.contains("following").then_some(()));
     old.move_keys("b", 0, 2);
-    wait_for("the end of the streams", || (old.client(1).info("connected_slaves") == "0").then_some(()));
+    wait_for("the end of the run", || {
+        (!text(&old.call(1, &["CLIENT", "LIST"])).contains("quorate-move")).then_some(())
+    });
     let (status, said) = import(&["--abort", &url], &cluster);
     assert!(status == 0, "{said}");
     old.hand_over("b", 0, 2);

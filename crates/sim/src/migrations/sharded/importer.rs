@@ -145,12 +145,13 @@ impl Importer {
             Act::Connect => {
                 (self.connection, self.layout) =
                     (old.next_number(), old.layout(|node| old.all[node].answers()));
+                self.layout.declare_lost(&self.lost);
                 old.all
                     .iter_mut()
                     .filter(|node| node.answers())
                     .for_each(|node| node.connections.push(self.connection));
             }
-            Act::Open | Act::CheckOpen => self.layout.check_reachable(&self.lost).map_err(flaw)?,
+            Act::Open | Act::CheckOpen => self.layout.check_reachable().map_err(flaw)?,
             Act::CheckClosed => {
                 let now = old.layout(|node| old.all[node].connections.contains(&self.connection));
                 self.layout.check_unchanged(&now).map_err(flaw)?;
@@ -205,10 +206,14 @@ impl Importer {
             .check_settled()
             .and_then(|()| self.layout.shards())
             .map_err(|flaw| format!("{flaw:?}"))?;
-        let mut stored = new.0.records();
-        let current: Vec<String> = shards.iter().map(|shard| shard.slots.position_name()).collect();
+        let stored = new.0.records();
+        let abandoned = self.layout.abandoned();
+        if abandoned.iter().any(|master| !stored.contains_key(&master.slots.position_name())) {
+            return Err("a lost master has no copy".to_owned());
+        }
+        let current: Vec<String> =
+            shards.iter().chain(&abandoned).map(|shard| shard.slots.position_name()).collect();
         let outdated = outdated_positions(stored.keys().cloned().collect(), &current);
-        stored.retain(|_, _| self.run.state().is_some_and(|now| now.phase != Phase::Copying));
         for shard in shards {
             let place: usize = shard.id.parse().expect("an id is a number");
             let node = &old.all[place];

@@ -55,6 +55,16 @@ impl Node {
         !self.is_dead && !self.is_cut_off
     }
 
+    /// All numbers that this node has ever had.
+    fn written(&self) -> Vec<u64> {
+        let numbers = |write: &Write| match write {
+            Write::Push(_, number) => vec![*number],
+            Write::Restore(_, numbers) => numbers.clone(),
+            Write::Delete(_) | Write::Flush => Vec::new(),
+        };
+        self.stream.iter().flat_map(numbers).collect()
+    }
+
     fn apply(&mut self, write: Write) {
         match &write {
             Write::Push(slot, number) => self.keys.entry(*slot).or_default().push(*number),
@@ -82,6 +92,7 @@ pub(super) struct Nodes {
     unassigned: Option<(u8, usize)>,
     /// The source of replication ids, epochs and the numbers of connections.
     last_number: u64,
+    pub(super) has_lost_shard: bool,
     pub(super) confirmed: BTreeSet<u64>,
     pub(super) flushed: BTreeSet<u64>,
 }
@@ -103,6 +114,7 @@ impl Nodes {
             moving: None,
             unassigned: None,
             last_number,
+            has_lost_shard: false,
             confirmed: BTreeSet::new(),
             flushed: BTreeSet::new(),
         }
@@ -119,7 +131,10 @@ impl Nodes {
             id: place.to_string(),
             address: place.to_string(),
             silence: (!reaches(place)).then(String::new),
+            is_suspected: node.is_dead,
+            is_lost: false,
             is_master: node.is_master,
+            follows: (!node.is_master).then(|| partner(place).to_string()),
             slots: Slots::new(node.slots.iter().map(|slot| (real(*slot), real(*slot) + REAL_SLOTS - 1))),
             epoch: node.epoch,
             moving: self
@@ -213,6 +228,23 @@ impl Nodes {
                 (dead.is_dead, dead.has_followed) = (true, false);
                 dead.connections.clear();
                 Some(format!("node {node} dies"))
+            }
+            // The second node of a shard dies too, so the copy is all that is left of their keys.
+            15 if !is_busy
+                && self.all[partner(node)].is_dead
+                && !self.all[node].is_dead
+                && prng.chance(0.3) =>
+            {
+                let dead = &mut self.all[node];
+                (dead.is_dead, dead.has_followed) = (true, false);
+                dead.connections.clear();
+                self.has_lost_shard = true;
+                // The migration cannot be blamed for the writes that the copy lacks, nor for a missed flush.
+                let gone: BTreeSet<u64> =
+                    [node, partner(node)].iter().flat_map(|it| self.all[*it].written()).collect();
+                self.confirmed.retain(|number| !gone.contains(number));
+                self.flushed.retain(|number| !gone.contains(number));
+                Some(format!("node {node} dies after its partner"))
             }
             16..19 => {
                 self.all[node].is_cut_off = true;
