@@ -18,6 +18,7 @@ use quorate_resp::Frame;
 
 use super::follow::{Follower, Touched, databases_in};
 use super::source::Questions;
+use super::source_control::PAUSE;
 use super::values::{are_equal, has_groups, parts};
 use super::writer::Writer;
 use crate::keys::{self, Name, PIECE_BYTES, Scan, Value};
@@ -28,9 +29,9 @@ const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
 /// How long the last comparison may take, which runs while writes are paused.
 const LAST_MAX: Duration = Duration::from_millis(300);
-/// The shards are compared one after the other, and each needs several round trips even for a single key. So
-/// if the rounds no longer get shorter, each shard may take [`LAST_MAX`], up to this time for all shards.
-const LAST_OF_ALL_MAX: Duration = Duration::from_secs(3);
+/// The shards are compared one after the other, so the last comparison may also take this long for each
+/// shard.
+const SHARD_MAX: Duration = Duration::from_millis(50);
 /// Further rounds are compared while they take longer than this, and each takes half as long as the one
 /// before.
 const LAST_AIM: Duration = Duration::from_millis(30);
@@ -152,10 +153,13 @@ impl<'a> Comparison<'a> {
 /// Whether the writes may be paused after a round that has taken this long. A round compares what has changed
 /// during the round `before`, so the rounds get shorter.
 fn is_last_round(took: Duration, before: Duration, shards: usize) -> bool {
-    if took < LAST_MAX {
+    let for_all = |each: Duration| LAST_MAX.max(each * shards as u32).min(PAUSE / 4);
+    if took < for_all(SHARD_MAX) {
         return took < LAST_AIM || took > before / 2;
     }
-    took >= before && took < LAST_MAX.saturating_mul(shards as u32).min(LAST_OF_ALL_MAX)
+    // Each shard needs several round trips even for a single key, so with slow disks or a long distance, no
+    // further round would be shorter.
+    took >= before && took < for_all(LAST_MAX)
 }
 
 /// Lets the other shards follow their streams while one shard is compared.
@@ -402,9 +406,9 @@ mod tests {
         };
         assert!(is_last(20, 900, 1) && is_last(200, 250, 1) && !is_last(200, 900, 1));
         assert!(!is_last(500, 490, 1));
-        assert!(is_last(500, 490, 16));
+        assert!(is_last(900, 890, 16) && is_last(700, 800, 16));
         // The next round may be shorter.
-        assert!(!is_last(500, 600, 16));
-        assert!(!is_last(3_100, 3_000, 16));
+        assert!(!is_last(900, 1_000, 16));
+        assert!(!is_last(5_100, 5_000, 100));
     }
 }
