@@ -62,6 +62,9 @@ impl Flags {
     pub const WHOLE_DATABASE: Self = Self(1 << 23);
     /// The command deletes the keys of all databases.
     pub const ALL_DATABASES: Self = Self(1 << 24);
+    /// The command treats each of its keys by itself, so a proxy can split it by group. Outside of
+    /// transactions, scripts and `ONCE`, a group accepts the command with keys of several of its slots.
+    pub const SPLITS: Self = Self(1 << 25);
 
     /// The flags of both sets.
     #[must_use]

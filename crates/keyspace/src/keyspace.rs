@@ -268,7 +268,10 @@ impl Keyspace {
         let _lit = context.data_budget().light();
         let answer = |call: &Call| self.read_one(call, context).into();
         match command {
-            Command::Single(call) => answer(call),
+            Command::Single(call) => {
+                context.begin_single(call.spec);
+                answer(call)
+            }
             Command::Transaction(transaction) => {
                 if let Some(reply) = self.refusal_of(&transaction.watched, context) {
                     return reply;
@@ -397,6 +400,7 @@ impl Keyspace {
         match command {
             Command::Single(call) => {
                 self.version += 1;
+                context.begin_single(call.spec);
                 let is_undone = call.spec.is_undone() || bytes_max.is_some();
                 let mut edit = Edit::new(Some(self), context, is_undone);
                 let mut result = run(&mut edit, call);

@@ -3,7 +3,8 @@
 //!
 //! In a sharded cluster, a command, transaction or script may touch one slot of database 0, or one other
 //! database. That holds even if two slots are in the same group: otherwise an application would work or fail
-//! depending on the number of groups.
+//! depending on the number of groups. The exception is a single command with [`Flags::SPLITS`], such as
+//! `MGET`. A proxy either splits such a command by group, or refuses it whatever the number of groups is.
 
 use std::cell::Cell;
 use std::fmt;
@@ -25,6 +26,8 @@ pub const IMPORT_RECORD: &str = "quorate:import";
 /// An import builds a large value under a temporary key: this name, or this name followed by the final key.
 /// In the second case, both keys have the same slot.
 pub const IMPORT_PART: &str = "quorate:import:";
+/// From this format level on, a single command with [`Flags::SPLITS`] may use several slots of one group.
+pub const LEVEL_OF_SPLIT_COMMANDS: u16 = 12;
 /// The cost of finding the slot of a key, for each of its bytes. Part of the log format.
 const SLOT_NS_PER_BYTE: u64 = 3;
 
@@ -167,9 +170,19 @@ pub(crate) struct Touched {
     /// Set while a script runs that may use all keys of this group together, see
     /// [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP).
     pub(crate) spans_group: Cell<bool>,
+    /// The client has wrapped the command in `ONCE`, which a proxy never splits.
+    pub(crate) is_wrapped: bool,
+    /// The command may use several slots of this group.
+    spans_slots: Cell<bool>,
 }
 
 impl Touched {
+    /// Notes that this command runs by itself, and not in a transaction or script.
+    #[inline]
+    pub(crate) fn begin_single(&self, spec: &Spec, level: u16) {
+        self.spans_slots.set(spec.has(Flags::SPLITS) && level >= LEVEL_OF_SPLIT_COMMANDS && !self.is_wrapped);
+    }
+
     /// Notes that the command uses this key. Fails if another group has the key, or the command has already
     /// used another slot or database.
     #[inline(always)]
@@ -217,6 +230,7 @@ impl Touched {
         let refusal = match self.home.get() {
             _ if self.spans_group.get() && group == placement.group => return Ok(()),
             Some(first) if first == home => return Ok(()),
+            Some(_) if self.spans_slots.get() && group == placement.group => return Ok(()),
             Some(_) => ErrorText::CrossSlot.into(),
             None if group != placement.group => CommandError::OtherGroup { group },
             None => {

@@ -406,6 +406,12 @@ impl Spec {
         !self.has(Flags::FAST.and(Flags::SHORT))
     }
 
+    /// For a command that a proxy can split by group: how many arguments belong to each key, including the
+    /// key itself.
+    pub fn words_per_key(&self) -> Option<usize> {
+        self.has(Flags::SPLITS).then_some(self.keys.step)
+    }
+
     /// Whether the command can fail after it has changed something, and so always needs undo records.
     pub(crate) fn is_undone(&self) -> bool {
         // `XREADGROUP` reads one stream after the other, so it can fail after it has changed an earlier

@@ -164,6 +164,19 @@ impl Context {
         self
     }
 
+    /// Sets whether the client has wrapped the command in `ONCE`, which limits the command to one slot.
+    #[must_use]
+    pub fn wrapped(mut self, is_wrapped: bool) -> Self {
+        self.touched.is_wrapped = is_wrapped;
+        self
+    }
+
+    /// Notes that this command runs by itself, and not in a transaction or script.
+    #[inline]
+    pub(crate) fn begin_single(&self, spec: &Spec) {
+        self.touched.begin_single(spec, self.level);
+    }
+
     /// Sets the most bytes of the reply, if a session stores it for retries. From [`LEVEL_OF_LARGE_VALUES`]
     /// on, a write with a larger reply fails and changes nothing. Call this after [`Context::at_level`].
     #[must_use]

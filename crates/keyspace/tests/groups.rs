@@ -46,6 +46,23 @@ fn run_at(level: u16, keyspace: &mut Keyspace, lines: &[&str]) -> String {
 }
 
 #[test]
+fn a_command_that_proxies_split_may_use_several_slots_only_by_itself() {
+    for line in ["mget a d", "mset a 2 d 2", "del a d", "unlink a d", "exists a d", "touch a d"] {
+        let single = format!("0 {line}");
+        assert_eq!(run(&mut second(), &[&single]), "ok", "{line}");
+        assert_eq!(run(&mut second(), &["0 get a", &single]), "CROSSSLOT", "{line}");
+        assert_eq!(run(&mut second(), &[&format!("{single} b b")]), "CROSSSLOT", "{line}");
+        let script = format!("0 eval redis.call(unpack(ARGV)) 0 {line}");
+        assert_eq!(run(&mut second(), &[&script]), "CROSSSLOT", "{line}");
+        let command = Command::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
+        let context = || Context::new(LIMITS, 0, 0);
+        for context in [context().at_level(11), context().at_level(12).wrapped(true)] {
+            assert!(matches!(second().write(&command, &context), Reply::Error(_)), "{line}");
+        }
+    }
+}
+
+#[test]
 fn what_is_refused_changes_nothing() {
     let script = "0 eval redis.call('incr','a')redis.pcall('set',ARGV[1],2) 1 a";
     let refused: [(&[&str], &str); 18] = [
@@ -56,7 +73,7 @@ fn what_is_refused_changes_nothing() {
         (&["2 flushdb"], "WRONGGROUP"),
         (&["0 xread streams __changes@2__:* 0"], "WRONGGROUP"),
         (&["0 eval redis.call('set','b',1) 0"], "WRONGGROUP"),
-        (&["0 mset a 2 d 2"], "CROSSSLOT"),
+        (&["0 msetnx a 2 d 2"], "CROSSSLOT"),
         (&["0 del a b"], "CROSSSLOT"),
         (&["0 sort {a}list store d"], "CROSSSLOT"),
         (&["0 sort {a}list get d*"], "CROSSSLOT"),

@@ -491,9 +491,10 @@ impl Machine {
                         Err(error) => return (error, false),
                     }
                     batch.is_import = machine.is_import(session) || machine.writes_for_run(session);
-                    batch.reply_bytes_max = Some(limits.reply_bytes_max());
+                    (batch.reply_bytes_max, batch.is_wrapped) = (Some(limits.reply_bytes_max()), !is_counted);
                     let reply = machine.run(batch, caller, command, limits);
-                    (batch.room, batch.reply_bytes_max, batch.is_import) = (None, None, false);
+                    (batch.room, batch.reply_bytes_max) = (None, None);
+                    (batch.is_import, batch.is_wrapped) = (false, false);
                     let is_recorded = machine.is_recorded(session, command, &reply);
                     (reply, is_recorded)
                 };
@@ -560,6 +561,7 @@ impl Machine {
             .at_level(self.level)
             .storing(batch.reply_bytes_max)
             .importing(batch.is_import)
+            .wrapped(batch.is_wrapped)
             .permitted(self.script_permissions(caller, command));
         let reply = self.keyspace.write_within(command, &context, batch.room);
         let work = context.done();

@@ -48,12 +48,13 @@ pub(super) static COMMANDS: &[Spec] = &[
         .access(TOUCHES)
         .about("key", "Returns the length of a value."),
     Spec::read(5, "mget", -2, Keys::ALL, mget)
+        .with(Flags::SPLITS)
         .fast()
         .group("string")
         .about("key [key ...]", "Returns the values of keys."),
     Spec::write(6, "mset", -3, PAIRS, mset)
         .grows()
-        .with(Flags::SHORT)
+        .with(Flags::SHORT.and(Flags::SPLITS))
         .since("1.0.1")
         .group("string")
         .access(WRITES)

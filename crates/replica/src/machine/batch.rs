@@ -18,6 +18,8 @@ pub(crate) struct Batch {
     pub(super) reply_bytes_max: Option<u64>,
     /// The write belongs to an import.
     pub(super) is_import: bool,
+    /// The client has wrapped the current command in `ONCE`.
+    pub(super) is_wrapped: bool,
     /// The number of commands of this entry that have run.
     pub(super) commands: u64,
     /// The number of writes in the entry's bundles up to the current bundle, whether or not they have run.
@@ -33,6 +35,7 @@ impl Batch {
             room: None,
             reply_bytes_max: None,
             is_import: false,
+            is_wrapped: false,
             commands: 0,
             writes: 0,
         }
