@@ -1,7 +1,7 @@
 "use strict";
 
 const { encode, texts } = require("./frames.js");
-const { Role, isForRelay, isOnce, isRead } = require("./request.js");
+const { Role, isForRelay, isOnce, isRead, isSplitWrite } = require("./request.js");
 const { Queue } = require("./queue.js");
 const { OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
 const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
@@ -115,7 +115,9 @@ function stop(relay) {
       stopTransaction(relay, commands.slice(place, next));
       place = next - 1;
     } else if (command.number > 0 && command.role === Role.ORDINARY && !isRead(command.frame)) {
-      stopWrite(command, Role.STOPPED);
+      // A probe would return the reply of one group, although the other groups may not have run their parts.
+      if (relay.isParallel && isSplitWrite(command.frame)) refuse(command, IN_DOUBT);
+      else stopWrite(command, Role.STOPPED);
     } else if (!isStopped(command) && !isSetting(command)) {
       refuse(command, STOPPED);
     }

@@ -12,6 +12,13 @@ const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
 
 /** A proxy's error if the session was not opened in the command's group, so that no attempt can have run. */
 const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
+/**
+ * A proxy's error if the session has ended in the command's group, after later commands have gone to other
+ * groups. In a new session, those commands would run again.
+ */
+const OVERTAKEN = "SESSIONEXPIRED later commands may have run";
+/** The answer to `SESSION USE … PARALLEL` from a proxy whose version has no parallel groups. */
+const UNKNOWN_WORD = "ERR syntax error";
 const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
 
 /** Handles a reply, and returns the reason if the relay must leave this server. */
@@ -70,6 +77,8 @@ function handle(relay, reply, error) {
     case ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
       return NEEDS_ALL_GROUPS;
     case ConnectionState.AWAITING_SESSION_USE:
+      // Only another proxy can tell which parts of the unanswered commands have run.
+      if (relay.isParallel && error.startsWith(UNKNOWN_WORD)) return error;
       return onSessionUse(relay, reply, error);
     case ConnectionState.AWAITING_OUTCOME:
       return onOutcome(relay, reply, error);
@@ -139,7 +148,8 @@ function onReply(relay, reply, error) {
   if (relay.answered === relay.sent) return undefined;
   const command = relay.commands.at(relay.answered);
   const { role } = command;
-  if (error.startsWith("SESSIONEXPIRED") && command.number > relay.latestElsewhere && !namesSession(command.frame)) {
+  const mayRetry = error.startsWith("SESSIONEXPIRED") && !error.startsWith(OVERTAKEN);
+  if (mayRetry && command.number > relay.latestElsewhere && !namesSession(command.frame)) {
     if (command.sends === 1 || error.startsWith(NEVER_RUN) || (relay.isQueueing && role !== Role.EXEC)) {
       // The session had expired before this command was sent, or nothing of its transaction has run. A retry
       // in a new session is safe.

@@ -102,6 +102,14 @@ class Relay {
     this.isOver = false;
   }
 
+  /**
+   * Whether the relay accepts parallel groups, which a proxy offers in the id of the session. A proxy may then
+   * split a command, and run a later command in one group although an earlier command fails in another group.
+   */
+  get isParallel() {
+    return this.session.endsWith(",parallel");
+  }
+
   /** The session to close when the client disconnects. */
   get lastSession() {
     return this.isCounted && !this.isSaved ? this.session : "";

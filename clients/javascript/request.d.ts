@@ -8,6 +8,7 @@ export function endsSubscription(command: object): boolean;
 export function isForRelay(command: object): boolean;
 export function isOnce(command: object): boolean;
 export function isRead(command: object): boolean;
+export function isSplitWrite(command: object): boolean;
 export function namesSession(command: object): boolean;
 export function selectsNoDatabase(command: object): boolean;
 export function roleOf(command: object): string;

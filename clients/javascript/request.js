@@ -125,6 +125,9 @@ const isRead = (command) => READS.has(lower(texts(command)[0]));
 /** Whether the command is `ONCE`, which runs in a session of the client instead of the relay's session. */
 const isOnce = (command) => lower(texts(command)[0]) === "once";
 
+/** Whether the command is a write that a proxy with parallel groups may split by group. */
+const isSplitWrite = (command) => ["mset", "del", "unlink"].includes(lower(texts(command)[0]));
+
 /**
  * Whether a `SESSIONEXPIRED` for this command refers to a session of the client instead of the relay's
  * session.
@@ -193,6 +196,7 @@ module.exports = {
   isForRelay,
   isOnce,
   isRead,
+  isSplitWrite,
   namesSession,
   roleOf,
   selectsNoDatabase,

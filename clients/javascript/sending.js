@@ -122,8 +122,9 @@ function askForSession(relay) {
     return;
   }
   const first = relay.commands.at(relay.sent)?.number || relay.latest + 1;
-  const watched = relay.watch === Watch.LOST ? ["WATCHED"] : [];
-  relay.toServer.push(encode(["SESSION", "USE", relay.session, first, Math.max(relay.latest, relay.latestElsewhere), ...watched]));
+  const options = relay.watch === Watch.LOST ? ["WATCHED"] : [];
+  if (relay.isParallel) options.push("PARALLEL");
+  relay.toServer.push(encode(["SESSION", "USE", relay.session, first, Math.max(relay.latest, relay.latestElsewhere), ...options]));
   relay.state = ConnectionState.AWAITING_SESSION_USE;
 }
 

@@ -112,6 +112,9 @@ const TEMPORARY: [&[u8]; 4] = [b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUB
 /// The beginning of a proxy's error for a command that the proxy has given up without sending it.
 pub const UNSENT: &str = "ERR the command was not sent";
 
+/// The end of the id of a session in which a proxy offers to use the groups of a sharded cluster in parallel.
+const PARALLEL_OFFER: &[u8] = b",parallel";
+
 /// An answer or a message for the client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer<R> {
@@ -369,6 +372,12 @@ impl Relay {
     #[must_use]
     pub fn is_temporary(error: &[u8]) -> bool {
         TEMPORARY.iter().any(|word| error.starts_with(word))
+    }
+
+    /// Whether the relay accepts parallel groups in its session. A proxy may then split a command, and run a
+    /// later command in one group although an earlier command fails in another group.
+    fn is_parallel(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.ends_with(PARALLEL_OFFER))
     }
 
     /// Whether the client has begun to receive messages.

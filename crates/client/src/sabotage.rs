@@ -45,3 +45,13 @@ pub(crate) fn set_time() -> Option<()> {
 pub(crate) fn server_failed() -> Option<()> {
     is_on("silence-is-no-failure").then_some(())
 }
+
+/// With parallel groups, the relay retries in a new session although later commands have run in other groups.
+pub(crate) fn is_overtaken() -> Option<bool> {
+    is_on("overtaken-resent").then_some(false)
+}
+
+/// After two crashes, the relay takes the stored reply of one group for the reply to a split command.
+pub(crate) fn is_split_write() -> Option<bool> {
+    is_on("split-command-probed").then_some(false)
+}

@@ -69,7 +69,7 @@ def stop(relay: RelayState) -> bool:
         first = commands[place]
         if first.role is not Role.MULTI:
             if first.role not in STOPPED_ROLES + SETTINGS:
-                _stop_one(first)
+                _stop_one(first, relay.is_parallel)
             place += 1
             continue
         last = relay.end_of_transaction(place)
@@ -84,12 +84,16 @@ def stop(relay: RelayState) -> bool:
     return True
 
 
-def _stop_one(command: Command) -> None:
+def _stop_one(command: Command, is_parallel: bool) -> None:
     """Stops a command outside a transaction. Only a write with a sequence number needs a probe."""
-    if command.number and command.role is Role.ORDINARY and not command.only_reads:
-        _stop_write(command, Role.STOPPED)
-    else:
+    if not command.number or command.role is not Role.ORDINARY or command.only_reads:
         refuse(command, STOPPED)
+    elif is_parallel and command.is_split_write:
+        # A probe would return the reply of one group, although the other groups may not have run
+        # their parts.
+        refuse(command, IN_DOUBT)
+    else:
+        _stop_write(command, Role.STOPPED)
 
 
 def _stop_write(command: Command, role: Role) -> None:

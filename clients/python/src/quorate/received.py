@@ -7,7 +7,7 @@ from __future__ import annotations
 from .crashes import on_outcome, refuse_transaction
 from .frames import encoded, split_replies, texts
 from .listening import note, on_message, on_pong_or_message
-from .reply import NEVER_RUN, NOT_SENT, REFUSED_LOGIN, TEMPORARY, error_of
+from .reply import NEVER_RUN, NOT_SENT, OVERTAKEN, REFUSED_LOGIN, TEMPORARY, UNKNOWN_WORD, error_of
 from .request import Command, Role
 from .sending import forget_session, send
 from .state import ClientTransaction, ConnectionState, RelayState, Watch
@@ -49,6 +49,9 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
     elif relay.state is ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
         return NEEDS_ALL_GROUPS
     elif relay.state is ConnectionState.AWAITING_SESSION_USE:
+        if error is not None and relay.is_parallel and error.startswith(UNKNOWN_WORD):
+            # Only another proxy can tell which parts of the unanswered commands have run.
+            return error
         _on_session_use(relay, reply, error)
     elif relay.state is ConnectionState.AWAITING_LAST_ENTRY:
         relay.commands[relay.sent].start_after(reply)
@@ -174,7 +177,7 @@ def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) 
             is_first = command.sends == 1 or error.startswith(NEVER_RUN)
             is_first &= command.number > relay.latest_elsewhere
             has_not_run = is_first or relay.is_queueing and command.role is not Role.EXEC
-            if has_not_run and not command.names_session:
+            if has_not_run and not command.names_session and not error.startswith(OVERTAKEN):
                 # The session had expired before this command was sent, or nothing of its
                 # transaction has run. A retry in a new session is safe.
                 forget_session(relay)

@@ -15,6 +15,11 @@ NOT_SENT = b"ERR the command was not sent"
 # A proxy's error if the session was not opened in the command's group, so that no attempt can have
 # run.
 NEVER_RUN = b"SESSIONEXPIRED nothing has run from this command on"
+# A proxy's error if the session has ended in the command's group, after later commands have gone to
+# other groups. In a new session, those commands would run again.
+OVERTAKEN = b"SESSIONEXPIRED later commands may have run"
+# The answer to `SESSION USE … PARALLEL` from a proxy whose version has no parallel groups.
+UNKNOWN_WORD = b"ERR syntax error"
 REFUSED_LOGIN = (b"WRONGPASS", b"NOAUTH", b"NOPERM")
 # The client caches keys and may have missed invalidations, so it must empty its cache.
 FORGET = b">2\r\n$10\r\ninvalidate\r\n_\r\n"

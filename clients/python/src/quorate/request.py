@@ -202,6 +202,11 @@ class Command:
         return next(texts(self.parts[0][0])).lower() == b"once"
 
     @property
+    def is_split_write(self) -> bool:
+        """Whether the command is a write that a proxy with parallel groups may split by group."""
+        return next(texts(self.parts[0][0])).lower() in (b"mset", b"del", b"unlink")
+
+    @property
     def names_session(self) -> bool:
         """Whether a `SESSIONEXPIRED` for this command refers to a session of the client instead of
         the relay's session.

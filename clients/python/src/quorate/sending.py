@@ -145,9 +145,11 @@ def _ask_for_session(relay: RelayState) -> None:
     number = relay.commands[relay.sent].number if relay.sent < len(relay.commands) else 0
     first = number or relay.latest + 1
     latest = max(relay.latest, relay.latest_elsewhere)
-    watched = [b"WATCHED"] if relay.watch is Watch.LOST else []
+    options = [b"WATCHED"] if relay.watch is Watch.LOST else []
+    if relay.is_parallel:
+        options.append(b"PARALLEL")
     relay.to_server.append(
-        encoded(b"SESSION", b"USE", relay.session, b"%d" % first, b"%d" % latest, *watched)
+        encoded(b"SESSION", b"USE", relay.session, b"%d" % first, b"%d" % latest, *options)
     )
     relay.state = ConnectionState.AWAITING_SESSION_USE
 

@@ -170,6 +170,15 @@ class RelayState:
         return self.settings.has_cache
 
     @property
+    def is_parallel(self) -> bool:
+        """Whether the relay accepts parallel groups, which a proxy offers in the id of the session.
+
+        A proxy may then split a command, and run a later command in one group although an earlier
+        command fails in another group.
+        """
+        return self.session is not None and self.session.endswith(b",parallel")
+
+    @property
     def last_session(self) -> bytes | None:
         """The session to close when the client disconnects."""
         return self.session if self.is_counted and not self.is_saved else None

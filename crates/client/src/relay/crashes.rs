@@ -74,13 +74,13 @@ impl Relay {
     /// Stops the commands of the queue up to and including `last`. A transaction is sent as a whole, so it is
     /// stopped as a whole.
     fn stop(&mut self, last: usize) {
-        let mut place = 0;
+        let (mut place, is_parallel) = (0, self.is_parallel());
         while place <= last {
             if self.commands[place].request.role != Role::Multi {
                 // A setting is never stopped: later commands would run in another database, or as another
                 // user.
                 if !self.commands[place].is_stopped() && !self.commands[place].is_setting() {
-                    self.commands[place].stop();
+                    self.commands[place].stop(is_parallel);
                 }
                 place += 1;
                 continue;
@@ -196,9 +196,15 @@ impl Command {
     }
 
     /// Stops a command outside a transaction. Only a write with a sequence number needs a probe.
-    fn stop(&mut self) {
+    fn stop(&mut self, is_parallel: bool) {
         let is_write = self.number > 0 && self.request.role == Role::Ordinary && !self.request.is_read();
-        self.request.role = if is_write { self.stopped(false) } else { Role::Refused(STOPPED) };
+        self.request.role = match is_write {
+            // A probe would return the reply of one group, although the other groups may not have run their
+            // parts.
+            true if is_parallel && self.request.is_split_write() => Role::Refused(IN_DOUBT),
+            true => self.stopped(false),
+            false => Role::Refused(STOPPED),
+        };
     }
 
     /// The role of a stopped write that may have run. `ONCE` carries a sequence number of the client, which

@@ -5,8 +5,8 @@
 //!
 //! - A temporary error is not an answer. The command stays in the queue with its sequence number, and the
 //!   relay leaves the server.
-//! - After `SESSIONEXPIRED`, a command moves to a new session only if no attempt can have run. Otherwise, the
-//!   client gets the error.
+//! - After `SESSIONEXPIRED`, a command moves to a new session only if no attempt can have run, neither
+//!   of that command nor of a later one. Otherwise, the client gets the error.
 
 use bytes::Bytes;
 
@@ -18,6 +18,11 @@ use super::{Answer, Leave, Output, Relay, UNSENT};
 
 /// A proxy's error if the session was not opened in the command's group, so that no attempt can have run.
 const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
+/// A proxy's error if the session has ended in the command's group, after later commands have gone to other
+/// groups. In a new session, those commands would run again.
+const OVERTAKEN: &[u8] = b"SESSIONEXPIRED later commands may have run";
+/// The answer to `SESSION USE … PARALLEL` from a proxy whose version has no parallel groups.
+const UNKNOWN_WORD: &[u8] = b"ERR syntax error";
 
 impl Relay {
     /// Handles a reply or a push message from the server.
@@ -117,6 +122,10 @@ impl Relay {
                     self.watch = Watch::Active;
                 }
             }
+            // Only another proxy can tell which parts of the unanswered commands have run.
+            Some(error) if self.is_parallel() && error.starts_with(UNKNOWN_WORD) => {
+                return Err(Leave(Bytes::copy_from_slice(error)));
+            }
             Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.answer_next_with(reply, out),
             Some(_) if self.has_perhaps_run(self.sent) => self.answer_next_with(reply, out),
             Some(_) => self.forget_session(),
@@ -182,6 +191,7 @@ impl Relay {
         let is_failed = reply.error().is_some();
         if let Some(error) = reply.error().filter(|error| error.starts_with(b"SESSIONEXPIRED"))
             && !command.request.names_session()
+            && !is_overtaken(error)
             && (command.sends == 1
                 || self.is_queueing && command.request.role != Role::Exec
                 || error.starts_with(NEVER_RUN))
@@ -230,6 +240,11 @@ impl Relay {
             }
         }
     }
+}
+
+fn is_overtaken(error: &[u8]) -> bool {
+    sabotage!(is_overtaken());
+    error.starts_with(OVERTAKEN)
 }
 
 /// Whether this error reports a failed or missing login.

@@ -115,6 +115,12 @@ impl Request {
         self.is_named(b"once")
     }
 
+    /// Whether the command is a write that a proxy with parallel groups may split by group.
+    pub(super) fn is_split_write(&self) -> bool {
+        sabotage!(is_split_write());
+        self.is_named(b"mset") || self.is_named(b"del") || self.is_named(b"unlink")
+    }
+
     /// Whether a `SESSIONEXPIRED` for this command refers to a session of the client instead of the relay's
     /// session.
     pub(super) fn names_session(&self) -> bool {

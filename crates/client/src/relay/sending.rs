@@ -106,6 +106,9 @@ impl Relay {
         if self.watch == Watch::Lost {
             words.push(b"WATCHED");
         }
+        if self.is_parallel() {
+            words.push(b"PARALLEL");
+        }
         encode_command(&mut out.server, &words);
         self.state = ConnectionState::AwaitingSessionUse;
     }

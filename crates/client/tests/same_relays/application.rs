@@ -13,6 +13,7 @@ const DATA: &[&str] = &[
     "BLPOP jobs 0",
     "INCR n#, BRPOP jobs 0, INCR n#",
     "SET block wait",
+    "DEL a b, mset a 1 b 2, UNLINK a b",
     "FLUSHALL",
     "NOSUCH",
 ];

@@ -58,6 +58,9 @@ fn the_scenarios_reach_the_rare_cases() {
     let all: String = (1..=1_000).map(scenario::record).collect();
     for text in [
         "^WATCHED^",
+        "^PARALLEL^",
+        "-ERR syntax error",
+        "-SESSIONEXPIRED later commands",
         "^CLOSE^",
         "^EXISTS^",
         "^0^$7^DISCARD^",

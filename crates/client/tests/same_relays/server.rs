@@ -8,6 +8,9 @@ use crate::dice::Dice;
 const OK: &str = "+OK^";
 const EXPIRED: &str = "-SESSIONEXPIRED the session has ended^";
 const NEVER_RUN: &str = "-SESSIONEXPIRED nothing has run from this command on^";
+const OVERTAKEN: &str = "-SESSIONEXPIRED later commands may have run in other groups^";
+/// Every third session offers parallel groups.
+const OFFER: &str = ",parallel";
 const UNSENT: &str = "-ERR the command was not sent: no server has answered^";
 /// After these errors, nothing more runs on the connection.
 const TEMPORARY: [&str; 5] =
@@ -59,7 +62,8 @@ impl Cluster {
     }
 
     fn has_ended(&self, session: &str) -> bool {
-        session == "closed" || session[1..].parse().is_ok_and(|number: u64| number <= self.expired)
+        session == "closed"
+            || session[1..].trim_end_matches(OFFER).parse().is_ok_and(|number: u64| number <= self.expired)
     }
 
     /// Runs a write unless its number has a reply already.
@@ -153,13 +157,16 @@ impl Connection {
             }
             ["session", "open", ..] => {
                 cluster.opened += 1;
-                return bulk(&format!("s{}", cluster.opened));
+                let offer = if cluster.opened.is_multiple_of(3) { OFFER } else { "" };
+                return bulk(&format!("s{}{offer}", cluster.opened));
             }
+            // A proxy of version 0.2.
+            ["session", "use", .., "parallel"] if dice.percent(10) => return "-ERR syntax error^".to_owned(),
             // Only a proxy notices an expired session as early as `SESSION USE`.
             ["session", _, id, ..] if cluster.has_ended(id) && dice.percent(50) => return EXPIRED.to_owned(),
             ["session", "use", id, first, ..] => {
                 self.number = Some((id.to_owned(), first.parse::<u64>().expect("a number") - 1));
-                self.has_lost_watch |= texts.last() == Some(&"watched");
+                self.has_lost_watch |= texts.contains(&"watched");
             }
             ["once", _, _, _, "exists", _] if dice.percent(20) => return "-NOPERM no exists^".to_owned(),
             ["once", id, number, ..] => return once(id, number, &words[4..], cluster),
@@ -173,8 +180,14 @@ impl Connection {
             }
             // A proxy of version 0.2 goes on after this error.
             ["incr", _] if fails => return UNSENT.to_owned(),
-            ["incr" | "set" | "blpop" | "brpop" | "flushall", ..] => {
-                return cluster.once(self.number.clone(), |cluster| cluster.execute(words));
+            ["incr" | "set" | "del" | "mset" | "unlink" | "blpop" | "brpop" | "flushall", ..] => {
+                let reply = cluster.once(self.number.clone(), |cluster| cluster.execute(words));
+                let is_parallel = self.number.as_ref().is_some_and(|(id, _)| id.ends_with(OFFER));
+                return if reply == EXPIRED && is_parallel && dice.percent(50) {
+                    OVERTAKEN.to_owned()
+                } else {
+                    reply
+                };
             }
             _ => {}
         }
