@@ -16,7 +16,8 @@ const NAMES_MAX: usize = 500;
 
 /// What an operator can do about commands that get `CROSSSLOT`.
 pub const ADVICE: &str = "Give the keys of one command, transaction or script the same {tag}, and name those of a script in KEYS; or let \
-     the application use one of the databases 1 to 15, which need no tags";
+     the application use one of the databases 1 to 15, which need no tags. With the setting parallel-groups, \
+     MGET, MSET, DEL, UNLINK, EXISTS and TOUCH need no tags outside of transactions and scripts";
 
 /// For each command, how often it was refused since the proxy started, and when that was last logged.
 #[derive(Default)]

@@ -5,7 +5,10 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_client::upstream::{Socket, Upstream};
-use quorate_routing::{ClientIds, GroupSet, SharedScripts, SubscriberCounts};
+use quorate_routing::{
+    ClientIds, GroupSet, LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS, ParallelGroups, SharedScripts,
+    SubscriberCounts,
+};
 use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -13,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::cross_slots::CrossSlots;
 use crate::discovery::Discovery;
+use crate::group_waits::GroupWaits;
 use crate::health::Health;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -21,6 +25,9 @@ use crate::overview::Overview;
 use crate::questions::KnownGroup;
 use crate::spare::Spare;
 use crate::{CONNECTING_MAX, Secrets, Settings, Shared, client, routed};
+
+// A group is asked for its format level only until it accepts scripts for the whole group.
+const _: () = assert!(LEVEL_OF_SPLIT_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
 
 /// The changing state that all clients of a sharded cluster watch.
 #[derive(Debug, Clone, Default)]
@@ -31,6 +38,9 @@ pub(crate) struct News {
     /// The groups whose format level is known to let a script ask for all keys of its group
     /// ([`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group)).
     pub(crate) accepting_whole_group: GroupSet,
+    /// The groups that are known to refuse writes with keys of several slots. A group that has not answered
+    /// yet is not among them, so that its outage does not stop such writes in the other groups.
+    refusing_slots: GroupSet,
     /// The proxy is stopping. Each client is disconnected as soon as it has all answers.
     pub(crate) is_stopping: bool,
 }
@@ -47,6 +57,7 @@ pub(crate) struct Groups {
     pub(crate) scripts: SharedScripts,
     pub(crate) client_ids: ClientIds,
     pub(crate) cross_slots: CrossSlots,
+    pub(crate) waits: GroupWaits,
     /// The random id of this proxy, which is [`Proxy::id`] for other proxies.
     pub(crate) id: String,
     /// The text with which this proxy describes itself in its answer to `GROUP`.
@@ -88,6 +99,7 @@ impl Groups {
         Self {
             all,
             memory,
+            waits: GroupWaits::new(metrics.clone(), settings.parallel_groups),
             metrics,
             overview: Overview::default(),
             discovery: Discovery::default(),
@@ -117,8 +129,22 @@ impl Groups {
         self.news.send_if_modified(|news| std::mem::replace(&mut news.proxies, proxies.clone()) != *proxies);
     }
 
-    pub(crate) fn tell_accepting_whole_group(&self, group: u8) {
-        self.news.send_modify(|news| news.accepting_whole_group.set(group, true));
+    pub(crate) fn tell_level(&self, group: u8, level: u16) {
+        self.news.send_if_modified(|news| {
+            let before = (news.accepting_whole_group, news.refusing_slots);
+            news.accepting_whole_group.set(group, level >= LEVEL_OF_SCRIPT_SCOPES);
+            news.refusing_slots.set(group, level < LEVEL_OF_SPLIT_COMMANDS);
+            before != (news.accepting_whole_group, news.refusing_slots)
+        });
+    }
+
+    /// How the routers use the groups.
+    pub(crate) fn parallel_groups(&self, news: &News) -> ParallelGroups {
+        match (self.all[0].settings.parallel_groups, news.refusing_slots == GroupSet::default()) {
+            (false, _) => ParallelGroups::Off,
+            (true, false) => ParallelGroups::BeforeUpgrade,
+            (true, true) => ParallelGroups::On,
+        }
     }
 
     /// Wakes the clients of a sharded cluster, so that each checks whether it must be disconnected.

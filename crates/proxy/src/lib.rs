@@ -17,6 +17,7 @@
 //! | `questions` | asks servers and other proxies to describe themselves, with `GROUP` |
 //! | `nodes` | finds the proxies that clients of Redis Cluster see as nodes |
 //! | `cross_slots` | tells the operator about commands whose keys are in several slots |
+//! | `group_waits` | tells the operator if pipelines spend most of their time waiting between groups |
 //! | `secrets` | reloads the certificates and the password when their files change |
 //! | `http` | serves `/livez`, `/readyz`, `/metrics` and the status page |
 //! | `metrics` | defines the metrics for Prometheus |
@@ -32,6 +33,7 @@ mod attempt;
 mod client;
 mod cross_slots;
 mod discovery;
+mod group_waits;
 mod groups;
 mod health;
 mod http;
@@ -116,6 +118,8 @@ pub struct Settings {
     /// The address for clients of Redis Cluster, in a sharded cluster. Group `g` also listens on this port
     /// plus `10 * g`.
     pub cluster_listen: Option<HostAndPort>,
+    /// Whether pipelines go to all their groups at once, and commands such as `MGET` are split by group.
+    pub parallel_groups: bool,
     /// The TLS settings for the connections of clients, in a sharded cluster.
     pub for_clients: Option<Arc<ServerConfig>>,
     /// Which clients may connect without TLS, if `for_clients` is set.
@@ -216,6 +220,9 @@ pub async fn run_under(
     if settings.cluster_listen.is_some() {
         nodes::learn_levels(&groups).await;
         tokio::spawn(nodes::watch(groups.clone()));
+    } else if settings.parallel_groups && groups.count() > 1 {
+        nodes::learn_levels(&groups).await;
+        tokio::spawn(nodes::watch_levels(groups.clone()));
     }
     let mut accepting = JoinSet::new();
     for (listener, node) in listeners {

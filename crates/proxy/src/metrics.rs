@@ -1,5 +1,7 @@
 //! Metrics for Prometheus.
 
+use std::sync::atomic::AtomicU64;
+
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -15,6 +17,8 @@ pub(crate) struct Metrics {
     pub(crate) server_changes: Counter,
     pub(crate) unanswered: Counter,
     pub(crate) evicted_clients: Counter,
+    pub(crate) busy_seconds: Counter<f64, AtomicU64>,
+    pub(crate) between_groups_seconds: Counter<f64, AtomicU64>,
 }
 
 impl Metrics {
@@ -58,6 +62,17 @@ impl Metrics {
                 "group_serves",
                 "1 if a server of the group answers, otherwise 0. Exists only in a sharded cluster",
                 serves,
+            );
+            registry.register(
+                "busy_seconds",
+                "Time that clients have waited for answers, without blocking commands. Exists only in a sharded cluster",
+                self.busy_seconds.clone(),
+            );
+            registry.register(
+                "between_groups_seconds",
+                "The part of that time in which a command of a pipeline waited for the answers of another group, which \
+                 --parallel-groups avoids. Exists only in a sharded cluster",
+                self.between_groups_seconds.clone(),
             );
         }
         let mut text = String::new();

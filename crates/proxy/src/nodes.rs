@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_client::upstream::{Socket, Upstream};
-use quorate_routing::{ClusterMap, ClusterNode, GroupSet, LEVEL_OF_SCRIPT_SCOPES, Node};
+use quorate_routing::{ClusterMap, ClusterNode, GroupSet, Node};
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -128,8 +128,16 @@ async fn tell_living(
     pending::<()>().await;
 }
 
+/// Asks the groups for their format levels, until all have the level that nodes and split commands need.
+pub(crate) async fn watch_levels(groups: Arc<Groups>) {
+    while groups.news().borrow().accepting_whole_group.iter().count() < groups.all.len() {
+        sleep(ASK_EVERY).await;
+        learn_levels(&groups).await;
+    }
+}
+
 /// Asks each available group for its format level. A format level never falls, so a group is asked only until
-/// it has the format level that nodes need.
+/// it has the format level that nodes and split commands need.
 pub(crate) async fn learn_levels(groups: &Groups) {
     for (group, shared) in (1..).zip(&groups.all) {
         let choice = *shared.health.choice().borrow();
@@ -138,8 +146,8 @@ pub(crate) async fn learn_levels(groups: &Groups) {
         }
         let (upstream, server) = (shared.health.upstream(), shared.health.server(choice.server));
         let answer = questions::ask_one(&upstream, &server, [group, groups.count()]).await;
-        if answer.is_ok_and(|said| said.level >= LEVEL_OF_SCRIPT_SCOPES) {
-            groups.tell_accepting_whole_group(group);
+        if let Ok(said) = answer {
+            groups.tell_level(group, said.level);
         }
     }
 }

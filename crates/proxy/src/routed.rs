@@ -13,7 +13,7 @@ use bytes::{Buf as _, BytesMut};
 use quorate_client::relay::{RawReplies, RawReply};
 use quorate_client::upstream::Socket;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
-use quorate_routing::{EXTEND_EVERY_MS, Output, Router, ToGroups};
+use quorate_routing::{Activity, EXTEND_EVERY_MS, Output, Router, ToGroups};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 
@@ -77,6 +77,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
         last_words: None,
         groups: groups.clone(),
     };
+    client.router.set_parallel_groups(groups.parallel_groups(&first));
     client.router.share_ids(groups.client_ids.clone());
     client.router.share_map(groups.discovery.reply.clone());
     client.router.share_scripts(groups.scripts.clone());
@@ -85,7 +86,9 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
     let every = Duration::from_millis(EXTEND_EVERY_MS);
     let mut extension = interval_at(Instant::now() + every, every);
     extension.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut stopwatch = None;
     loop {
+        groups.waits.count(&mut stopwatch, client.router.activity());
         let is_stopping = news.borrow().is_stopping;
         tokio::select! {
             biased;
@@ -93,6 +96,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
             _ = news.changed() => {
                 let news = news.borrow_and_update().clone();
                 port.iter().for_each(|port| client.router.update_node(port.node(&groups, &news)));
+                client.router.set_parallel_groups(groups.parallel_groups(&news));
                 client.router.check_killed();
                 client.router.serving(news.serving, &mut client.out);
                 client.follow();
@@ -106,6 +110,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
             },
         }
     }
+    groups.waits.count(&mut stopwatch, Activity::Idle);
     // Close the group connections first, so that no blocking command takes an element for this client.
     client.lines.clear();
     if !client.share.is_evicted() {

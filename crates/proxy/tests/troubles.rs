@@ -75,6 +75,7 @@ async fn proxy(servers: Vec<Arc<str>>) -> Client {
     let settings = Settings {
         groups: Vec::new(),
         cluster_listen: None,
+        parallel_groups: false,
         for_clients: None,
         plain_clients: PlainClients::Local,
         discovers: false,

@@ -11,6 +11,10 @@ pub struct GroupSet(u16);
 const _: () = assert!(GROUPS_MAX as u32 <= u16::BITS);
 
 impl GroupSet {
+    pub(crate) fn of(group: u8) -> Self {
+        Self(1 << (group - 1))
+    }
+
     /// Whether this group is in the set.
     pub fn contains(self, group: u8) -> bool {
         self.0 >> (group - 1) & 1 == 1
@@ -23,7 +27,8 @@ impl GroupSet {
 
     /// The groups in ascending order.
     pub fn iter(self) -> impl Iterator<Item = u8> {
-        (1..=GROUPS_MAX).filter(move |group| self.contains(*group))
+        let last = (u16::BITS - self.0.leading_zeros()) as u8;
+        (1..=last).filter(move |group| self.contains(*group))
     }
 
     pub(crate) fn is_empty(self) -> bool {

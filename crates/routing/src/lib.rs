@@ -20,6 +20,8 @@
 //! | `settings` | login, database, protocol and other state that each group connection needs |
 //! | `transaction` | the state between `MULTI` and `EXEC`; the first key decides the group |
 //! | `round` | commands for several groups, and how their replies are merged |
+//! | `split` | with parallel groups, divides a command such as `MGET` by group, and joins the replies |
+//! | `reply_order` | with parallel groups, puts the replies of the groups into the order of the commands |
 //! | `session` | the session of a client that numbers its own commands, as the client libraries do |
 //! | `subscriptions` | the subscriptions of a client, which exist in all available groups |
 //! | `scripts` | records which groups have a script, so that `EVALSHA` works in every group |
@@ -59,6 +61,7 @@ mod debugger;
 mod group_set;
 mod node;
 mod replies;
+mod reply_order;
 mod round;
 mod router;
 #[cfg(feature = "sabotage")]
@@ -67,6 +70,7 @@ mod scripts;
 mod session;
 mod settings;
 mod shared_map;
+mod split;
 mod subscriber_counts;
 mod subscriptions;
 mod target;
@@ -78,7 +82,8 @@ pub use cluster_map::{ClusterMap, ClusterNode};
 pub use group_set::GroupSet;
 pub use node::Node;
 pub use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
-pub use router::{Output, Router, ToGroups};
+pub use quorate_keyspace::slots::LEVEL_OF_SPLIT_COMMANDS;
+pub use router::{Activity, Output, ParallelGroups, Router, ToGroups};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
 pub use shared_map::SharedMap;

@@ -2,14 +2,17 @@
 //!
 //! Invariants:
 //! - All commands in flight are on one group connection. Otherwise commands could take effect out of order: a
-//!   worker could find a job in one group before the job's data is in another group.
+//!   worker could find a job in one group before the job's data is in another group. With parallel groups,
+//!   commands on keys give up that order, see `in_parallel`.
 //! - If an answer decides where the next command goes, or what that command does there, the next command
 //!   waits for the answer.
 //! - Each command gets one answer, in the order in which the client sent the commands.
 
 mod as_node;
+mod expected;
 mod given_up;
 mod group_connections;
+mod in_parallel;
 mod in_rounds;
 mod in_session;
 mod in_transaction;
@@ -18,21 +21,25 @@ mod watching;
 mod with_id;
 mod with_scripts;
 
+use std::cell::OnceCell;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::Home;
 use quorate_keyspace::commands::is_word;
 
+use self::expected::Expected;
+pub use self::in_parallel::{Activity, ParallelGroups};
 use crate::client_ids::ClientId;
 use crate::command_name::CommandName;
 use crate::debugger::Debugger;
 use crate::node::Node;
 use crate::replies::{OK, command, encoded, error, is_error, name_full_group};
+use crate::reply_order::ReplyOrder;
 use crate::round::{Round, Unsettled, scanned};
 use crate::scripts::SentScripts;
 use crate::session::Session;
-use crate::settings::{Change, Setting, Settings};
+use crate::settings::{Change, Settings};
 use crate::shared_map::SharedMap;
 use crate::subscriptions::Subscriptions;
 use crate::target::Target;
@@ -71,12 +78,15 @@ struct Waiting {
     /// The command, or the error that the client gets for it.
     words: Result<Words, Bytes>,
     bytes: usize,
+    /// The result of [`groups_of_slots`](crate::split::groups_of_slots). The router looks at a waiting
+    /// command after each reply, and must not hash all its keys each time.
+    groups_of_slots: OnceCell<Option<GroupSet>>,
 }
 
 impl Waiting {
     fn new(words: Result<Words, Bytes>) -> Self {
         let bytes = WORD_BYTES + words.iter().flatten().map(|word| WORD_BYTES + word.len()).sum::<usize>();
-        Self { words, bytes }
+        Self { words, bytes, groups_of_slots: OnceCell::new() }
     }
 }
 
@@ -87,62 +97,6 @@ struct Aside {
     group: u8,
     /// The text of the script, if the command is `SCRIPT REMEMBER`.
     script: Option<Bytes>,
-}
-
-/// What the router does with the reply to a command in flight.
-#[derive(Debug)]
-enum Expected {
-    /// The client gets the reply unchanged.
-    Answer {
-        blocks: bool,
-    },
-    /// The client gets the reply. The changes of the connection's settings take effect if the reply says that
-    /// the transaction has run.
-    Exec(Vec<Change>),
-    /// Any group could answer this command. The changes of the connection's settings take effect if the reply
-    /// is not an error.
-    Any(Waiting, Vec<Change>),
-    /// The client gets the reply. If `WATCH` has succeeded, the router notes that keys are watched in this
-    /// group.
-    Watch,
-    Scan,
-    /// The client gets these bytes instead of the reply.
-    Replaced(Bytes),
-    /// The router has sent a setting, such as the login or the database, that the group connection lacked.
-    Setting(Setting),
-    Use,
-    Number,
-    /// The router has sent `DBSIZE` to a group in which the client's session does not exist. The reply shows
-    /// when that group serves.
-    Probe,
-    Multi,
-    Ignored,
-    Round,
-}
-
-impl Expected {
-    fn holds_next(&self) -> bool {
-        match self {
-            Self::Answer { .. }
-            | Self::Watch
-            | Self::Scan
-            | Self::Replaced(_)
-            | Self::Number
-            | Self::Ignored => false,
-            Self::Exec(changes) | Self::Any(_, changes) => !changes.is_empty(),
-            Self::Setting(_) | Self::Use | Self::Probe | Self::Multi | Self::Round => true,
-        }
-    }
-
-    /// Whether the command has keys, so that its name is in [`Router::names`].
-    fn has_keys(&self) -> bool {
-        matches!(self, Self::Answer { .. } | Self::Exec(_) | Self::Watch)
-    }
-
-    fn bytes(&self) -> usize {
-        size_of::<(Self, bool, CommandName)>()
-            + if let Self::Any(command, _) = self { command.bytes } else { 0 }
-    }
 }
 
 /// Routes the commands of one client to the groups, and returns the answers in order. A router does no I/O:
@@ -163,6 +117,13 @@ pub struct Router {
     current: u8,
     sent: VecDeque<(Expected, bool)>,
     sent_bytes: usize,
+    /// How many items of `sent` must get their replies before any command goes to another group.
+    holding: usize,
+    parallel_groups: ParallelGroups,
+    /// The commands that were sent without waiting for other groups. They follow the commands in `sent`.
+    parallel: ReplyOrder,
+    /// The next command waits only because the groups are not used in parallel.
+    waits_between_groups: bool,
     /// The names of those commands in `sent` that have keys.
     names: VecDeque<CommandName>,
     /// The router's own commands in flight. On each group connection, they are answered before the commands
@@ -224,6 +185,10 @@ impl Router {
             waiting_bytes: 0,
             sent: VecDeque::new(),
             sent_bytes: 0,
+            holding: 0,
+            parallel_groups: ParallelGroups::Off,
+            parallel: ReplyOrder::default(),
+            waits_between_groups: false,
             names: VecDeque::new(),
             asides: VecDeque::new(),
             round: None,
@@ -246,18 +211,23 @@ impl Router {
 
     /// Whether the client has all answers.
     pub fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.sent.is_empty() && self.round.is_none()
+        self.waiting.is_empty() && self.is_quiet() && self.round.is_none()
+    }
+
+    /// Whether no command of the client is in flight.
+    fn is_quiet(&self) -> bool {
+        self.sent.is_empty() && self.parallel.is_empty()
     }
 
     /// How many commands have no answer yet. This number changes whenever the router makes progress for its
     /// client.
     pub fn unanswered(&self) -> usize {
-        self.waiting.len() + self.sent.len()
+        self.waiting.len() + self.sent.len() + self.parallel.len()
     }
 
     /// Whether the client must be disconnected, after it has received the bytes in [`Output::client`].
     pub fn is_over(&self) -> bool {
-        self.is_ending && self.sent.is_empty()
+        self.is_ending && self.is_quiet()
     }
 
     /// Whether a blocking command, such as `BLPOP`, waits for an element. If the client has disconnected, the
@@ -275,7 +245,8 @@ impl Router {
     pub fn memory_bytes(&self) -> usize {
         let parts = self.round.as_ref().map_or(0, Round::bytes)
             + self.transaction.as_ref().map_or(0, Transaction::bytes)
-            + self.scripts.bytes();
+            + self.scripts.bytes()
+            + self.parallel.bytes();
         self.waiting_bytes + parts + self.sent_bytes + self.settings.bytes() + self.subscriptions.bytes()
     }
 
@@ -307,9 +278,11 @@ impl Router {
     /// Tells the router that the connection to this group has ended, which also ends the client's connection.
     /// Either the client has missed messages, or a server has closed the connection on purpose.
     pub fn lost(&mut self, group: u8) {
-        if group == self.current {
+        if group == self.current && !self.sent.is_empty() {
             self.sent.clear();
+            self.parallel.abandon_all();
         }
+        self.parallel.abandon_from(group);
         self.end();
     }
 
@@ -326,29 +299,36 @@ impl Router {
     /// Takes a reply or a pushed message from this group.
     pub fn received(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         if self.subscriptions.is_message(&reply, group, || self.settings.is_resp3()) {
-            if !self.is_for_other_node(group, &reply) {
+            if !self.is_for_other_node(group, &reply) && !self.parallel.hold_message(group, &reply) {
                 self.subscriptions.pass_on(&reply, &mut out.client);
             }
             return;
         }
         if let Some(Aside { script, .. }) = self.take_aside(group) {
             script.iter().for_each(|text| self.remembered(text, group, &reply));
+        } else if self.parallel.expects(group) && (group != self.current || self.sent.is_empty()) {
+            self.received_in_parallel(group, reply);
         } else if let Some((expected, is_silent)) = self.take_expected()
             && let Some(answer) = self.answer_for(expected, group, reply, out)
         {
             self.tell(answer, is_silent, out);
         }
+        self.tell_parallel_answers(out);
         self.advance(out);
     }
 
     /// Handles a reply, and returns the answer for the client, if there is one.
     fn answer_for(&mut self, expected: Expected, group: u8, reply: Bytes, out: &mut Output) -> Option<Bytes> {
         self.end_if_setting_is_given_up(&expected, &reply);
+        let reply = expected.refusal_for(&reply).unwrap_or(reply);
         if let Some(name) = self.names.pop_front_if(|_| expected.has_keys()) {
             out.cross_slots.extend(name.if_cross_slot(&reply));
         }
         match expected {
-            Expected::Answer { .. } => return Some(name_full_group(reply, group)),
+            Expected::Keys => {
+                return Some(self.if_overtaken(name_full_group(reply, group), GroupSet::of(group)));
+            }
+            Expected::Answer { .. } | Expected::CrossSlot(_) => return Some(name_full_group(reply, group)),
             Expected::Watch => {
                 self.has_watched(group, &reply);
                 return Some(reply);
@@ -419,7 +399,7 @@ impl Router {
                     let database =
                         self.transaction.as_ref().map_or(self.settings.database(), |it| it.database);
                     let target = self.target_as_node(Target::of(words, database, self.groups), database);
-                    if !self.prepare_scripts(&target, out) {
+                    if self.waits_for_parallel(&target) || !self.prepare_scripts(&target, out) {
                         false
                     } else if self.transaction.is_some() {
                         self.collect(target, out)
@@ -439,11 +419,10 @@ impl Router {
     fn begin(&mut self, target: Target, out: &mut Output) -> bool {
         let plain = Expected::Answer { blocks: false };
         match target {
-            Target::Keys { group, blocks } => {
-                if blocks {
-                    self.tell_id_to_servers();
-                }
-                self.pass_numbered(group, Expected::Answer { blocks }, out)
+            Target::Keys { group, blocks: false } => self.pass_keys(group, out),
+            Target::Keys { group, blocks: true } => {
+                self.tell_id_to_servers();
+                self.pass_numbered(group, Expected::Answer { blocks: true }, out)
             }
             Target::Channel(group) | Target::Script(group) => self.pass_numbered(group, plain, out),
             Target::Cluster if self.node.is_some() && self.next_words().len() == 1 => self.answer(OK, out),
@@ -509,6 +488,7 @@ impl Router {
             id,
             map: self.map.clone(),
             debugger: self.debugger,
+            parallel_groups: self.parallel_groups,
             ..new
         };
         self.subscriptions.counts = counts;
@@ -544,9 +524,9 @@ impl Router {
 
     /// Removes the next command. Returns its words, and whether the client wants no answer.
     fn take_next(&mut self) -> (Words, bool) {
-        let Waiting { words, bytes } = self.waiting.pop_front().expect("the caller has looked at it");
+        let Waiting { words, bytes, .. } = self.waiting.pop_front().expect("the caller has looked at it");
         self.waiting_bytes -= bytes;
-        self.scripts.is_next_spread = false;
+        (self.scripts.is_next_spread, self.waits_between_groups) = (false, false);
         self.session.iter_mut().for_each(|session| session.next += 1);
         let words = words.unwrap_or_default();
         // `CLIENT CACHING` applies to one command, or to one transaction. A relay may put its own `SESSION`
@@ -559,7 +539,7 @@ impl Router {
     /// Answers the next command without sending it to a group. Returns false if earlier commands are still in
     /// flight.
     fn answer(&mut self, answer: Bytes, out: &mut Output) -> bool {
-        if !self.sent.is_empty() {
+        if !self.is_quiet() {
             return false;
         }
         let (words, is_silent) = self.take_next();

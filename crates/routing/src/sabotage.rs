@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use quorate_raft::sabotage::is_on;
 
+use crate::GroupSet;
 use crate::round::Merge;
 use crate::session::is_unsent;
 use crate::settings::Setting;
+use crate::target::Target;
 
 /// A command goes to another group before the previous group has answered.
 pub(crate) fn must_wait() -> Option<bool> {
@@ -113,4 +115,69 @@ pub(crate) fn accepts() -> Option<bool> {
 /// A starting proxy takes the first cluster id, although two clusters claim the group.
 pub(crate) fn are_rivals() -> Option<bool> {
     is_on("first-claim-counts").then_some(false)
+}
+
+/// With parallel groups, `PUBLISH` does not wait for the commands before it.
+pub(crate) fn waits_for_parallel(target: &Target) -> Option<bool> {
+    (is_on("publish-overtakes") && matches!(target, Target::Channel(_))).then_some(false)
+}
+
+/// With parallel groups, a command for another group does not wait for `EXEC` or `PUBLISH`.
+pub(crate) fn is_held() -> Option<bool> {
+    is_on("transaction-overtaken").then_some(false)
+}
+
+/// A command gets its answer as soon as its groups have replied.
+pub(crate) fn candidates() -> Option<usize> {
+    is_on("answers-as-they-come").then_some(usize::MAX)
+}
+
+/// A pushed message does not wait for the earlier replies of its group.
+pub(crate) fn hold_message() -> Option<bool> {
+    is_on("invalidation-overtakes").then_some(false)
+}
+
+/// The client gets the answers of other groups although an earlier answer is lost.
+pub(crate) fn abandon_all() -> Option<()> {
+    is_on("answers-after-a-gap").then_some(())
+}
+
+/// The parts of a command are sent although a group lacks the login, the database or the session.
+pub(crate) fn are_prepared(groups: GroupSet) -> Option<bool> {
+    (is_on("part-without-settings") && groups.iter().count() > 1).then_some(true)
+}
+
+/// A write that has run in some groups gets the error of another group.
+pub(crate) fn has_changed() -> Option<bool> {
+    is_on("partial-called-refused").then_some(false)
+}
+
+/// A split command gets the error of its first group, although another group may have run its part.
+pub(crate) fn rank() -> Option<u8> {
+    is_on("first-error-counts").then_some(0)
+}
+
+/// Without parallel groups, a group gets a command with keys of several slots.
+pub(crate) fn groups_of_slots(is_parallel: bool) -> Option<Option<GroupSet>> {
+    (is_on("slots-left-to-the-group") && !is_parallel).then_some(None)
+}
+
+/// Writes are split although the groups do not accept several slots yet.
+pub(crate) fn refusal_before_upgrade() -> Option<Option<&'static str>> {
+    is_on("split-before-upgrade").then_some(None)
+}
+
+/// A client library gets parallel groups although it does not know their rules.
+pub(crate) fn has_announced() -> Option<bool> {
+    is_on("parallel-unannounced").then_some(true)
+}
+
+/// A proxy without the setting refuses to split the retry of a command that another proxy has split.
+pub(crate) fn is_parallel(has_setting: bool) -> Option<bool> {
+    (is_on("retry-not-split") && !has_setting).then_some(false)
+}
+
+/// `SESSIONEXPIRED` does not say that later commands have gone to other groups.
+pub(crate) fn if_overtaken(answer: &Bytes) -> Option<Bytes> {
+    is_on("overtaking-untold").then(|| answer.clone())
 }

@@ -5,12 +5,18 @@
 //!
 //! The relay of a group connection does not retry for such a client. If the relay's server fails, the client
 //! is disconnected, and continues the session by itself.
+//!
+//! A proxy with parallel groups *offers* them at the end of the id of each session that it opens. A client
+//! that knows the rules of that mode *announces* this with `SESSION USE … PARALLEL`. Each proxy then uses the
+//! groups in parallel for that client, whatever its own setting is: a retry must be split like the first
+//! attempt.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_resp::parse_integer;
 
+use crate::GroupSet;
 use crate::replies::command;
 
 /// How often [`Router::extend_session`](crate::Router::extend_session) must be called.
@@ -18,6 +24,9 @@ pub const EXTEND_EVERY_MS: u64 = 60_000;
 
 /// Separates the parts of the groups in the id of a session.
 pub(crate) const SEPARATOR: u8 = b',';
+/// The end of the id of a session in which the client may use parallel groups. To older proxies and client
+/// libraries, it looks like the part of a further group.
+pub(crate) const PARALLEL_OFFER: &[u8] = b",parallel";
 /// The most bytes of a session's id, with room to spare.
 const ID_BYTES_MAX: usize = 128 * GROUPS_MAX as usize;
 
@@ -47,19 +56,62 @@ pub(crate) struct Session {
     /// An error after which the client will retry all later commands, so none of them may run on this
     /// attempt.
     halt: Option<Bytes>,
+    /// The client has accepted the offer of parallel groups.
+    pub(crate) is_parallel: bool,
+    /// The groups whose connections have accepted this session after an earlier `SESSION USE` of the client.
+    renewable: GroupSet,
 }
 
 impl Session {
-    /// Parses `SESSION USE <session> <first> <latest> [WATCHED]`.
+    /// Parses `SESSION USE <session> <first> <latest> [WATCHED] [PARALLEL]`.
     pub(crate) fn of(words: &[Bytes]) -> Option<Self> {
         let number = |word| parse_integer(word).and_then(|number| u64::try_from(number).ok());
         let [_, _, id, first, latest, rest @ ..] = words else { return None };
         let (first, latest) = (number(first).filter(|first| *first > 0)?, number(latest)?);
+        let (is_announced, rest) = match rest {
+            [rest @ .., last] if is_word(last, "parallel") => (true, rest),
+            _ => (false, rest),
+        };
         let is_valid =
             id.len() <= ID_BYTES_MAX && rest.len() < 2 && rest.iter().all(|word| is_word(word, "watched"));
         // A copy, because the word shares a buffer with other commands.
         let (id, has_lost_watch) = (Bytes::copy_from_slice(is_valid.then_some(id)?), !rest.is_empty());
-        Some(Self { id, first, latest, next: first, counted: Default::default(), has_lost_watch, halt: None })
+        Some(Self {
+            is_parallel: has_announced(is_announced) && id.ends_with(PARALLEL_OFFER),
+            id,
+            first,
+            latest,
+            next: first,
+            counted: Default::default(),
+            has_lost_watch,
+            halt: None,
+            renewable: GroupSet::default(),
+        })
+    }
+
+    /// Keeps what the router knows about a parallel session, if the client has repeated `SESSION USE` only to
+    /// acknowledge its answers.
+    pub(crate) fn take_over(&mut self, before: &Self) {
+        if !self.is_parallel || self.id != before.id || self.first <= self.latest.max(before.first - 1) {
+            return;
+        }
+        // Otherwise each pipeline would run into the expired part again, and the client could never retry in
+        // a new session.
+        self.halt = before.halt.clone().filter(|halt| is_expired(halt));
+        let has_accepted = |group: &u8| before.counted[usize::from(group - 1)].is_some();
+        self.renewable = (1..=GROUPS_MAX).filter(has_accepted).chain(before.renewable.iter()).collect();
+    }
+
+    /// Whether this group needs `SESSION USE`, but the next command need not wait for the reply. Even if the
+    /// group refused, its connection would still be in this session.
+    pub(crate) fn can_renew(&self, group: u8) -> bool {
+        self.renewable.contains(group) && self.counted[usize::from(group - 1)].is_none()
+    }
+
+    /// Records that this group has got `SESSION USE` again. The next command gets a `SESSION AT` in any case,
+    /// so its number does not depend on the reply.
+    pub(crate) fn renewed(&mut self, group: u8) {
+        self.counted[usize::from(group - 1)] = Some(0);
     }
 
     /// Whether the client had sent the command with this number before its `SESSION USE`.
@@ -83,12 +135,13 @@ impl Session {
 
     /// Records that no group connection uses the session any more.
     pub(crate) fn forget_lines(&mut self) {
-        self.counted = Default::default();
+        (self.counted, self.renewable) = Default::default();
     }
 
     /// Records that the connection to this group has ended.
     pub(crate) fn forget_line(&mut self, group: u8) {
         self.counted[usize::from(group - 1)] = None;
+        self.renewable.set(group, false);
     }
 
     /// Counts a command that is sent to this group, as the group's server does.
@@ -118,6 +171,16 @@ impl Session {
     pub(crate) fn halt(&self) -> Option<Bytes> {
         self.halt.clone()
     }
+}
+
+fn has_announced(is_announced: bool) -> bool {
+    sabotage!(has_announced());
+    is_announced
+}
+
+/// Whether this answer says that the session has ended in a group.
+pub(crate) fn is_expired(answer: &[u8]) -> bool {
+    answer.starts_with(b"-SESSIONEXPIRED")
 }
 
 /// Whether this answer makes a client with a session retry the command and all later commands.

@@ -108,6 +108,20 @@ pub struct ServeConfig {
         default_missing_value = "true"
     )]
     spread_leaders: bool,
+    /// In a sharded cluster: the proxy of the machine sends a pipeline to all its groups at once, and splits
+    /// MGET, MSET, DEL, UNLINK, EXISTS and TOUCH by group. Commands for different groups then take effect in
+    /// any order, and a split command is atomic only within each group
+    #[arg(
+        long,
+        value_name = "true|false",
+        env = "QUORATE_PARALLEL_GROUPS",
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "false",
+        default_missing_value = "true"
+    )]
+    parallel_groups: bool,
     /// Number of groups (shards) among which the keys are split. It cannot be changed later
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX)), default_value = "1")]
     groups: u8,

@@ -171,6 +171,7 @@ fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
         groups: (1..=*groups).map(of_group).collect::<anyhow::Result<_>>()?,
         listen: vec![Listen::Tcp(own.settings.listen.to_string())],
         cluster_listen: own.settings.cluster_listen.clone(),
+        parallel_groups: own.settings.parallel_groups,
         for_clients,
         plain_clients: match (own.settings.requires_tls, own.settings.plain_clients) {
             (true, _) => PlainClients::Refused,

@@ -104,10 +104,17 @@ fn write(args: &InitArgs, out: &Path, data: &Path) -> anyhow::Result<String> {
     Ok(replaced.unwrap_or_default())
 }
 
+/// The end of the settings of a sharded cluster.
+const PARALLEL_GROUPS: &str = "\n\
+    # Sends a pipeline to all its groups at once, and splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH by group.\n\
+    # Commands for different groups then take effect in any order, and a split command is not atomic:\n\
+    # parallel-groups = true\n";
+
 fn settings(args: &InitArgs, out: &Path, data: &Path) -> String {
     // A JSON string is also a TOML string.
     let path = |path: &Path| json!(path.to_string_lossy());
     let any = if args.hosts.iter().any(|host| host.parse::<Ipv6Addr>().is_ok()) { "[::]" } else { "0.0.0.0" };
+    let parallel_groups = if args.groups > 1 { PARALLEL_GROUPS } else { "" };
     format!(
         "# The settings of every machine of this cluster. `quorate serve --help` explains them.\n\
          \n\
@@ -124,7 +131,8 @@ fn settings(args: &InitArgs, out: &Path, data: &Path) -> String {
          admin-password-file = {}\n\
          require-tls = true\n\
          # Further names by which clients reach the machines, such as that of a load balancer:\n\
-         # tls-names = \"quorate.example.com\"\n",
+         # tls-names = \"quorate.example.com\"\n\
+         {parallel_groups}",
         json!(args.hosts),
         args.groups,
         path(data),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::Args;
+use clap::{ArgAction, Args};
 use quorate_basis::address::{Address, unreachable_ports};
 use quorate_basis::certificates::{self, CERTIFICATE_FILE, KEY_FILE};
 use quorate_basis::log_output::{self, LogFormat};
@@ -50,6 +50,20 @@ pub(crate) struct ProxyArgs {
     /// listens on this port plus 10 times the number of the group
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_PROXY_CLUSTER_LISTEN")]
     cluster_listen: Option<Address>,
+    /// In a sharded cluster (--groups): sends a pipeline to all its groups at once, and splits MGET, MSET,
+    /// DEL, UNLINK, EXISTS and TOUCH by group. Commands for different groups then take effect in any order,
+    /// and a split command is atomic only within each group
+    #[arg(
+        long,
+        value_name = "true|false",
+        env = "QUORATE_PROXY_PARALLEL_GROUPS",
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "false",
+        default_missing_value = "true"
+    )]
+    parallel_groups: bool,
     /// In a sharded cluster (--groups): directory with the certificate that the proxy shows to clients
     /// (tls.crt, tls.key; see `quorate certs issue`). Clients on other machines must then use TLS
     #[arg(long, value_name = "DIR", env = "QUORATE_PROXY_TLS_CERTS")]
@@ -141,6 +155,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
     let settings = Settings {
         groups: several.collect::<anyhow::Result<_>>()?,
         cluster_listen: args.cluster_listen.clone(),
+        parallel_groups: args.parallel_groups,
         for_clients: args.tls_certs.as_deref().map(for_clients).transpose()?,
         plain_clients: PlainClients::Local,
         discovers: args.access.discovers,

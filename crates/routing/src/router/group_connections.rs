@@ -9,7 +9,7 @@ use crate::replies::command;
 use crate::settings::{Change, Setting};
 
 impl Router {
-    fn must_wait(&self, group: u8) -> bool {
+    pub(super) fn must_wait(&self, group: u8) -> bool {
         sabotage!(must_wait());
         group != self.current && !self.sent.is_empty()
     }
@@ -17,9 +17,11 @@ impl Router {
     /// Whether a command of the client can be sent to this group. If the group connection lacks a setting,
     /// sends that setting first and returns false.
     pub(super) fn prepare(&mut self, group: u8, out: &mut Output) -> bool {
-        if self.must_wait(group) {
-            return false;
-        }
+        !self.must_wait(group) && self.has_settings(group, out)
+    }
+
+    /// Whether the connection to this group has all settings. If not, begins to send them.
+    pub(super) fn has_settings(&mut self, group: u8, out: &mut Output) -> bool {
         if let Some((setting, command)) = self.settings.missing(group) {
             self.send_first(group, command.clone(), Expected::Setting(setting), out);
             return false;
@@ -30,7 +32,7 @@ impl Router {
     /// Sends a command that must succeed before the client's next command. A refusal becomes the answer to
     /// that next command, so nothing is sent until all earlier commands have their answers.
     pub(super) fn send_first(&mut self, group: u8, command: Bytes, expected: Expected, out: &mut Output) {
-        if self.sent.is_empty() {
+        if self.is_quiet() {
             self.send(group, command, (expected, true), out);
         }
     }
@@ -38,6 +40,9 @@ impl Router {
     pub(super) fn send(&mut self, group: u8, command: Bytes, expected: (Expected, bool), out: &mut Output) {
         self.current = group;
         self.sent_bytes += expected.0.bytes();
+        if expected.0.holds_other_groups() {
+            self.holding = self.sent.len() + 1;
+        }
         self.sent.push_back(expected);
         self.put(group, command, out);
     }
@@ -53,6 +58,11 @@ impl Router {
         }
         self.put(group, command, out);
         self.asides.push_back(Aside { group, script });
+    }
+
+    /// Whether a command of the client is in flight to this group.
+    pub(super) fn is_busy(&self, group: u8) -> bool {
+        group == self.current && !self.sent.is_empty() || self.parallel.expects(group)
     }
 
     pub(super) fn has_aside(&self, group: u8) -> bool {
@@ -75,7 +85,7 @@ impl Router {
         }
     }
 
-    fn put(&mut self, group: u8, command: Bytes, out: &mut Output) {
+    pub(super) fn put(&mut self, group: u8, command: Bytes, out: &mut Output) {
         self.session.iter_mut().for_each(|session| session.count(group));
         out.lines.push(ToGroups::Send(group, command));
     }
@@ -83,6 +93,7 @@ impl Router {
     /// Removes the oldest command in flight. Returns what to do with its reply, and whether the client wants
     /// no answer.
     pub(super) fn take_expected(&mut self) -> Option<(Expected, bool)> {
+        self.holding = self.holding.saturating_sub(1);
         self.sent.pop_front().inspect(|(expected, _)| self.sent_bytes -= expected.bytes())
     }
 

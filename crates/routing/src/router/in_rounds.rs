@@ -128,9 +128,7 @@ impl Router {
         self.rounds += 1;
         let (is_silent, is_opening) = (round.is_silent, round.merge == Merge::Opened);
         let answer = round.finish(self.groups, self.rounds);
-        if is_opening {
-            self.opened(&answer);
-        }
+        let answer = if is_opening { self.opened(answer) } else { answer };
         self.tell(answer, is_silent, out);
         out.client.extend_from_slice(&messages);
         true

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 
-use super::{Expected, Output, Router};
-use crate::replies::{OK, command, decoded, error, is_error, text_of};
-use crate::session::{Session, is_sent_again, is_unsent, part_of};
+use super::{Expected, Output, ParallelGroups, Router};
+use crate::replies::{OK, command, decoded, encoded, error, is_error, text_of};
+use crate::session::{PARALLEL_OFFER, Session, is_sent_again, is_unsent, part_of};
 
 /// The error for a `ONCE` whose session has no part in the group of its key.
 const NO_PART: &str =
@@ -18,7 +18,7 @@ const NEVER_RUN: &str = "SESSIONEXPIRED nothing has run from this command on, be
 const HELD_BACK: &str =
     "TRYAGAIN an earlier command was refused by its group: continue the session with SESSION USE";
 const WRONG_USE: &str =
-    "ERR syntax error: SESSION USE session first latest [WATCHED], and first is 1 or more";
+    "ERR syntax error: SESSION USE session first latest [WATCHED] [PARALLEL], and first is 1 or more";
 
 impl Router {
     /// Whether [`Self::extend_session`] must be called.
@@ -39,18 +39,25 @@ impl Router {
         };
         let id = session.id.clone();
         // A group with commands in flight or an open transaction sees by itself that the session is in use.
-        let is_busy = !self.sent.is_empty() || self.transaction.is_some();
         for group in self.serving.iter() {
-            let is_free = !(is_busy && group == self.current || self.has_aside(group));
+            let has_transaction = self.transaction.is_some() && group == self.current;
+            let is_free = !(self.is_busy(group) || has_transaction || self.has_aside(group));
             let Some(part) = part_of(&id, group).filter(|_| is_free) else { continue };
             self.send_aside(group, command(&[&b"SESSION"[..], b"EXTEND", &part]), None, out);
         }
         self.upkeep.1 = id;
     }
 
-    /// Records the id of the session from the answer to `SESSION OPEN`.
-    pub(super) fn opened(&mut self, answer: &[u8]) {
-        self.upkeep.1 = decoded(answer).as_text().cloned().unwrap_or_default();
+    /// Records the id of the session from the answer to `SESSION OPEN`. Returns the answer for the client, in
+    /// which the id may offer parallel groups.
+    pub(super) fn opened(&mut self, answer: Bytes) -> Bytes {
+        if is_error(&answer) {
+            return answer;
+        }
+        let id = decoded(&answer).as_text().cloned().unwrap_or_default();
+        let offer = if self.parallel_groups == ParallelGroups::On { PARALLEL_OFFER } else { &[] };
+        self.upkeep.1 = [&id, offer].concat().into();
+        encoded(|encoder| encoder.bulk(&self.upkeep.1))
     }
 
     /// Handles `SESSION USE`. Each group gets its own `SESSION USE` before its next command.
@@ -65,6 +72,7 @@ impl Router {
         let had_part =
             |group| self.session.as_ref().is_some_and(|before| part_of(&before.id, group).is_some());
         session.has_lost_watch |= self.watched.is_some_and(|group| !had_part(group));
+        self.session.iter().for_each(|before| session.take_over(before));
         // Extend the session at once, unless this router has opened or extended it. A client that reconnects
         // often would otherwise never stay long enough for the periodic extension.
         let is_unknown = session.id != self.upkeep.1;

@@ -24,8 +24,11 @@ impl Router {
             self.leave_current_group(out);
         }
         for group in 1..=self.groups {
-            let is_busy = group == self.current && !self.sent.is_empty();
-            if self.has_failed(group) && self.has_aside(group) && !is_busy && !self.needs_line(group) {
+            if self.has_failed(group)
+                && self.has_aside(group)
+                && !self.is_busy(group)
+                && !self.needs_line(group)
+            {
                 self.close_line(group, out);
             }
         }
@@ -51,7 +54,7 @@ impl Router {
         } else {
             self.asides.extend(self.sent.iter().map(|_| Aside { group, script: None }));
         }
-        (self.sent_bytes, self.scripts.is_next_spread) = (0, false);
+        (self.sent_bytes, self.holding, self.scripts.is_next_spread) = (0, 0, false);
         while let Some((expected, _)) = self.sent.pop_back() {
             if let Expected::Any(command, _) = expected {
                 self.waiting_bytes += command.bytes;
@@ -81,7 +84,9 @@ impl Router {
             // The group of the next command is chosen again.
             Expected::Setting(_) => self.round.is_none() || may_skip,
             Expected::Round | Expected::Use | Expected::Number => may_skip,
-            Expected::Answer { .. }
+            Expected::Keys
+            | Expected::CrossSlot(_)
+            | Expected::Answer { .. }
             | Expected::Exec(_)
             | Expected::Watch
             | Expected::Scan

@@ -55,7 +55,7 @@ impl Router {
         if !self.scripts.is_next_spread {
             let mut others = self.serving.without(have_it);
             own.into_iter().for_each(|group| others.set(group, false));
-            if others.contains(self.current) && !self.sent.is_empty() {
+            if others.iter().any(|group| self.is_busy(group)) {
                 return false;
             }
             others.iter().for_each(|group| self.send_script(&text, group, out));
@@ -72,7 +72,7 @@ impl Router {
     /// have forgotten the scripts. Returns false if the scripts must wait for an answer.
     pub(super) fn send_missing_scripts(&mut self, group: u8, out: &mut Output) -> bool {
         let missing = self.scripts.missing_in(group);
-        if !missing.is_empty() && !self.sent.is_empty() {
+        if !missing.is_empty() && !self.is_quiet() {
             return false;
         }
         missing.iter().for_each(|text| self.send_script(text, group, out));

@@ -51,6 +51,9 @@ impl ServeConfig {
         if self.cluster_listen.is_some() {
             return Err("with --groups, --cluster-listen is a setting of `quorate proxy`".to_owned());
         }
+        if self.parallel_groups {
+            return Err("with --group, --parallel-groups is a setting of `quorate proxy`".to_owned());
+        }
         // Only group 1 has the Sentinel port. The port gets no offset, so that existing clients of Redis
         // Sentinel can keep their port number.
         self.sentinel_listen.take_if(|_| group > 1);

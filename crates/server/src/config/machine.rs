@@ -70,6 +70,7 @@ pub struct MachineSettings {
     pub requires_tls: bool,
     pub plain_clients: bool,
     pub spread_leaders: bool,
+    pub parallel_groups: bool,
     pub stop_delay: Duration,
     pub max_connections: usize,
     pub client_memory_max: Option<u64>,
@@ -121,6 +122,7 @@ impl ServeConfig {
             requires_tls: self.requires_tls(),
             plain_clients: self.plain_clients,
             spread_leaders: self.spread_leaders,
+            parallel_groups: self.parallel_groups,
             stop_delay: self.stop_delay,
             max_connections: self.max_connections,
             client_memory_max: self.client_memory_max,
@@ -183,7 +185,7 @@ impl ServeConfig {
         if self.groups > 1 {
             // These settings belong to the proxy and the supervisor.
             (self.cluster_listen, self.stop_delay, self.announce_stops) = (None, Duration::ZERO, false);
-            self.exit_on_stdin_close = true;
+            (self.parallel_groups, self.exit_on_stdin_close) = (false, true);
         }
         if self.texts.iter().any(|(name, value)| name == "socket-threads" && value == "auto") {
             self.socket_threads = threads::auto_among(assignment.groups_here);

@@ -64,6 +64,8 @@ fn lost_settings(variables: &str, settings: &MachineSettings) -> Vec<String> {
             "QUORATE_PROXY_LISTEN" => unless("listen", Some(&settings.listen)),
             "QUORATE_PROXY_HTTP_LISTEN" => unless("http-listen", settings.http_listen.as_ref()),
             "QUORATE_PROXY_CLUSTER_LISTEN" => unless("cluster-listen", settings.cluster_listen.as_ref()),
+            "QUORATE_PROXY_PARALLEL_GROUPS" => (value != settings.parallel_groups.to_string())
+                .then(|| format!("write parallel-groups = {value}")),
             "QUORATE_PROXY_TLS_CERTS" => Some(
                 "the proxy issues its own certificate. Put further names into tls-names, or set client-certs"
                     .to_owned(),
