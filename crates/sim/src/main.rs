@@ -130,6 +130,9 @@ enum Command {
         /// Print what applications, proxies and servers send each other during the first seed.
         #[arg(long, conflicts_with = "sabotage")]
         trace: bool,
+        /// Give the proxies the setting of the same name.
+        #[arg(long, conflicts_with = "sabotage")]
+        parallel_groups: bool,
     },
     /// Simulates groups that move between machines, with commands that are killed and run at once.
     Machines {
@@ -211,8 +214,12 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             sabotage::command::one(&mut out, &name.unwrap_or_default(), from, seeds)
         }
         Command::Groups { from, sabotage: true, .. } => cli::groups::hunt(&mut out, from),
-        Command::Groups { from, trace: true, .. } => cli::groups::trace(&mut out, from),
-        Command::Groups { from, count, .. } => cli::groups::run(&mut out, from, count),
+        Command::Groups { from, trace: true, parallel_groups, .. } => {
+            cli::groups::trace(&mut out, from, parallel_groups)
+        }
+        Command::Groups { from, count, parallel_groups, .. } => {
+            cli::groups::run(&mut out, from, count, parallel_groups)
+        }
         Command::Machines { from, sabotage: true, .. } => cli::machines::hunt(&mut out, from),
         Command::Machines { from, count, .. } => cli::machines::run(&mut out, from, count),
         Command::Moves { from, sabotage: true, .. } => cli::migrations::hunt(&mut out, from),

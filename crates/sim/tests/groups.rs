@@ -1,15 +1,24 @@
 //! A sharded cluster looks like one server, and the simulator would notice if it did not.
 
-use quorate_sim::groups::{BUGS, hunt, run};
+use quorate_sim::groups::{BUGS, hunt, run, run_parallel};
 
 #[test]
 fn applications_notice_nothing_of_the_groups() {
-    let seeds: Vec<Vec<u64>> = (1..=200)
+    passes(run, 200);
+}
+
+#[test]
+fn parallel_groups_give_up_only_the_order_between_groups() {
+    passes(run_parallel, 100);
+}
+
+fn passes(run: fn(u64) -> Result<Vec<u64>, String>, count: u64) {
+    let seeds: Vec<Vec<u64>> = (1..=count)
         .map(|seed| run(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}")))
         .collect();
     for scenario in 0..seeds[0].len() {
         assert!(
-            seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 2_000,
+            seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 10 * count,
             "scenario {scenario} gets nothing done"
         );
     }

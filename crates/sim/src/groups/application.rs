@@ -1,14 +1,16 @@
 //! Simulates an application with its router, and checks the answers. The application numbers its writes, and
 //! pipelines them.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_client::relay::UNSENT;
+use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
-use quorate_routing::{GroupSet, Output, Router};
+use quorate_routing::{GroupSet, Output, ParallelGroups, Router};
 
 use super::group::{Group, GroupConnection};
+use super::text;
 use crate::world::prng::Prng;
 
 /// A script that writes a second key, which the command does not declare as a key.
@@ -17,6 +19,9 @@ const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('set', ARGV[1], 1
 const COUNTING_SCRIPT: &str = "return redis.call('dbsize')";
 /// Keys with this prefix are written only in transactions.
 pub(super) const OF_TRANSACTIONS: &str = "t";
+/// The number of keys that `MSET` writes. The value of key `m7` is the number of the write, followed by
+/// `.m7`.
+const MSET_KEYS: u64 = 12;
 /// The most commands that may wait for an answer.
 const AHEAD_MAX: usize = 12;
 
@@ -27,6 +32,10 @@ enum Expected {
     User(String),
     /// This write has run.
     Written(u64),
+    /// This `MSET` has written all these keys.
+    Stored(u64, Vec<String>),
+    /// The values of these keys.
+    Values(Vec<String>),
     /// All groups have this change to the users.
     Changed(String),
     Listens(bool),
@@ -51,16 +60,29 @@ pub(super) struct Application {
     /// The last answer says that a `SELECT` or a login was given up, so the router must disconnect the
     /// application.
     pub(super) has_lost_setting: bool,
-    /// The numbers of the application's writes that have run.
-    pub(super) written: BTreeSet<u64>,
+    parallel_groups: ParallelGroups,
+    /// The numbers of the application's writes that have run, each with the number of keys that it has
+    /// written.
+    written: BTreeMap<u64, usize>,
+    /// For each group, the number of the last write that has run there.
+    last_in_group: BTreeMap<usize, u64>,
+    /// The number of the last write that keeps its order even with parallel groups.
+    last_ordered: u64,
     /// Messages that the application must still get.
     pub(super) owed: BTreeSet<Bytes>,
 }
 
 impl Application {
-    pub(super) fn new(groups: u8, serving: GroupSet, is_subscriber: bool) -> Self {
+    pub(super) fn new(
+        groups: u8,
+        serving: GroupSet,
+        is_subscriber: bool,
+        parallel_groups: ParallelGroups,
+    ) -> Self {
+        let mut router = Router::new(groups, serving, "", None);
+        router.set_parallel_groups(parallel_groups);
         Self {
-            router: Router::new(groups, serving, "", None),
+            router,
             out: Output::default(),
             lines: (0..groups).map(|_| GroupConnection::default()).collect(),
             is_subscriber,
@@ -70,7 +92,10 @@ impl Application {
             listens: false,
             stays: false,
             has_lost_setting: false,
-            written: BTreeSet::new(),
+            parallel_groups,
+            written: BTreeMap::new(),
+            last_in_group: BTreeMap::new(),
+            last_ordered: 0,
             owed: BTreeSet::new(),
         }
     }
@@ -87,6 +112,82 @@ impl Application {
     pub(super) fn published(&mut self, message: &Bytes) {
         if self.listens && self.stays {
             self.owed.insert(message.clone());
+        }
+    }
+
+    /// Records that this group has run the write with this number, and checks the order. `is_ordered` is set
+    /// for a transaction and for `PUBLISH`.
+    pub(super) fn has_written(
+        &mut self,
+        (number, keys): (u64, usize),
+        group: usize,
+        is_ordered: bool,
+    ) -> Result<(), String> {
+        let is_ordered = is_ordered || self.parallel_groups == ParallelGroups::Off;
+        let newest = self.written.last_key_value().map_or(0, |(newest, _)| *newest);
+        let before_in_group = self.last_in_group.insert(group, number).unwrap_or(0);
+        if before_in_group >= number || self.last_ordered > number || is_ordered && newest > number {
+            return Err(format!("write {number} runs twice, or after a later one"));
+        }
+        self.last_ordered = if is_ordered { number } else { self.last_ordered };
+        *self.written.entry(number).or_default() += keys;
+        Ok(())
+    }
+
+    /// Sends an `MSET` or an `MGET`.
+    fn use_several_keys(&mut self, prng: &mut Prng, number: u64) {
+        let keys: Vec<String> =
+            (0..prng.between(1, 4)).map(|_| format!("m{}", prng.below(MSET_KEYS))).collect();
+        let (line, expected) = if prng.chance(0.7) {
+            let pairs: Vec<String> = keys.iter().map(|key| format!("{key} {number}.{key}")).collect();
+            (format!("mset {}", pairs.join(" ")), Expected::Stored(number, keys))
+        } else {
+            (format!("mget {}", keys.join(" ")), Expected::Values(keys))
+        };
+        self.say(expected, &line.split(' ').collect::<Vec<_>>());
+    }
+
+    /// Whether the proxy must refuse a command with these keys because of their slots.
+    fn is_cross_slot(&self, keys: &[String], is_write: bool) -> bool {
+        let splits = match self.parallel_groups {
+            ParallelGroups::Off => false,
+            ParallelGroups::BeforeUpgrade => !is_write,
+            ParallelGroups::On => true,
+        };
+        let slot = |key: &String| slot_of(key.as_bytes());
+        !splits && self.database == 0 && keys.iter().any(|key| slot(key) != slot(&keys[0]))
+    }
+
+    /// Whether the answer to an `MSET` is true. `error` is empty if the answer is no error.
+    fn is_stored_as_told(&self, number: u64, keys: &[String], error: &str) -> bool {
+        let (written, is_refused) = (self.written.get(&number).copied(), self.is_cross_slot(keys, true));
+        match error.split(' ').next() {
+            _ if error.contains("CROSSSLOT") => is_refused && written.is_none(),
+            Some("") => !is_refused && written == Some(keys.len()),
+            Some("PARTIAL") => !is_refused && written.is_some(),
+            Some("INDOUBT") => !is_refused,
+            Some(_) | None => written.is_none(),
+        }
+    }
+
+    fn are_values_of(&self, keys: &[String], answer: &Frame) -> bool {
+        let is_of = |(value, key): (&Frame, &String)| {
+            value.as_text().is_none_or(|value| text(value).ends_with(&format!(".{key}")))
+        };
+        let is_refused = self.is_cross_slot(keys, false);
+        if let Frame::Array(values) = answer {
+            return !is_refused && values.len() == keys.len() && values.iter().zip(keys).all(is_of);
+        }
+        matches!(answer, Frame::Error(error) if is_refused || !error.starts_with(b"CROSSSLOT"))
+    }
+
+    /// Checks the message that a group has pushed after its reply to the write with this number.
+    fn is_invalidated(&self, number: u64) -> Result<(), String> {
+        let is_own =
+            |it: &Expected| matches!(it, Expected::Written(own) | Expected::Stored(own, _) if *own == number);
+        match self.expected.iter().any(is_own) {
+            true => Err(format!("a message overtakes the answer to write {number}")),
+            false => Ok(()),
         }
     }
 
@@ -110,7 +211,7 @@ impl Application {
             }
             return;
         }
-        match prng.below(12) {
+        match prng.below(18) {
             _ if self.expected.len() >= AHEAD_MAX => {}
             0 => {
                 let database = prng.below(6).saturating_sub(2) as u8;
@@ -126,6 +227,8 @@ impl Application {
                 self.say(Expected::Status("QUEUED"), &["set", &format!("{OF_TRANSACTIONS}{key}"), &text]);
                 self.say(Expected::Written(number), &["exec"]);
             }
+            7 => self.say(Expected::Written(number), &["publish", "news", &text]),
+            8..=11 => self.use_several_keys(prng, number),
             _ => self.say(Expected::Written(number), &["set", &key, &text]),
         }
     }
@@ -143,12 +246,21 @@ impl Application {
                 Err("a message comes without a subscription".to_owned())
             };
         }
+        if let Frame::Push(parts) = frame
+            && let [_, Frame::Integer(number)] = parts[..]
+        {
+            return self.is_invalidated(number.cast_unsigned());
+        }
         let expected = self.expected.pop_front().ok_or_else(|| format!("{frame:?} answers no command"))?;
         let error = if let Frame::Error(text) = frame { Some(&text[..]) } else { None };
         let have = |change: &String| groups.iter().filter(|group| group.users.contains(change)).count();
         let is_right = match (&expected, error) {
             (_, Some(text)) if text.starts_with(b"WRONGGROUP") => false,
-            (Expected::Written(number), _) => self.written.contains(number) == error.is_none(),
+            (Expected::Written(number), _) => self.written.contains_key(number) == error.is_none(),
+            (Expected::Stored(number, keys), _) => {
+                self.is_stored_as_told(*number, keys, &text(error.unwrap_or_default()))
+            }
+            (Expected::Values(keys), _) => self.are_values_of(keys, frame),
             (Expected::Changed(change), None) => have(change) == groups.len(),
             (Expected::Changed(change), Some(text)) => !text.starts_with(b"CLUSTERDOWN") || have(change) == 0,
             (Expected::Script, _) | (_, Some(_)) => true,
@@ -168,6 +280,8 @@ impl Application {
             Expected::User(user) => self.user = user,
             Expected::Listens(listens) => self.listens = listens,
             Expected::Written(_)
+            | Expected::Stored(..)
+            | Expected::Values(_)
             | Expected::Changed(_)
             | Expected::Status(_)
             | Expected::Script

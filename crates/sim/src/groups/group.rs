@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_frontend::{Page, Part};
 use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
+use quorate_keyspace::slots::LEVEL_OF_SPLIT_COMMANDS;
 use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction, commands};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Protocol;
@@ -17,6 +18,8 @@ const QUEUED: &str = "+QUEUED\r\n";
 pub(super) struct Group {
     pub(super) keyspace: Keyspace,
     pub(super) is_up: bool,
+    /// The format level of the group lets `MSET` use several slots.
+    accepts_slots: bool,
     /// The numbers of the changes to users that this group has made.
     pub(super) users: BTreeSet<String>,
 }
@@ -63,14 +66,14 @@ impl GroupConnection {
 }
 
 impl Group {
-    pub(super) fn new(placement: Placement) -> Self {
+    pub(super) fn new(placement: Placement, accepts_slots: bool) -> Self {
         let mut keyspace = Keyspace::new(1);
         keyspace.set_placement(placement);
-        Self { keyspace, is_up: true, users: BTreeSet::new() }
+        Self { keyspace, is_up: true, accepts_slots, users: BTreeSet::new() }
     }
 
-    /// Runs a command. Returns the answer, and the calls that have run. If `refuses` is set, `AUTH`, `SELECT`
-    /// and `MULTI` get an error.
+    /// Runs a command. Returns the answer, and the calls that have run. If `refuses` is set, `AUTH`,
+    /// `SELECT`, `MULTI` and `MSET` get an error.
     pub(super) fn run(
         &mut self,
         line: &mut GroupConnection,
@@ -79,11 +82,11 @@ impl Group {
     ) -> (Bytes, Vec<Call>) {
         let answer = |text: &'static str| (text.into(), Vec::new());
         match words[0].as_str() {
-            "auth" | "select" | "multi" if refuses => return answer("-NOPERM not now\r\n"),
+            "auth" | "select" | "multi" | "mset" if refuses => return answer("-NOPERM not now\r\n"),
             "auth" => line.user.clone_from(&words[1]),
             "select" => line.database = words[1].parse().expect("a number"),
             "acl" => drop(self.users.insert(words[2].clone())),
-            "script" => {}
+            "script" | "ping" => {}
             "multi" => line.transaction = Some(Vec::new()),
             "exec" | "discard" if line.transaction.is_none() => return answer("-ERR without MULTI\r\n"),
             "discard" => line.transaction = None,
@@ -111,7 +114,10 @@ impl Group {
         if is_on("declared-keys-only") && command.runs_script() {
             self.keyspace.set_placement(Placement::ALONE);
         }
-        let level = LEVEL_OF_SCRIPT_SCOPES - u16::from(is_on("script-counts-one-group"));
+        let level = match command.calls().first().map(|call| call.spec.name) {
+            Some("mset") => LEVEL_OF_SPLIT_COMMANDS - u16::from(!self.accepts_slots),
+            _ => LEVEL_OF_SCRIPT_SCOPES - u16::from(is_on("script-counts-one-group")),
+        };
         let reply = self.keyspace.write(command, &Context::new(LIMITS, 0, 0).at_level(level));
         self.keyspace.set_placement(placement);
         let calls = if matches!(reply, Reply::Error(_)) { Vec::new() } else { command.calls().to_vec() };

@@ -11,6 +11,8 @@
 //!
 //! Only `outages` has real groups. In the other scenarios, a group is one server that never loses data, so
 //! these scenarios try many more orders of events in the same time.
+//!
+//! [`run_parallel`] runs the first three scenarios with proxies that have the setting `--parallel-groups`.
 
 mod application;
 mod group;
@@ -20,20 +22,25 @@ mod packages;
 mod restores;
 mod scenario;
 
+use std::panic::catch_unwind;
+
 use bytes::BytesMut;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 
+use crate::invariants::Violation;
 use crate::sabotage::SEEDS;
 
 /// A scenario is a function that simulates one seed. It returns the number of writes that have run, or the
 /// violated property.
 type Scenario = fn(u64) -> Result<u64, String>;
 
-const ROUTING: Scenario = |seed| scenario::Scenario::new(seed).run();
+const ROUTING: Scenario = |seed| scenario::Scenario::new(seed, false).run();
+const PARALLEL_ROUTING: Scenario = |seed| scenario::Scenario::new(seed, true).run();
 const SCENARIOS: [Scenario; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
+const PARALLEL_SCENARIOS: [Scenario; 3] = [outages::run_parallel, PARALLEL_ROUTING, packages::run_parallel];
 
 /// The deliberate bugs that these runs must find, what they cause, and the scenario that finds them.
-pub const BUGS: [(&str, &str, Scenario); 41] = [
+pub const BUGS: [(&str, &str, Scenario); 56] = [
     ("subscription-kinds-mixed", "SUBSCRIBE and SUNSUBSCRIBE hang the connection", outages::run),
     ("silence-is-no-failure", "a time limit never ends while servers are frozen", outages::run),
     ("proxy-waits-for-frozen-servers", "--wait never ends while servers are frozen", outages::run),
@@ -68,6 +75,25 @@ pub const BUGS: [(&str, &str, Scenario); 41] = [
     ("returned-group-unheard", "a subscriber misses the messages of a group that was down", ROUTING),
     ("first-change-counts", "a revoked user still writes in another group", ROUTING),
     ("change-without-a-group", "a revoked user still writes in a group that was down", ROUTING),
+    ("slots-left-to-the-group", "MSET works or fails depending on the number of groups", ROUTING),
+    ("publish-overtakes", "a message is published before the write that it announces", PARALLEL_ROUTING),
+    ("transaction-overtaken", "a write runs before the transaction that was sent first", PARALLEL_ROUTING),
+    ("answers-as-they-come", "a command gets the answer of another command", PARALLEL_ROUTING),
+    ("invalidation-overtakes", "a client caches an old value for good", PARALLEL_ROUTING),
+    ("part-without-settings", "a part of MSET runs as another user", PARALLEL_ROUTING),
+    ("partial-called-refused", "an MSET that has run in one group is reported as refused", PARALLEL_ROUTING),
+    ("first-error-counts", "an MSET that may have run is reported as refused", PARALLEL_ROUTING),
+    ("split-before-upgrade", "during an upgrade, healthy groups run half of an MSET", PARALLEL_ROUTING),
+    ("answers-after-a-gap", "a write that has not run gets the next answer", packages::run_parallel),
+    (
+        "parallel-unannounced",
+        "the writes of an older client library run out of order",
+        packages::run_parallel,
+    ),
+    ("retry-not-split", "a DEL that has run gets CROSSSLOT from another proxy", packages::run_parallel),
+    ("overtaking-untold", "a write runs in one group, and again in the next session", packages::run_parallel),
+    ("overtaken-resent", "a write runs in one group, and again in the next session", packages::run_parallel),
+    ("split-command-probed", "a DEL gets the count of only one group", packages::run_parallel),
     ("any-cluster-accepted", "writes go to a group and to its restored copy", restores::run),
     ("first-claim-counts", "two proxies write to different copies of a group", restores::run),
     ("one-position", "an import that is started again skips changes", import::run),
@@ -86,12 +112,28 @@ pub const BUGS: [(&str, &str, Scenario); 41] = [
 /// # Errors
 /// The violated property.
 pub fn run(seed: u64) -> Result<Vec<u64>, String> {
-    SCENARIOS.iter().map(|scenario| scenario(seed)).collect()
+    run_all(&SCENARIOS, seed)
+}
+
+/// A panic counts as a violation, so that it is reported with its seed.
+fn run_all(scenarios: &[Scenario], seed: u64) -> Result<Vec<u64>, String> {
+    let run = |scenario: &Scenario| {
+        catch_unwind(|| scenario(seed)).unwrap_or_else(|panic| Err(Violation::of_panic(&*panic).to_string()))
+    };
+    scenarios.iter().map(run).collect()
+}
+
+/// Like [`run`], but the proxies have the setting `--parallel-groups`.
+///
+/// # Errors
+/// The violated property.
+pub fn run_parallel(seed: u64) -> Result<Vec<u64>, String> {
+    run_all(&PARALLEL_SCENARIOS, seed)
 }
 
 /// The trace of the scenario `outages` for this seed: what its processes send each other.
-pub fn trace(seed: u64) -> String {
-    outages::trace(seed)
+pub fn trace(seed: u64, is_parallel: bool) -> String {
+    outages::trace(seed, is_parallel)
 }
 
 /// Tries seeds until a seed fails with the deliberate bug and passes without it.

@@ -52,6 +52,8 @@ struct Settings {
     wait: Micros,
     /// `retry_for` of the client libraries.
     retry_for: Micros,
+    /// `--parallel-groups` of the proxies.
+    is_parallel: bool,
 }
 
 impl Settings {
@@ -74,25 +76,30 @@ struct Scenario {
 }
 
 pub(super) fn run(seed: u64) -> Result<u64, String> {
-    Scenario::new(seed, false).run()
+    Scenario::new(seed, false, false).run()
+}
+
+pub(super) fn run_parallel(seed: u64) -> Result<u64, String> {
+    Scenario::new(seed, true, false).run()
 }
 
 /// Everything that the processes send each other during this seed, except health checks and messages between
 /// servers.
-pub(super) fn trace(seed: u64) -> String {
-    let mut scenario = Scenario::new(seed, true);
+pub(super) fn trace(seed: u64, is_parallel: bool) -> String {
+    let mut scenario = Scenario::new(seed, is_parallel, true);
     // Only the trace matters here. To learn whether the seed fails, the caller runs it without a trace.
     let _ = scenario.run();
     scenario.network.trace.unwrap_or_default()
 }
 
 impl Scenario {
-    fn new(seed: u64, is_traced: bool) -> Self {
+    fn new(seed: u64, is_parallel: bool, is_traced: bool) -> Self {
         let mut prng = Prng::new(seed);
         let settings = Settings {
-            groups: [1, 1, 2, 2, 3][prng.below(5) as usize],
+            groups: if is_parallel { [2, 2, 2, 3, 3] } else { [1, 1, 2, 2, 3] }[prng.below(5) as usize],
             wait: prng.between(4, 12) * SECOND,
             retry_for: prng.between(5, 10) * SECOND,
+            is_parallel,
         };
         let placements = (1..=settings.groups).filter_map(|group| Placement::new(group, settings.groups));
         let servers = placements.flat_map(|placement| [placement; GROUP_SIZE]).enumerate();

@@ -3,6 +3,9 @@
 //!
 //! Checks that each write runs once, in order and after the login, and that the application gets an error
 //! only if a group was down or has lost the session. A write that was reported as not sent never runs.
+//!
+//! With parallel groups, only the writes of one group keep their order. Some proxies lack the setting, and
+//! some applications have a client library that does not know it.
 
 mod line;
 
@@ -12,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{self, Answer, Relay, UNSENT};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
-use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, ToGroups};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, ToGroups};
 
 use super::commands_in;
 use crate::world::prng::Prng;
@@ -29,6 +32,18 @@ const KEYS: [&str; 2] = ["b", "a"];
 const AHEAD_MAX: usize = 6;
 /// Each connection begins with this command.
 const LOGIN: Bytes = Bytes::from_static(b"*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n");
+/// The end of the id of a session in which a proxy offers parallel groups.
+const OFFER: &str = ",parallel";
+
+/// What the client library knows of parallel groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Library {
+    /// No proxy has the setting.
+    WithoutSetting,
+    /// The library is from version 0.2. It is modelled by hiding the offer from the relay.
+    Released,
+    Parallel,
+}
 
 /// A connection to a proxy.
 struct Connection {
@@ -49,8 +64,12 @@ struct Application {
     usual: usize,
     /// The writes in transactions that watch a key.
     watching: BTreeSet<u64>,
-    /// The writes that have run. `refused` has the writes that the application was told will never run.
-    written: BTreeSet<u64>,
+    library: Library,
+    /// The writes that have a part for each group.
+    split: BTreeSet<u64>,
+    /// The writes that have run in each group. `refused` has the writes that the application was told will
+    /// never run.
+    written: [BTreeSet<u64>; 2],
     refused: BTreeSet<u64>,
 }
 
@@ -72,10 +91,22 @@ struct Scenario {
     gives_up: bool,
     /// Groups refuse the login for a while, and the application changes between the groups all the time.
     changes_passwords: bool,
+    /// The relay knows that the proxies crash, so it stops a command during which two proxies have crashed.
+    /// No key is watched then, because a transaction behind a stopped `WATCH` would run.
+    sees_crashes: bool,
 }
 
 pub(super) fn run(seed: u64) -> Result<u64, String> {
+    run_with(Prng::new(seed), Library::WithoutSetting)
+}
+
+pub(super) fn run_parallel(seed: u64) -> Result<u64, String> {
     let mut prng = Prng::new(seed);
+    let library = if prng.chance(0.2) { Library::Released } else { Library::Parallel };
+    run_with(prng, library)
+}
+
+fn run_with(mut prng: Prng, library: Library) -> Result<u64, String> {
     let application = Application {
         relay: Relay::new(prng.between(3, 100)),
         out: relay::Output::default(),
@@ -83,12 +114,15 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         expected: VecDeque::new(),
         usual: 0,
         watching: BTreeSet::new(),
-        written: BTreeSet::new(),
+        library,
+        split: BTreeSet::new(),
+        written: Default::default(),
         refused: BTreeSet::new(),
     };
     let (is_rough, groups) = (prng.chance(0.5), [(); 2].map(|()| Group::new(BEGIN_MS)));
     let gives_up = is_rough && prng.chance(0.5);
     let changes_passwords = gives_up && prng.chance(0.5);
+    let sees_crashes = library == Library::Parallel && !is_rough && prng.chance(0.5);
     let mut scenario = Scenario {
         prng,
         now_ms: BEGIN_MS,
@@ -100,6 +134,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         is_rough,
         gives_up,
         changes_passwords,
+        sees_crashes,
     };
     while scenario.events < FAULTY_EVENTS || !scenario.application.expected.is_empty() {
         if scenario.events > LAST_EVENTS_MAX {
@@ -107,7 +142,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         }
         scenario.step()?;
     }
-    Ok(scenario.application.written.len() as u64)
+    Ok(scenario.application.written.iter().flatten().count() as u64)
 }
 
 impl Scenario {
@@ -132,14 +167,14 @@ impl Scenario {
                 if self.changes_passwords {
                     self.application.usual = group;
                 }
-                self.application.act(&mut self.prng, self.events, !self.gives_up);
+                self.application.act(&mut self.prng, self.events, !self.gives_up && !self.sees_crashes);
             }
             180..220 if !self.orphans.is_empty() => {
                 let at = self.prng.below(self.orphans.len() as u64) as usize;
                 let (group, line) = &mut self.orphans[at];
-                let ran = self.groups[*group].run_next(line, self.now_ms);
+                let (group, ran) = (*group, self.groups[*group].run_next(line, self.now_ms));
                 self.orphans.retain(|(_, line)| !line.commands.is_empty());
-                self.application.has_run(ran)?;
+                self.application.has_run(group, ran)?;
             }
             220..280 if self.gives_up && !self.groups[group].is_up => {
                 self.application.connection.iter_mut().for_each(|it| it.lines[group].give_up());
@@ -161,9 +196,7 @@ impl Scenario {
             _ if self.changes_passwords => (0..16).try_for_each(|step| self.pass_on(step % 2))?,
             _ => self.pass_on(group)?,
         }
-        self.application.hear().or_else(|error| {
-            if self.is_rough && error.starts_with("SESSIONEXPIRED") { Ok(()) } else { Err(error) }
-        })
+        self.application.hear(self.is_rough, self.sees_crashes)
     }
 
     fn disconnect(&mut self) {
@@ -171,7 +204,7 @@ impl Scenario {
         let Some(Connection { lines, .. }) = connection.take() else { return };
         self.orphans.extend(lines.into_iter().enumerate().filter(|(_, line)| !line.commands.is_empty()));
         out.server.clear();
-        relay.lost(false, out);
+        if self.sees_crashes { relay.crashed(true, out) } else { relay.lost(false, out) }
     }
 
     /// Crashes a server of this group. The proxy's relay hides the crash from the router. But if the client
@@ -186,9 +219,12 @@ impl Scenario {
 
     /// Passes one command or answer to its next stage.
     fn pass_on(&mut self, group: usize) -> Result<(), String> {
-        let Application { relay, out, connection, .. } = &mut self.application;
+        let Application { relay, out, connection, library, .. } = &mut self.application;
         if relay.needs_connection() {
-            let (router, lines) = (Router::new(2, self.serving, "", None), Default::default());
+            let (mut router, lines) = (Router::new(2, self.serving, "", None), Default::default());
+            if *library != Library::WithoutSetting && self.prng.chance(0.8) {
+                router.set_parallel_groups(ParallelGroups::On);
+            }
             *connection = Some(Connection {
                 router,
                 out: Output::default(),
@@ -201,7 +237,7 @@ impl Scenario {
         let Some(Connection { router, out: routed, commands, lines, extended_ms }) = connection else {
             return Ok(());
         };
-        commands.extend(commands_in(&mut out.server));
+        commands.extend(commands_in(&mut out.server).into_iter().map(|words| as_sent(words, *library)));
         let (mut ran, mut leaves) = (None, false);
         match self.prng.below(8) {
             0 if self.now_ms >= *extended_ms + EXTEND_EVERY_MS => {
@@ -226,7 +262,7 @@ impl Scenario {
                     && let Some(frame) =
                         decoder.decode(&mut routed.client).map_err(|error| error.to_string())?
                 {
-                    leaves = relay.received(as_read(frame), out).is_err();
+                    leaves = relay.received(as_read(frame, *library), out).is_err();
                 }
                 leaves |= router.is_over();
             }
@@ -242,12 +278,24 @@ impl Scenario {
         if leaves {
             self.disconnect();
         }
-        self.application.has_run(ran)
+        self.application.has_run(group, ran)
     }
 }
 
-/// The reply as the relay reads it. Only a deliberate bug changes it.
-fn as_read(frame: Frame) -> Frame {
+/// The command as the proxy reads it. A released library sends the whole id of its session, but no
+/// announcement.
+fn as_sent(mut words: Vec<String>, library: Library) -> Vec<String> {
+    if library == Library::Released && words[0] == "session" && words[1] == "use" {
+        words[2] += OFFER;
+    }
+    words
+}
+
+/// The reply as the relay reads it.
+fn as_read(frame: Frame, library: Library) -> Frame {
+    if let (Frame::Bulk(id), Library::Released) = (&frame, library) {
+        return Frame::Bulk(id.slice_ref(id.strip_suffix(OFFER.as_bytes()).unwrap_or(id)));
+    }
     let is_unsent = matches!(&frame, Frame::Error(text) if text.starts_with(UNSENT.as_bytes()));
     if is_unsent && is_on("unsent-is-an-answer") {
         Frame::Error(format!("ERR {UNSENT}").into())
@@ -270,7 +318,7 @@ impl Application {
             return;
         }
         // For longer than the TTL of a session, the application uses only one group.
-        let is_calm = number % 2_500 < 1_900;
+        let is_calm = number % 2_500 < 1_900 && self.library == Library::WithoutSetting;
         self.usual = if is_calm { self.usual } else { prng.below(2) as usize };
         let (key, text) = (KEYS[self.usual], number.to_string());
         match prng.below(10) {
@@ -284,14 +332,21 @@ impl Application {
                 self.say(None, &["rpush", key, &text]);
                 self.say(Some(number), &["exec"]);
             }
+            3 | 4 if self.library != Library::WithoutSetting => {
+                self.split.insert(number);
+                let [first, second] = KEYS.map(|key| format!("{{{key}}}{number}"));
+                self.say(Some(number), &["del", &first, &second]);
+            }
             _ => self.say(Some(number), &["rpush", key, &text]),
         }
     }
 
-    fn has_run(&mut self, ran: Option<Ran>) -> Result<(), String> {
+    fn has_run(&mut self, group: usize, ran: Option<Ran>) -> Result<(), String> {
         let Some(Ran { number, was_watched, has_login }) = ran else { return Ok(()) };
-        match self.written.last() {
-            _ if self.written.contains(&number) => Err(format!("write {number} runs twice")),
+        let ordered =
+            if self.library == Library::Parallel { &self.written[group..=group] } else { &self.written };
+        match ordered.iter().filter_map(BTreeSet::last).max() {
+            _ if self.written[group].contains(&number) => Err(format!("write {number} runs twice")),
             _ if self.refused.contains(&number) => {
                 Err(format!("write {number} runs although it was refused"))
             }
@@ -303,39 +358,51 @@ impl Application {
                 Err(format!("write {number} runs after a later one"))
             }
             Some(_) | None => {
-                self.written.insert(number);
+                self.written[group].insert(number);
                 Ok(())
             }
         }
     }
 
-    /// Checks the application's answers. Also returns `Err` if an answer is `SESSIONEXPIRED`.
-    fn hear(&mut self) -> Result<(), String> {
-        let is_unexecuted =
-            |text: &[u8]| [UNSENT, "WRONGPASS"].iter().any(|it| super::text(text).contains(it));
-        let mut result = Ok(());
-        for answer in self.out.client.drain(..) {
-            match (self.expected.pop_front().ok_or("an answer without a command")?, answer) {
-                (_, Answer::Reply(Frame::Error(text))) if text.starts_with(b"SESSIONEXPIRED") => {
-                    result = Err(super::text(&text));
+    /// Checks the application's answers. `is_rough` allows errors about a lost session, and `sees_crashes`
+    /// allows commands that are stopped.
+    fn hear(&mut self, is_rough: bool, sees_crashes: bool) -> Result<(), String> {
+        for answer in std::mem::take(&mut self.out.client) {
+            let number = self.expected.pop_front().ok_or("an answer without a command")?;
+            let is_in = |writes: &BTreeSet<u64>| number.is_some_and(|number| writes.contains(&number));
+            let (runs, is_split) = (self.written.iter().filter(|it| is_in(it)).count(), is_in(&self.split));
+            let error = match &answer {
+                Answer::Reply(Frame::Error(text)) | Answer::Refused(text) => super::text(text),
+                Answer::Reply(_) | Answer::Status(_) | Answer::Forget | Answer::Unknown | Answer::Unsent => {
+                    String::new()
                 }
-                (Some(number), Answer::Reply(Frame::Integer(_) | Frame::Array(_)))
-                    if self.written.contains(&number) => {}
-                (Some(number), Answer::Reply(Frame::Null))
-                    if self.watching.contains(&number) && !self.written.contains(&number) =>
-                {
-                    self.refused.insert(number);
+            };
+            let is_stopped =
+                sees_crashes && (error.starts_with("ERR not executed") || error.starts_with("EXECABORT"));
+            let is_unexecuted = [UNSENT, "WRONGPASS"].iter().any(|it| error.contains(it))
+                || is_split && error.starts_with("CROSSSLOT")
+                || is_stopped;
+            match answer {
+                _ if is_rough && error.starts_with("SESSIONEXPIRED") => {}
+                _ if is_rough && is_split && runs > 0 && error.starts_with("PARTIAL") => {}
+                _ if sees_crashes && is_split && error.starts_with("INDOUBT") => {}
+                Answer::Reply(Frame::Integer(2)) if is_split && runs == 2 => {}
+                Answer::Reply(Frame::Integer(_) | Frame::Array(_)) if !is_split && runs == 1 => {}
+                Answer::Reply(Frame::Null) if is_in(&self.watching) && runs == 0 => {
+                    self.refused.extend(number)
                 }
-                (number, Answer::Reply(Frame::Error(text)) | Answer::Refused(text))
-                    if is_unexecuted(&text)
-                        && !number.is_some_and(|number| self.written.contains(&number)) =>
-                {
-                    self.refused.extend(number);
+                _ if is_unexecuted && runs == 0 => self.refused.extend(number),
+                Answer::Reply(Frame::Simple(_)) | Answer::Status(_) if number.is_none() => {}
+                Answer::Reply(_)
+                | Answer::Status(_)
+                | Answer::Refused(_)
+                | Answer::Forget
+                | Answer::Unknown
+                | Answer::Unsent => {
+                    return Err(format!("{number:?} is answered with {answer:?}"));
                 }
-                (None, Answer::Reply(Frame::Simple(_))) => {}
-                (expected, answer) => return Err(format!("{expected:?} is answered with {answer:?}")),
             }
         }
-        result
+        Ok(())
     }
 }

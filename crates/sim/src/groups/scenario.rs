@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_keyspace::{Call, DATABASES, Home, Placement};
 use quorate_resp::{ReplyDecoder, ReplyLimits};
-use quorate_routing::{GroupSet, ToGroups};
+use quorate_routing::{GroupSet, ParallelGroups, ToGroups};
 
 use super::application::{Application, OF_TRANSACTIONS};
 use super::group::{Group, GroupConnection};
@@ -24,19 +24,36 @@ pub(super) struct Scenario {
     serving: [GroupSet; PROXIES],
     /// The applications alternate between the proxies.
     applications: Vec<Application>,
+    parallel_groups: ParallelGroups,
     events: u64,
     writes: u64,
 }
 
 impl Scenario {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, is_parallel: bool) -> Self {
         let mut prng = Prng::new(seed);
         let count = prng.between(2, 4) as u8;
-        let groups = (1..=count).filter_map(|group| Placement::new(group, count)).map(Group::new).collect();
+        let accepts_slots = prng.chance(0.8);
+        let parallel_groups = match (is_parallel, accepts_slots) {
+            (false, _) => ParallelGroups::Off,
+            (true, false) => ParallelGroups::BeforeUpgrade,
+            (true, true) => ParallelGroups::On,
+        };
+        let placements = (1..=count).filter_map(|group| Placement::new(group, count));
+        let groups = placements.map(|placement| Group::new(placement, accepts_slots)).collect();
         let serving = (1..=count).collect();
-        let applications =
-            (0..APPLICATIONS).map(|at| Application::new(count, serving, at < PROXIES)).collect();
-        Self { prng, groups, serving: [serving; PROXIES], applications, events: 0, writes: 0 }
+        let applications = (0..APPLICATIONS)
+            .map(|at| Application::new(count, serving, at < PROXIES, parallel_groups))
+            .collect();
+        Self {
+            prng,
+            groups,
+            serving: [serving; PROXIES],
+            applications,
+            parallel_groups,
+            events: 0,
+            writes: 0,
+        }
     }
 
     pub(super) fn run(mut self) -> Result<u64, String> {
@@ -122,7 +139,13 @@ impl Scenario {
             None if !is_up => (line.give_up(&words[0]), Vec::new()),
             None => self.groups[group].run(line, &words, is_faulty && self.prng.chance(0.05)),
         };
-        line.replies.push_back(Some(reply));
+        // The relay gives up a command that has run, because the reply does not arrive.
+        let is_in_doubt = words[0] == "mset" && is_faulty && self.prng.chance(0.05);
+        line.replies.push_back(Some(if is_in_doubt { "-INDOUBT no answer\r\n".into() } else { reply }));
+        if ["set", "mset"].contains(&&*words[0]) && !calls.is_empty() && self.prng.chance(0.2) {
+            let number = number_in(words[2].as_bytes());
+            line.replies.push_back(Some(format!(">2\r\n$10\r\ninvalidate\r\n:{number}\r\n").into()));
+        }
         calls.iter().try_for_each(|call| self.has_run(at, group, call, words[0] == "exec"))
     }
 
@@ -139,16 +162,16 @@ impl Scenario {
             return Err(format!("{call:?} runs in database {} for user '{}'", line.database, line.user));
         }
         if call.spec.name == "publish" {
-            self.publish(group, &Bytes::copy_from_slice(arguments[1]));
-        } else if call.spec.name == "set" {
-            let number = text(arguments[1]).parse().expect("a number");
-            if application.written.last().is_some_and(|last| *last >= number) {
-                return Err(format!("write {number} runs after a later one"));
+            if !is_in_transaction {
+                application.has_written((number_in(arguments[1]), 0), group, true)?;
             }
+            self.publish(group, &Bytes::copy_from_slice(arguments[1]));
+        } else if ["set", "mset"].contains(&call.spec.name) {
+            let number = number_in(arguments[1]);
+            application.has_written((number, arguments.len() / 2), group, is_in_transaction)?;
             if arguments[0].starts_with(OF_TRANSACTIONS.as_bytes()) != is_in_transaction {
                 return Err(format!("write {number} runs outside of its transaction, or inside another one"));
             }
-            application.written.insert(number);
             self.writes += 1;
         }
         Ok(())
@@ -188,11 +211,20 @@ impl Scenario {
             if !is_subscriber && !application.has_lost_setting {
                 return Err("a client without subscriptions is disconnected".to_owned());
             }
-            *application =
-                Application::new(self.groups.len() as u8, self.serving[at % PROXIES], is_subscriber);
+            *application = Application::new(
+                self.groups.len() as u8,
+                self.serving[at % PROXIES],
+                is_subscriber,
+                self.parallel_groups,
+            );
         } else if application.has_lost_setting {
             return Err("a client stays connected although its setting was given up".to_owned());
         }
         Ok(())
     }
+}
+
+/// The number of the write that has this value.
+fn number_in(value: &[u8]) -> u64 {
+    text(value).split('.').next().and_then(|number| number.parse().ok()).expect("a number")
 }

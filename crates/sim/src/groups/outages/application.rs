@@ -76,7 +76,7 @@ impl Application {
         };
         Self {
             own: Process::Application(place),
-            workload: Workload::new(place, settings.groups, retry_for.is_some(), prng),
+            workload: Workload::new(place, settings, retry_for.is_some(), prng),
             peers,
             retry_for,
             time_limit,

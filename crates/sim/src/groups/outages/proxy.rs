@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
-use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, SharedScripts, ToGroups};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, SharedScripts, ToGroups};
 
 use super::Settings;
 use super::dispatch::SESSION_FACTOR;
@@ -57,7 +57,14 @@ impl Proxy {
         let has_changed = std::mem::replace(&mut self.serving, serving) != serving;
         for socket in network.accept(self.own) {
             let mut client = Client::new(socket, self.settings.groups, serving, network.now());
-            client.router.iter_mut().for_each(|router| router.share_scripts(self.scripts.clone()));
+            if let Some(router) = &mut client.router {
+                router.share_scripts(self.scripts.clone());
+                router.set_parallel_groups(if self.settings.is_parallel {
+                    ParallelGroups::On
+                } else {
+                    ParallelGroups::Off
+                });
+            }
             self.clients.push(client);
         }
         self.clients.retain_mut(|client| {

@@ -8,6 +8,7 @@ use quorate_keyspace::Home;
 use quorate_resp::Frame;
 use quorate_routing::GroupSet;
 
+use super::Settings;
 use crate::groups::text;
 use crate::world::prng::Prng;
 use crate::world::schedule::{Micros, SECOND};
@@ -44,6 +45,10 @@ pub(super) enum Expected {
     KnownScript,
     /// The write with this number names a closed session, so it must be refused.
     Expired(u64),
+    /// An `MSET` with new keys in all groups.
+    Stored,
+    /// The `DEL` of those keys, with their number.
+    Removed(usize),
 }
 
 /// What the application knows about a write.
@@ -79,16 +84,31 @@ pub(super) struct Workload {
     has_package: bool,
     /// Most commands of the application are blocking commands.
     is_worker: bool,
+    /// The proxies split commands.
+    is_parallel: bool,
+    /// The last `MSET` was confirmed.
+    has_stored: bool,
 }
 
 impl Workload {
-    pub(super) fn new(application: usize, groups: u8, has_package: bool, prng: &mut Prng) -> Self {
+    pub(super) fn new(application: usize, settings: Settings, has_package: bool, prng: &mut Prng) -> Self {
+        let Settings { groups, is_parallel, .. } = settings;
         let (database, is_worker) = (prng.chance(0.25).into(), prng.chance(0.2));
         let keys = (0..40).map(|at| format!("list{application}.{at}"));
         let by_group: BTreeMap<u8, String> =
             keys.map(|key| (Home::of(database, key.as_bytes()).group(groups), key)).collect();
         let lists = by_group.into_iter().map(|(group, key)| (key, group)).collect();
-        Self { database, groups, lists, writes: Vec::new(), sequel: None, has_package, is_worker }
+        Self {
+            database,
+            groups,
+            lists,
+            writes: Vec::new(),
+            sequel: None,
+            has_package,
+            is_worker,
+            is_parallel,
+            has_stored: false,
+        }
     }
 
     /// Whether the next commands depend on earlier commands.
@@ -147,8 +167,25 @@ impl Workload {
             }
             // Like `FLUSHALL`, this is a write to all groups, but it leaves the lists intact.
             13 => vec![self.request_for_all("FUNCTION FLUSH", Expected::Status("OK"))],
+            14..18 if self.is_parallel => self.store_and_remove(prng),
+            18..21 if self.is_parallel => {
+                (0..12).map(|_| self.write(any_list(prng, self.lists.len()), "", Expected::Written)).collect()
+            }
             _ => vec![self.write(list, "", Expected::Written)],
         }
+    }
+
+    /// Two commands that are split. If a part of the `DEL` ran twice, or before the `MSET`, its count would
+    /// be too low.
+    fn store_and_remove(&mut self, prng: &mut Prng) -> Vec<Request> {
+        let suffix = prng.draw();
+        let own = self.lists.iter().map(|(list, _)| format!("{{{list}}}.{suffix}"));
+        let keys: Vec<String> = own.chain([format!("other.{suffix}")]).collect();
+        self.has_stored = false;
+        vec![
+            self.request_for_all(&format!("MSET {} 1", keys.join(" 1 ")), Expected::Stored),
+            self.request_for_all(&format!("DEL {}", keys.join(" ")), Expected::Removed(keys.len())),
+        ]
     }
 
     fn request(&self, list: usize, command: String, expected: Expected) -> Request {
@@ -244,6 +281,9 @@ impl Workload {
             (Expected::ScriptName, Frame::Bulk(name)) => self.sequel = Some(Sequel::Script(text(name))),
             (Expected::KnownScript, _) if self.has_package && error.starts_with("NOSCRIPT") => {
                 return Ok(false);
+            }
+            (Expected::Stored, Frame::Simple(_)) => self.has_stored = true,
+            (Expected::Removed(keys), Frame::Integer(count)) if !self.has_stored || *count == keys as i64 => {
             }
             (Expected::Status(status), _) if *answer == Frame::simple(status) => {}
             (Expected::Length(least), Frame::Integer(length)) if *length >= least as i64 => {}

@@ -12,6 +12,7 @@ use quorate_replica::machine::entry::LoggedWrite;
 use crate::migrations::cluster::{Cluster, push};
 
 const OK: &str = "+OK\r\n";
+const ONE: &str = ":1\r\n";
 
 pub(super) struct Group {
     cluster: Cluster,
@@ -120,6 +121,15 @@ impl Group {
                 written = Some(number(value));
                 reply = self.write(line, written.map(|value| Command::Single(push(value))), now_ms);
             }
+            // The group's part of a split command. The key is a tag, followed by the number of the write.
+            ["del", key] => {
+                written = key.split_once('}').map(|(_, value)| number(value));
+                reply = self.write(line, written.map(|value| Command::Single(push(value))), now_ms);
+                reply = if reply.starts_with(':') { ONE.to_owned() } else { reply };
+            }
+            ["once", id, seq, _, ref wrapped @ ..] => {
+                reply = self.probe((self.sessions[number(id) as usize], Seq(number(seq))), wrapped, now_ms);
+            }
             ["exec"] => {
                 written = line.transaction.take().and_then(|queued| queued.first().copied());
                 let transaction =
@@ -130,7 +140,7 @@ impl Group {
                 (line.watches, line.has_lost_watch) = (false, false);
             }
             ["unwatch"] => (line.watches, line.has_lost_watch) = (false, false),
-            ["ping" | "dbsize"] => {}
+            ["ping" | "dbsize"] | ["exists", _] => {}
             _ => reply = format!("-ERR {words:?}\r\n"),
         }
         line.numbering.iter_mut().for_each(|(_, _, next)| *next += 1);
@@ -140,6 +150,22 @@ impl Group {
             was_watched,
             has_login: line.has_login,
         })
+    }
+
+    /// Runs the `EXISTS` or `DISCARD` with which a relay finds out whether a command has run.
+    fn probe(&mut self, (session, seq): (SessionKey, Seq), wrapped: &[&str], now_ms: u64) -> String {
+        let (acknowledged, is_counted) = (Seq(0), false);
+        let words: Vec<&[u8]> = wrapped.iter().map(|word| word.as_bytes()).collect();
+        let write = match Command::of(&words) {
+            Ok(command) => LoggedWrite::Once { session, seq, acknowledged, is_counted, command },
+            Err(_) => LoggedWrite::DiscardOnce { session, seq, acknowledged, is_counted },
+        };
+        match self.cluster.write(now_ms, &write) {
+            Reply::Data(Data::Integer(0)) => ":0\r\n".to_owned(),
+            Reply::Data(Data::Integer(_) | Data::Array(_)) => ONE.to_owned(),
+            Reply::Error(error) => format!("-{error}\r\n"),
+            Reply::Data(_) | Reply::Session(_) | Reply::Members(_) => OK.to_owned(),
+        }
     }
 
     /// Runs a command under its sequence number. Without a command, makes sure that no command with this
