@@ -6,6 +6,7 @@ mod cluster_ports;
 mod imported_users;
 mod importing;
 mod outages;
+mod parallel_groups;
 mod plain_port;
 mod relays;
 mod router;

@@ -10,7 +10,7 @@ use crate::commands::differential::Redis;
 use crate::support::ports::free_ports;
 use crate::support::{Client, Plan, bulk, ok, run, text, wait_for};
 
-fn unpacked(version: &str) -> (TempDir, PathBuf) {
+pub(crate) fn unpacked(version: &str) -> (TempDir, PathBuf) {
     let folder = TempDir::new().unwrap();
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(format!("{version}.tar.gz"));
     let status = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(folder.path()).status();

@@ -229,3 +229,15 @@ fn init_replaces_no_key_and_writes_settings_that_pass_the_check() {
     let (code, said) = fleet.run(1, "machines list");
     assert!(code == 1 && said.contains("no machine answers"), "{said}");
 }
+
+#[test]
+fn the_proxy_of_a_machine_splits_commands_with_the_line_that_init_has_commented_out() {
+    let mut fleet = Fleet::plan(2);
+    let written = std::fs::read_to_string(fleet.path("etc/quorate.toml")).unwrap();
+    let line = written.lines().find(|line| line.starts_with("# parallel-groups")).unwrap();
+    fleet.settings = format!("{}\n", line.trim_start_matches("# "));
+    let fleet = fleet.founded();
+    let mut client = fleet.client(1);
+    assert_eq!(client.call(&["MSET", "a", "1", "b", "2", "d", "3"]), ok());
+    assert_eq!(client.call(&["DEL", "a", "b", "d"]), Frame::Integer(3));
+}

@@ -59,13 +59,13 @@ fn sidekiq_runs_in_a_whole_database() {
     run_unchanged(sidekiq);
 }
 
-fn python_package(file: &str) -> Command {
+pub(super) fn python_package(file: &str) -> Command {
     let mut python = python_with(python_packages("redis-py", &[REDIS_PY]));
     python.arg(script(file));
     python
 }
 
-fn javascript_package(file: &str) -> Command {
+pub(super) fn javascript_package(file: &str) -> Command {
     let mut node = node(IOREDIS, &[IOREDIS], file);
     node.arg(package("javascript"));
     node
