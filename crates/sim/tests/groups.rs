@@ -50,3 +50,9 @@ fn an_error_from_an_earlier_outage_answers_no_later_command() {
 fn a_second_round_of_health_checks_fits_into_the_time_limit() {
     run(1_226_400_906).unwrap();
 }
+
+/// A proxy that has just restarted closes a session only in the group that has answered its health check.
+#[test]
+fn a_session_can_stay_open_in_a_group_that_a_new_proxy_has_not_heard_from() {
+    run(7_501_004_796).unwrap();
+}
