@@ -1,5 +1,6 @@
-//! Measures how long clients wait because a pipeline changes its group, and tells the operator if that is most
-//! of their time. An application notices only that it is slow, and nothing else would point to the cause.
+//! Measures how long clients wait because a pipeline changes its group, and tells the operator if that is
+//! most of their time. An application notices only that it is slow, and nothing else would point to the
+//! cause.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

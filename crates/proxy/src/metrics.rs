@@ -70,7 +70,7 @@ impl Metrics {
             );
             registry.register(
                 "between_groups_seconds",
-                "The part of that time in which a command of a pipeline waited for the answers of another group, which \
+                "Time that commands of pipelines have waited for the answers of another group, which \
                  --parallel-groups avoids. Exists only in a sharded cluster",
                 self.between_groups_seconds.clone(),
             );

@@ -1,6 +1,6 @@
-//! Puts the replies of several groups into the order of the client's commands. Each group replies in the order
-//! of its own commands, so the oldest reply that is held for a group belongs to the oldest command that went
-//! there.
+//! Puts the replies of several groups into the order of the client's commands. Each group replies in the
+//! order of its own commands, so the oldest reply that is held for a group belongs to the oldest command that
+//! went there.
 
 use std::collections::VecDeque;
 
@@ -107,7 +107,7 @@ impl ReplyOrder {
         self.of_group(group).is_some_and(|it| !it.in_flight.is_empty())
     }
 
-    /// The groups that have got a command which the client has no answer to.
+    /// The groups that have received a command which the client has no answer to.
     pub(crate) fn groups(&self) -> GroupSet {
         let used = (1..).zip(&self.groups).filter(|(_, it)| !it.in_flight.is_empty() || !it.held.is_empty());
         used.map(|(group, _)| group).collect()
@@ -121,7 +121,7 @@ impl ReplyOrder {
         self.groups[usize::from(group - 1)].in_flight.push_back(purpose);
     }
 
-    /// Adds a command of the client. Each of its groups must have got one [`Purpose::Answer`].
+    /// Adds a command of the client. Each of its groups must have received one [`Purpose::Answer`].
     pub(crate) fn push(&mut self, command: Unanswered) {
         self.command_bytes += command.bytes();
         self.commands.push_back(command);

@@ -108,8 +108,8 @@ impl Session {
         self.renewable.contains(group) && self.counted[usize::from(group - 1)].is_none()
     }
 
-    /// Records that this group has got `SESSION USE` again. The next command gets a `SESSION AT` in any case,
-    /// so its number does not depend on the reply.
+    /// Records that this group has received `SESSION USE` again. The next command gets a `SESSION AT` in any
+    /// case, so its number does not depend on the reply.
     pub(crate) fn renewed(&mut self, group: u8) {
         self.counted[usize::from(group - 1)] = Some(0);
     }

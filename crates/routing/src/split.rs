@@ -35,8 +35,8 @@ pub(crate) struct Split {
 }
 
 impl Split {
-    /// Splits a command for which [`groups_of_slots`] has returned groups. Also returns the command for each of
-    /// these groups, in the order of their numbers.
+    /// Splits a command for which [`groups_of_slots`] has returned groups. Also returns the command for each
+    /// of these groups, in the order of their numbers.
     pub(crate) fn of(words: &[Bytes], groups: u8) -> (Self, Vec<Bytes>) {
         let step = commands::find(words).and_then(quorate_keyspace::Spec::words_per_key).unwrap_or(1);
         let mut parts: Vec<Vec<&[u8]>> = vec![vec![&words[0]]; groups.into()];
@@ -54,8 +54,8 @@ impl Split {
         self.owners.capacity()
     }
 
-    /// Joins the replies of the groups, of which there is at least one. `can_retry` says that the client has a
-    /// session, so that a retry runs only in the groups that have not run the command.
+    /// Joins the replies of the groups, of which there is at least one. `can_retry` says that the client has
+    /// a session, so that a retry runs only in the groups that have not run the command.
     pub(crate) fn join(&self, replies: &[(u8, Bytes)], can_retry: bool) -> Bytes {
         let errors = || replies.iter().map(|(_, reply)| reply).filter(|reply| is_error(reply));
         let Some(error_of_group) = errors().min_by_key(|reply| rank(reply)) else {

@@ -10,8 +10,8 @@ use crate::settings::{Change, Setting};
 /// What the router does with the reply to a command in flight.
 #[derive(Debug)]
 pub(super) enum Expected {
-    /// The client gets the reply to its command on keys. With parallel groups, a command for another group may
-    /// overtake this command.
+    /// The client gets the reply to its command on keys. With parallel groups, a command for another group
+    /// may overtake this command.
     Keys,
     /// The client gets the reply unchanged.
     Answer {

@@ -1,5 +1,6 @@
-//! Routing of commands on keys, which go to their groups without waiting for each other if the groups are used
-//! in parallel. All other commands still wait for everything before them, and hold everything behind them.
+//! Routing of commands on keys, which go to their groups without waiting for each other if the groups are
+//! used in parallel. All other commands still wait for everything before them, and hold everything behind
+//! them.
 //!
 //! As long as a pipeline stays in one group, its commands are in `Router::sent`, as without parallel groups.
 //! From the first command for another group on, they are in `Router::parallel`, until all have their answers.
@@ -141,7 +142,8 @@ impl Router {
     }
 
     /// Whether all these groups have the settings and the session. If not, begins to set up the first group
-    /// that lacks something. No part of a command is sent before that, so a refusal concerns the whole command.
+    /// that lacks something. No part of a command is sent before that, so a refusal concerns the whole
+    /// command.
     fn are_prepared(&mut self, groups: GroupSet, out: &mut Output) -> bool {
         sabotage!(are_prepared(groups));
         groups.iter().all(|group| {
@@ -181,8 +183,8 @@ impl Router {
         true
     }
 
-    /// Passes on the `SESSION USE` with which a client library acknowledges its answers. Waiting for the reply
-    /// would cost one round trip for each group.
+    /// Passes on the `SESSION USE` with which a client library acknowledges its answers. Waiting for the
+    /// reply would cost one round trip for each group.
     fn renew_session(&mut self, group: u8, out: &mut Output) {
         let session = self.session.as_ref().filter(|session| session.can_renew(group));
         if let Some(renewal) = session.and_then(|session| session.missing_use(group, false)) {
@@ -223,7 +225,8 @@ impl Router {
     }
 
     /// Replaces `SESSIONEXPIRED` from these groups, if a later command has gone to another group. After the
-    /// plain error, a client library sends all later commands again in a new session, so they would run twice.
+    /// plain error, a client library sends all later commands again in a new session, so they would run
+    /// twice.
     pub(super) fn if_overtaken(&mut self, answer: Bytes, groups: GroupSet) -> Bytes {
         sabotage!(if_overtaken(&answer));
         let Some(session) = self.session.as_mut().filter(|_| is_expired(&answer)) else { return answer };

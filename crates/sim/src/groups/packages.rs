@@ -389,7 +389,7 @@ impl Application {
                 Answer::Reply(Frame::Integer(2)) if is_split && runs == 2 => {}
                 Answer::Reply(Frame::Integer(_) | Frame::Array(_)) if !is_split && runs == 1 => {}
                 Answer::Reply(Frame::Null) if is_in(&self.watching) && runs == 0 => {
-                    self.refused.extend(number)
+                    self.refused.extend(number);
                 }
                 _ if is_unexecuted && runs == 0 => self.refused.extend(number),
                 Answer::Reply(Frame::Simple(_)) | Answer::Status(_) if number.is_none() => {}

@@ -1,5 +1,5 @@
-//! Proxies with and without `--parallel-groups`. With two groups, `b` is in group 1, and `a` and `d` are in two
-//! slots of group 2.
+//! Proxies with and without `--parallel-groups`. With two groups, `b` is in group 1, and `a` and `d` are in
+//! two slots of group 2.
 
 use std::io::Read as _;
 use std::process::{Command, Stdio};
@@ -196,7 +196,7 @@ fn django_gets_and_deletes_many_keys_in_database_0() {
     assert_eq!(run(django.arg(proxy.port.to_string())), "django ok\n");
 }
 
-/// Does in Rust what `parallel_groups.py` does, as long as `goes_on` says so.
+/// Does in Rust what `parallel_groups.py` does, while `goes_on` returns true.
 fn write_in_rust(servers: &str, goes_on: impl Fn() -> bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let _inside = runtime.enter();
