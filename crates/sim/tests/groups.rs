@@ -1,15 +1,24 @@
 //! A sharded cluster looks like one server, and the simulator would notice if it did not.
 
-use quorate_sim::groups::{BUGS, hunt, run};
+use quorate_sim::groups::{BUGS, hunt, run, run_parallel};
 
 #[test]
 fn applications_notice_nothing_of_the_groups() {
-    let seeds: Vec<Vec<u64>> = (1..=200)
+    passes(run, 200);
+}
+
+#[test]
+fn parallel_groups_give_up_only_the_order_between_groups() {
+    passes(run_parallel, 100);
+}
+
+fn passes(run: fn(u64) -> Result<Vec<u64>, String>, count: u64) {
+    let seeds: Vec<Vec<u64>> = (1..=count)
         .map(|seed| run(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}")))
         .collect();
     for scenario in 0..seeds[0].len() {
         assert!(
-            seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 2_000,
+            seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 10 * count,
             "scenario {scenario} gets nothing done"
         );
     }
@@ -40,4 +49,10 @@ fn an_error_from_an_earlier_outage_answers_no_later_command() {
 #[test]
 fn a_second_round_of_health_checks_fits_into_the_time_limit() {
     run(1_226_400_906).unwrap();
+}
+
+/// A proxy that has just restarted closes a session only in the group that has answered its health check.
+#[test]
+fn a_session_can_stay_open_in_a_group_that_a_new_proxy_has_not_heard_from() {
+    run(7_501_004_796).unwrap();
 }

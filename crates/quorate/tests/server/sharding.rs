@@ -8,6 +8,7 @@ mod files;
 mod imported_users;
 mod importing;
 mod outages;
+mod parallel_groups;
 mod plain_port;
 mod relays;
 mod router;
