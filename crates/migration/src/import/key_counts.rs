@@ -1,6 +1,6 @@
 //! Counts the keys on both sides. A source that has far fewer keys than the copy has probably lost its data,
-//! and copying it again would destroy the last copy. Only keys without a TTL count, because nothing expires in
-//! the copy.
+//! and copying it again would destroy the last copy. Only keys without a TTL count, because nothing expires
+//! in the copy.
 
 use std::collections::BTreeSet;
 
@@ -119,8 +119,8 @@ impl Executor<'_> {
     }
 }
 
-/// The first of [`EMPTIED_SLOTS_MAX`] slots in a row that are empty on the master, among those that have keys in
-/// the copy.
+/// The first of [`EMPTIED_SLOTS_MAX`] slots in a row that are empty on the master, among those that have keys
+/// in the copy.
 fn first_emptied(master: &Source, copy: &BTreeSet<u16>) -> anyhow::Result<Option<u16>> {
     if copy.len() < EMPTIED_SLOTS_MAX {
         return Ok(None);
