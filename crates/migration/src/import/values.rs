@@ -50,6 +50,7 @@ fn content(payload: &[u8], now_ms: u64) -> Option<Words> {
                 let fields = words[2..].chunks(2).filter(|field| !expired.contains(&field[0]));
                 content.extend(fields.flatten().cloned());
             }
+            b"DEL" => {}
             b"HPEXPIREAT" if expired.contains(&words[5]) => {}
             b"SET" | b"SADD" | b"ZADD" | b"RPUSH" => content.extend_from_slice(&words[2..]),
             // Keep the last id of the stream.
