@@ -366,8 +366,10 @@ impl Questions {
         let name = String::from_utf8_lossy(command[0].as_ref()).into_owned();
         let instead = if text.starts_with(b"MISCONF") {
             " Until its disk works again, CONFIG SET stop-writes-on-bgsave-error no lets it write"
+        } else if ["MOVED ", "ASK ", "TRYAGAIN "].iter().any(|class| text.starts_with(class.as_bytes())) {
+            ". A slot has moved, or a master has failed over. Run the same command again"
         } else if text.starts_with(b"CLUSTERDOWN") {
-            ". If a master is lost for good, run CONFIG SET cluster-require-full-coverage no on the other nodes"
+            ". Run the same command again when the source serves. If a master is lost for good, run CONFIG SET cluster-require-full-coverage no on the other nodes"
         } else {
             ""
         };

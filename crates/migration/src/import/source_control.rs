@@ -315,9 +315,14 @@ impl SourceControl {
             Closing::Refuses => pause,
             Closing::Waits => LONG_PAUSE,
         };
-        self.ask(&["CLIENT", "PAUSE", &pause.as_millis().to_string(), "WRITE"]).context(
-            "its writes cannot be paused. Stop the applications, and run the same command with --writes-stopped",
-        )?;
+        if let Frame::Error(why) = self.call(&["CLIENT", "PAUSE", &pause.as_millis().to_string(), "WRITE"])? {
+            bail!(
+                "{} refuses CLIENT PAUSE ({}), so its writes cannot be paused. Stop the applications, and run the same \
+                 command with --writes-stopped",
+                self.source,
+                String::from_utf8_lossy(&why)
+            );
+        }
         if self.has_settings {
             self.refuse_writes()?;
             self.store_settings()?;

@@ -184,7 +184,7 @@ pub(super) fn explained(flaw: LayoutFlaw) -> anyhow::Error {
             node.silence.unwrap_or_default()
         ),
         LayoutFlaw::Uncovered(slots) => anyhow!(
-            "no master of the source has the slots {slots}. Give them back to the master that has their keys, or to \
+            "no master of the source has the slots {slots}. Unless a failover is under way, give them back to the master that has their keys, or to \
              any master if they have never had keys, and run the same command again"
         ),
         LayoutFlaw::Contested(slot) => anyhow!(
