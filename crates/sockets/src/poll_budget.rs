@@ -20,6 +20,8 @@ pub(crate) struct PollBudget {
     /// The number of polls of sockets.
     count: Cell<u32>,
     waiting: RefCell<Vec<Waker>>,
+    /// The main loop, while it sleeps.
+    sleeper: RefCell<Option<Waker>>,
 }
 
 impl PollBudget {
@@ -42,9 +44,20 @@ impl PollBudget {
 
     /// Reads the clock, and notes whether the next loop iteration is overdue.
     pub(crate) fn look(&self) {
-        if !self.is_overdue.get() {
-            self.is_overdue.set(self.ended.get().is_some_and(|ended| ended.elapsed() >= OVERDUE_AFTER));
+        if !self.is_overdue.get() && self.ended.get().is_some_and(|ended| ended.elapsed() >= OVERDUE_AFTER) {
+            self.is_overdue.set(true);
+            self.sleeper.take().into_iter().for_each(Waker::wake);
         }
+    }
+
+    /// Whether the main loop may sleep. If so, it is woken as soon as sockets must wait for it. The loop of an
+    /// idle group sleeps for longer than [`OVERDUE_AFTER`], and commands would otherwise wait for its timer.
+    pub(crate) fn may_sleep(&self, context: &Context<'_>) -> bool {
+        let mut sleeper = self.sleeper.borrow_mut();
+        if !sleeper.as_ref().is_some_and(|sleeper| sleeper.will_wake(context.waker())) {
+            *sleeper = Some(context.waker().clone());
+        }
+        !self.is_overdue.get()
     }
 
     /// A loop iteration has ended, so sockets may continue.
@@ -61,5 +74,34 @@ impl PollBudget {
     pub(crate) fn go_on(&self) {
         self.is_overdue.set(false);
         self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::Wake;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_socket_that_must_wait_wakes_the_sleeping_loop() {
+        let (budget, woken) = (PollBudget::default(), Arc::new(Woken::default()));
+        let waker = Waker::from(Arc::clone(&woken));
+        budget.ended(Instant::now().checked_sub(OVERDUE_AFTER).unwrap());
+        assert!(budget.may_sleep(&Context::from_waker(&waker)));
+        assert!((0..TURNS_PER_LOOK).any(|_| budget.must_wait(&Context::from_waker(Waker::noop()))));
+        assert!(woken.0.load(Ordering::Relaxed));
+        assert!(!budget.may_sleep(&Context::from_waker(&waker)));
     }
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Context;
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
@@ -118,6 +119,11 @@ impl Sockets {
     /// Whether commands must wait for the next loop iteration.
     pub fn must_wait(&self) -> bool {
         self.turns.is_overdue()
+    }
+
+    /// Whether the main loop may sleep. If so, it is woken as soon as commands must wait for it.
+    pub fn may_sleep(&self, context: &Context<'_>) -> bool {
+        self.turns.may_sleep(context)
     }
 
     /// Checks whether the main loop is overdue. Call this after a command that may have taken long.

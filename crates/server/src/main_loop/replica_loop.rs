@@ -143,7 +143,11 @@ impl<'a> ReplicaLoop<'a> {
             Counters::note_longest(&self.server.figures.counters.latest_tick_us, late);
         }
         let is_idle = self.events.is_empty() && !self.has_more_work && !self.has_more_commands;
-        if is_idle { Poll::Pending } else { Poll::Ready(None) }
+        if is_idle && self.server.clients.sockets.may_sleep(context) {
+            Poll::Pending
+        } else {
+            Poll::Ready(None)
+        }
     }
 
     /// Queues votes and acknowledgements, because the state behind them is on disk now.
