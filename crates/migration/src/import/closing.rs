@@ -82,9 +82,9 @@ impl Executor<'_> {
         }
         if self.command == Command::GiveBack && !topology.ids.is_empty() {
             bail!(
-                "{} is sharded, so it cannot follow the cluster. Stop the applications, and copy the data with \
-                 `quorate export --to {0}`",
-                live.source
+                "{source} is sharded, so it cannot follow the cluster. Stop the applications, and copy the data \
+                 with `quorate export --to {source}`",
+                source = live.source
             );
         }
         if servers_in(&self.source).0.is_empty() && !topology.ids.is_empty() {

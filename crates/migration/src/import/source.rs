@@ -33,7 +33,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 const IDLE_MAX: Duration = Duration::from_millis(500);
 /// The advice for a source whose changes cannot be followed.
 pub(super) const COPY_ONCE: &str =
-    "Stop the applications, and copy it once with `quorate import --scan --writes-stopped`";
+    "Stop the applications, and copy it once with --scan --writes-stopped, and without --switch";
 /// The most bytes of key names in one pipeline of reads. A server that does not buffer its replies stops
 /// reading while they wait, so the whole request must fit into the buffers of the connection.
 const PIPELINE_BYTES: usize = 16 << 10;
