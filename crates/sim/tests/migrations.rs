@@ -64,3 +64,9 @@ fn the_code_knows_every_bug_by_name() {
         .collect();
     assert!(unknown.is_empty(), "no code asks for {unknown:?}");
 }
+
+/// A superseded run wakes up while the last step of the current run waits for the cluster.
+#[test]
+fn the_source_restarts_only_before_the_last_check_of_the_current_run() {
+    run(7_503_001_673).unwrap();
+}

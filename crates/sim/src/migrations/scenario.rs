@@ -363,7 +363,11 @@ impl Scenario {
         let mut sides = Sides { cluster, old, now_ms, can_refuse, next_connection, mirrors };
         let result = self.actors[actor].perform(&sent, &mut sides);
         self.actors[actor].note(act, &mut sides);
-        let is_switching = self.cluster.state().is_some_and(|now| now.phase == Phase::Switching);
+        // If a superseded run reads the end, the current run may be past its last check of the source. A
+        // restart at that time is one of the two cases in which the guide says that both sides accept writes.
+        let own = self.actors[actor].run.number();
+        let is_switching =
+            self.cluster.state().is_some_and(|now| now.phase == Phase::Switching && now.run == own);
         if act == Act::ReadEnd && is_switching && !self.can_refuse && self.prng.chance(0.03) {
             // The source only pauses its writes, and a restart ends that pause.
             self.old.master().restart();
