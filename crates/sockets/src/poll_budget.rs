@@ -50,8 +50,9 @@ impl PollBudget {
         }
     }
 
-    /// Whether the main loop may sleep. If so, it is woken as soon as sockets must wait for it. The loop of an
-    /// idle group sleeps for longer than [`OVERDUE_AFTER`], and commands would otherwise wait for its timer.
+    /// Whether the main loop may sleep. If so, it is woken as soon as sockets must wait for it. The loop of
+    /// an idle group sleeps for longer than [`OVERDUE_AFTER`], and commands would otherwise wait for its
+    /// timer.
     pub(crate) fn may_sleep(&self, context: &Context<'_>) -> bool {
         let mut sleeper = self.sleeper.borrow_mut();
         if !sleeper.as_ref().is_some_and(|sleeper| sleeper.will_wake(context.waker())) {
