@@ -78,7 +78,9 @@ pub(crate) fn assert_same(theirs: &mut Client, ours: &mut Client) {
         let Frame::Array(keys) = theirs.call(&["KEYS", "*"]) else { panic!("no keys") };
         assert!(keys.len() > 20);
         keys.iter().filter_map(Frame::as_text).for_each(|key| assert_equal(key, theirs, ours));
-        assert_eq!(ours.call(&["DBSIZE"]), theirs.call(&["DBSIZE"]));
+        // The source's `DBSIZE` may count keys that have expired, because a closed source removes none.
+        let Frame::Array(copied) = ours.call(&["KEYS", "*"]) else { panic!("no keys") };
+        assert_eq!(copied.iter().find(|key| !keys.contains(key)), None);
     }
 }
 

@@ -68,7 +68,10 @@ impl RedisCluster {
                 let nodes = text(&all.call(node, &["CLUSTER", "NODES"]));
                 let knows_all = nodes.lines().count() == all.ports.len() && !nodes.contains("handshake");
                 let is_ok = text(&all.call(node, &["CLUSTER", "INFO"])).contains("cluster_state:ok");
-                (knows_all && is_ok && nodes.matches("slave").count() == replicas).then_some(())
+                // A node can know another node long before it has heard which slots that node has.
+                let knows_slots = slots.iter().all(|[from, to]| nodes.contains(&format!(" {from}-{to}")));
+                (knows_all && knows_slots && is_ok && nodes.matches("slave").count() == replicas)
+                    .then_some(())
             });
         }
         all
