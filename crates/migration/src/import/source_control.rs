@@ -224,7 +224,9 @@ impl SourceControl {
         let Source { address, login, tls, .. } = &self.source;
         let mut probe = ServerConnection::open_to(address, login.as_ref(), tls.as_ref(), self.wait)
             .with_context(|| self.source.to_string())?;
-        match probe.call(&["DEL", &self.source.share.key_like(MISSING)], OPEN_WAIT) {
+        // A closed Quorate refuses writes, and never pauses them. But an open one may be electing a leader.
+        let wait = if self.exit.is_some() { self.wait } else { OPEN_WAIT };
+        match probe.call(&["DEL", &self.source.share.key_like(MISSING)], wait) {
             Err(_) => bail!(
                 "{} lets writes wait, so applications do not use it. Has it been migrated already?",
                 self.source
