@@ -192,7 +192,7 @@ impl Command {
 impl Call {
     /// The lowest format level whose log can contain this command.
     pub fn level(&self) -> u16 {
-        self.spec.level_of(self.arguments().len())
+        self.spec.level_of(|| self.arguments().len())
     }
 
     /// A command with its arguments, which exclude the name of the command or subcommand. The caller has

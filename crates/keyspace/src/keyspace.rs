@@ -3,6 +3,7 @@
 mod expiry;
 mod import;
 mod prefetch;
+mod totals;
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use crate::scripts::{Scripts, split_head};
 use crate::slot::Slot;
 use crate::slots::Placement;
 use crate::spec::{Args, Function, Spec};
-use crate::value::{Meta, Value, mix};
+use crate::value::{Meta, Value};
 use crate::view::{Context, FULL_DISK, View};
 use crate::{DATABASES, KEY_TABLES};
 pub use import::Imported;
@@ -40,6 +41,9 @@ const FEW_CHANGES: u64 = 1_000;
 #[derive(Clone, Debug)]
 pub struct Keyspace {
     databases: Vec<Database>,
+    /// The databases from this number on have no keys. Each write adds up the memory of the others, and most
+    /// clusters use only the first.
+    databases_used: usize,
     hasher: Hasher,
     seed: u64,
     /// The number of write commands that have run. Each changed key gets this number as its version.
@@ -65,6 +69,7 @@ impl Keyspace {
     pub fn new(seed: u64) -> Self {
         Self {
             databases: vec![Database::default(); DATABASES],
+            databases_used: 0,
             hasher: Hasher::new(seed),
             seed,
             version: 0,
@@ -82,7 +87,9 @@ impl Keyspace {
     }
 
     pub(crate) fn of_parts(seed: u64, version: u64, now_ms: u64, databases: Vec<Database>) -> Self {
-        let mut state = Self { databases, version, now_ms, ..Self::new(seed) };
+        let databases_used =
+            databases.iter().rposition(|database| database.keys > 0).map_or(0, |last| last + 1);
+        let mut state = Self { databases, databases_used, version, now_ms, ..Self::new(seed) };
         state.news.published.has_gap = true;
         state
     }
@@ -98,8 +105,18 @@ impl Keyspace {
     pub fn frozen(&self) -> Self {
         let databases = self.databases.iter().map(Database::frozen).collect();
         let (scripts, history) = (Arc::clone(&self.scripts), self.history.clone());
-        let Self { version, now_ms, placement, level, .. } = *self;
-        Self { databases, scripts, history, version, now_ms, placement, level, ..Self::new(self.seed) }
+        let Self { databases_used, version, now_ms, placement, level, .. } = *self;
+        Self {
+            databases,
+            databases_used,
+            scripts,
+            history,
+            version,
+            now_ms,
+            placement,
+            level,
+            ..Self::new(self.seed)
+        }
     }
 
     /// The latest changes of all keys, for change feeds. They are not part of the replicated state.
@@ -163,40 +180,6 @@ impl Keyspace {
     /// The replicated time in milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
-    }
-
-    /// The number of keys in all databases, including expired ones that are not removed yet.
-    pub fn keys(&self) -> u64 {
-        self.databases.iter().map(|database| database.keys).sum()
-    }
-
-    /// For each database with keys: its number, how many keys it has, and how many of them have a TTL.
-    pub fn sizes(&self) -> impl Iterator<Item = (usize, u64, u64)> {
-        let sizes = self.databases.iter().map(|database| (database.keys, database.deadlines.len() as u64));
-        sizes.enumerate().filter(|(_, (keys, _))| *keys > 0).map(|(number, (keys, due))| (number, keys, due))
-    }
-
-    /// Bytes of all keys and values, as a snapshot contains them.
-    pub fn data_bytes(&self) -> u64 {
-        self.databases.iter().map(|database| database.sizes.data).sum()
-    }
-
-    /// The accounted memory at this format level, in two parts: the keys and values, and the overhead.
-    pub fn used_bytes(&self, level: u16) -> [u64; 2] {
-        let used = self.databases.iter().filter(|database| database.keys > 0);
-        let parts = used.map(|it| it.sizes.used_bytes(level, it.keys, it.deadlines.len() as u64));
-        parts.fold([0, self.scripts.bytes()], |[data, overhead], part| [data + part[0], overhead + part[1]])
-    }
-
-    /// A digest of the state, equal on all servers that have applied the same entries.
-    pub fn digest(&self) -> u64 {
-        mix(self.data_digest() ^ mix(self.version ^ mix(self.now_ms)))
-    }
-
-    /// A digest of the data without the time, so it stays equal until the next write.
-    pub fn data_digest(&self) -> u64 {
-        let seed = mix(self.seed).wrapping_add(self.scripts.digest());
-        self.databases.iter().fold(seed, |sum, database| mix(sum ^ database.whole_digest()))
     }
 
     /// Takes the data that was discarded since the last call. Its memory stays in use until then.
@@ -507,7 +490,12 @@ impl Keyspace {
     ) -> Option<bool> {
         self.news.changes(database, key.bytes, self.version);
         let at = (self.hasher, self.now_ms, self.version);
+        self.note_used(database);
         self.databases[usize::from(database)].change(at, key, &mut self.discarded, edit)
+    }
+
+    fn note_used(&mut self, database: u8) {
+        self.databases_used = self.databases_used.max(usize::from(database) + 1);
     }
 
     /// Removes a key, see [`Database::remove`].
@@ -534,6 +522,9 @@ impl Keyspace {
 
     pub(crate) fn replace_database(&mut self, database: u8, new: Database) -> Database {
         self.news.changes_all();
+        if new.keys > 0 {
+            self.note_used(database);
+        }
         std::mem::replace(&mut self.databases[usize::from(database)], new)
     }
 
@@ -542,6 +533,7 @@ impl Keyspace {
         self.news.changes_all();
         self.history.forget();
         let old = numbers.map(|number| self.database(number).emptied);
+        self.note_used(numbers[0].max(numbers[1]));
         self.databases.swap(numbers[0].into(), numbers[1].into());
         for (number, emptied) in numbers.into_iter().zip(emptied) {
             self.databases[usize::from(number)].emptied = emptied;

@@ -17,7 +17,7 @@
 //! |---|---|
 //! | 1 | from the lowest bit: the type (3), bytes of the version minus 1 (3), form of the deadline (2) |
 //! | 1 | bytes of the key; [`OUTSIDE`] if it lies outside |
-//! | 1 to 8 | version |
+//! | 3 to 8 | version |
 //! | 0, 6 or 8 | deadline |
 //! | | key and value, unless they lie outside |
 //!
@@ -41,6 +41,9 @@ const KIND_BITS: u8 = 7;
 const LENGTH_BITS: u32 = 14;
 /// Bytes of a deadline in each of its forms. Six are enough until the year 10889.
 const DEADLINE_BYTES: [usize; 4] = [0, 6, 8, 8];
+/// The fewest bytes of a version. Shorter versions last only for a moment, and a page is copied when a
+/// version grows.
+const VERSION_BYTES_MIN: usize = 3;
 /// The weight of a key besides its bytes, see [`Page::weight`].
 const KEY_WEIGHT: usize = 64;
 
@@ -114,7 +117,7 @@ fn number(bytes: &[u8], count: usize) -> u64 {
 /// Encodes the part of a record that precedes its key. Returns a buffer, and how many of its bytes are used.
 #[inline]
 fn head_of(kind: u8, key_bytes: u8, Meta { version, deadline_ms }: Meta) -> ([u8; 18], usize) {
-    let version_bytes = (version | 1).ilog2() as usize / 8 + 1;
+    let version_bytes = ((version | 1).ilog2() as usize / 8 + 1).max(VERSION_BYTES_MIN);
     let form = usize::from(deadline_ms != 0) + usize::from(deadline_ms >> (8 * DEADLINE_BYTES[1]) != 0);
     let mut head = [0; 18];
     head[0] = kind | (version_bytes as u8 - 1) << 3 | (form as u8) << 6;

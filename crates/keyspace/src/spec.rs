@@ -111,6 +111,18 @@ pub(crate) const WRITES: AccessOf = |_| [Access::WRITE; 2];
 /// The reply of the command does not depend on values.
 pub(crate) const TOUCHES: AccessOf = |_| [Access::NONE; 2];
 
+/// The number of names in `name` or `container|name`.
+const fn count_names(name: &str) -> u8 {
+    let mut rest = name.as_bytes();
+    while let [first, more @ ..] = rest {
+        if *first == b'|' {
+            return 2;
+        }
+        rest = more;
+    }
+    1
+}
+
 /// A row of the command table.
 #[derive(Clone, Copy)]
 pub struct Spec {
@@ -151,6 +163,8 @@ pub struct Spec {
     pub(crate) read_form: Option<ReadForm>,
     /// With more arguments than this, the command needs the format level [`LEVEL_OF_RELEASE`].
     first_arguments_max: usize,
+    /// See [`Spec::names`].
+    names: u8,
     /// The ACL categories besides those that follow from the other fields.
     also: Categories,
     /// The function that runs the command.
@@ -202,6 +216,7 @@ impl Spec {
             other_keys: |_| Vec::new(),
             read_form: None,
             first_arguments_max: usize::MAX,
+            names: count_names(name),
             also: Categories::NONE,
             run,
         }
@@ -426,13 +441,14 @@ impl Spec {
     }
 
     /// The lowest format level whose log can contain the command with this number of arguments.
-    pub(crate) fn level_of(&self, arguments: usize) -> u16 {
-        if arguments > self.first_arguments_max { LEVEL_OF_RELEASE } else { self.level }
+    pub(crate) fn level_of(&self, arguments: impl FnOnce() -> usize) -> u16 {
+        let is_limited = self.first_arguments_max < usize::MAX;
+        if is_limited && arguments() > self.first_arguments_max { LEVEL_OF_RELEASE } else { self.level }
     }
 
     /// How many arguments of [`Spec::arity`] are names: 2 for a subcommand.
     pub fn names(&self) -> usize {
-        1 + usize::from(self.name.contains('|'))
+        usize::from(self.names)
     }
 
     /// Whether this number of arguments is allowed, not counting the names of command and subcommand.

@@ -213,7 +213,7 @@ impl Context {
 
     /// Whether a command in a log of this format level can have this number of arguments.
     pub(crate) fn takes(&self, spec: &Spec, arguments: usize) -> bool {
-        spec.takes(arguments) && self.has_level(spec.level_of(arguments))
+        spec.takes(arguments) && self.has_level(spec.level_of(|| arguments))
     }
 
     /// The format level of the log.

@@ -11,7 +11,9 @@ impl Keyspace {
     pub fn advance(&mut self, now_ms: u64, count_max: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         let (mut left, hasher, imported) = (count_max, self.hasher, self.imported);
-        let databases = (0..).zip(&mut self.databases).filter(|(number, _)| !imported.contains(*number));
+        let databases = (0..)
+            .zip(&mut self.databases[..self.databases_used])
+            .filter(|(number, _)| !imported.contains(*number));
         for (number, database) in databases {
             while left > 0
                 && let Some(key) = database.remove_expired(hasher, self.now_ms, &mut self.discarded)
@@ -36,7 +38,9 @@ impl Keyspace {
         // Raises the version, so that transactions that watch one of the hashes fail.
         self.version += 1;
         let (at, imported) = ((self.hasher, self.now_ms, self.version), self.imported);
-        let databases = (0..).zip(&mut self.databases).filter(|(number, _)| !imported.contains(*number));
+        let databases = (0..)
+            .zip(&mut self.databases[..self.databases_used])
+            .filter(|(number, _)| !imported.contains(*number));
         for (number, database) in databases {
             while left > 0
                 && let Some((key, count)) =
@@ -56,7 +60,9 @@ impl Keyspace {
 
     /// The databases in which keys expire: all except those into which an import writes.
     fn expiring(&self) -> impl Iterator<Item = (u8, &Database)> {
-        (0..).zip(&self.databases).filter(|(number, _)| !self.imported.contains(*number))
+        (0..)
+            .zip(&self.databases[..self.databases_used])
+            .filter(|(number, _)| !self.imported.contains(*number))
     }
 
     /// Makes the replicated time unknown until the next call of [`Keyspace::advance`].

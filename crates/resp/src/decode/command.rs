@@ -412,7 +412,7 @@ impl CommandDecoder {
             self.arguments = Vec::new();
         }
         self.expect = Expect::Bulk { bytes };
-        Ok(Step::On)
+        if self.refused { Ok(Step::On) } else { self.bulk(buffer, bytes) }
     }
 
     fn bulk(&mut self, buffer: &mut BytesMut, bytes: u64) -> Result<Step, ProtocolError> {

@@ -1,5 +1,8 @@
 //! Finds the end of a line that arrives in pieces.
 
+/// The bytes at the start of a line that are searched one by one.
+const SHORT_BYTES: usize = 6;
+
 /// Remembers how much of an incomplete line was searched, so that no byte is searched twice.
 ///
 /// Invariant: the first `scanned` bytes of the buffer contain no terminator.
@@ -23,8 +26,15 @@ pub(crate) enum Line {
 
 impl LineScan {
     /// Finds a line that ends with `\r\n` and has at most `bytes_max` other bytes.
+    #[inline]
     pub(crate) fn crlf(&mut self, buffer: &[u8], bytes_max: usize) -> Line {
-        let found = self.terminator(buffer, b'\r', bytes_max);
+        // Most lines, such as `$100`, are so short that a search with vector instructions would take longer.
+        let short =
+            buffer.first_chunk::<SHORT_BYTES>().filter(|_| self.scanned == 0 && bytes_max >= SHORT_BYTES);
+        let found = match short.and_then(|short| short.iter().position(|byte| *byte == b'\r')) {
+            Some(at) => Line::Ends(at),
+            None => self.terminator(buffer, b'\r', bytes_max),
+        };
         let Line::Ends(at) = found else { return found };
         match buffer.get(at + 1) {
             Some(b'\n') => Line::Ends(at),
