@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use crate::effects::Refusal;
 use crate::leader::Leader;
+use crate::limits::Limits;
 use crate::membership::Membership;
 use crate::node_state::NodeState;
 use crate::progress::Progress;
-use crate::types::{Index, NodeId, Payload, Position};
+use crate::types::{NodeId, Payload, Position};
 
 impl Leader {
     /// Starts a change of the membership towards `target`.
@@ -63,17 +64,26 @@ impl Leader {
         }
     }
 
-    /// Records the commit index at each heartbeat, so that a learner can be compared with an earlier commit
-    /// index.
+    /// Records the commit index once in each heartbeat interval, so that a learner can be compared with an
+    /// earlier commit index.
     pub(crate) fn note_commit(&mut self, node: &NodeState) {
+        let Limits { heartbeat_ticks, election_ticks_max, .. } = node.limits;
         // The commit index of a new leader may be far behind, so a learner must not be compared with it.
-        let commit = if self.is_ready(node) { node.log.commit() } else { Index(u64::MAX) };
-        self.recent_commits = [commit, self.recent_commits[0]];
+        if !node.ticks.is_multiple_of(heartbeat_ticks.into()) || !self.is_ready(node) {
+            return;
+        }
+        if self.recent_commits.len() > (election_ticks_max / heartbeat_ticks) as usize {
+            self.recent_commits.pop_front();
+        }
+        self.recent_commits.push_back(node.log.commit());
     }
 
-    /// Whether the learner is at most two heartbeats behind, so that it would not delay commits as a voter.
+    /// Whether the learner is at most the longest election timeout behind (thesis §4.2.1). A stricter rule
+    /// would never admit a distant server while clients write, because its answers are always a round trip
+    /// old.
     fn has_caught_up(&self, id: NodeId) -> bool {
-        self.progress.get(&id).is_some_and(|progress| progress.match_index() >= self.recent_commits[1])
+        let matched = self.progress.get(&id).map(Progress::match_index);
+        self.recent_commits.front().is_some_and(|commit| matched >= Some(*commit))
     }
 
     fn change(&mut self, node: &mut NodeState, next: Membership) -> Position {

@@ -85,7 +85,7 @@ pub struct Persist {
     pub send_after: Vec<Envelope>,
 }
 
-/// The result of an [`crate::Input::Read`].
+/// The result of an [`crate::Input::Read`] or an [`crate::Input::ReadFor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadOutcome {
     /// Answer the read from a state machine that has applied `index`.

@@ -157,7 +157,7 @@ impl Node {
             ballot.grant(self.state.id);
         }
         if ballot.is_won(self.state.membership()) {
-            self.role = RoleState::Leader(Leader::begin(&mut self.state));
+            self.role = RoleState::Leader(Box::new(Leader::begin(&mut self.state)));
         }
     }
 }

@@ -65,6 +65,19 @@ impl Leader {
         }
     }
 
+    /// Makes sure that the commit index is on its way to this follower, because a read waits there for that
+    /// index. A heartbeat is cheaper than an append, but can only name entries that the follower has
+    /// acknowledged.
+    pub(crate) fn tell_commit(&mut self, node: &mut NodeState, to: NodeId) {
+        self.replicate(node, to);
+        let progress = &self.progress[&to];
+        match progress.untold_commit(node.log.commit()) {
+            Some(_) if progress.match_index() >= node.log.commit() => self.heartbeat(node, to),
+            Some(sent) => _ = self.send_next(node, to, sent),
+            None => {}
+        }
+    }
+
     /// Records that a client waits for a commit at the follower `to`, and sends that follower what it lacks.
     pub(crate) fn on_client_waiting(&mut self, node: &mut NodeState, to: NodeId) {
         if let Some(progress) = self.progress.get_mut(&to) {

@@ -7,7 +7,18 @@ use bytes::Bytes;
 use crate::effects::Load;
 use crate::membership::Membership;
 use crate::message::Message;
-use crate::types::{Entry, Index, NodeId, Position, ReadToken, WriteId};
+use crate::types::{Entry, Index, NodeId, Position, ReadToken, Term, WriteId};
+
+/// A follower that asks for a read index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reader {
+    /// The follower. The caller has verified that it has sent the request.
+    pub id: NodeId,
+    /// The follower's term at some time after the read began.
+    pub term: Term,
+    /// The first bytes of the follower's member info, as in [`crate::Config::own_info`].
+    pub info: Bytes,
+}
 
 /// Everything that can happen to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +51,14 @@ pub enum Input {
     Read {
         /// Identifies the read in its outcome.
         token: ReadToken,
+    },
+    /// Confirm a read index for a follower, if this node is the leader. If the two are a majority, that
+    /// normally needs no round of heartbeats.
+    ReadFor {
+        /// Identifies the read in its outcome.
+        token: ReadToken,
+        /// The follower that has asked.
+        reader: Reader,
     },
     /// The caller has a durable snapshot of its state machine, so entries can be removed. The input is
     /// ignored if the snapshot is older than [`crate::Node::snapshot`].

@@ -3,13 +3,13 @@
 //! `load.rs` (entries that are only on disk), `read.rs`, `change.rs` (members) and `transfer.rs` (of
 //! leadership).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::clocks::ClockReading;
-use crate::effects::{ReadOutcome, Refusal};
+use crate::effects::Refusal;
 use crate::fan_out::FanOut;
 use crate::membership::Membership;
 use crate::message::{Body, LogSlice};
@@ -17,7 +17,7 @@ use crate::node_state::NodeState;
 use crate::progress::{Progress, ProgressState};
 use crate::read::Reads;
 use crate::transfer::Transfer;
-use crate::types::{ENTRY_OVERHEAD_BYTES, Entry, Index, NodeId, Payload, Position, ReadToken, Round};
+use crate::types::{ENTRY_OVERHEAD_BYTES, Entry, Index, NodeId, Payload, Position, Round};
 use crate::verdict::{DropReason, Verdict};
 
 /// The state of one leader in one term.
@@ -32,9 +32,9 @@ pub(crate) struct Leader {
     pub(crate) term_start: Index,
     /// The transfer of leadership that is running.
     pub(crate) transfer: Option<Transfer>,
-    /// The commit index at the last two heartbeats, the newer index first; `u64::MAX` if the index was
-    /// unknown. These indexes show whether a learner has caught up.
-    pub(crate) recent_commits: [Index; 2],
+    /// The commit index at each heartbeat interval of the last election timeout, the oldest first. These
+    /// indexes show whether a learner has caught up.
+    pub(crate) recent_commits: VecDeque<Index>,
     /// The highest replicated time that a follower has reported; 0 if no follower knew it.
     pub(crate) reported_time: u64,
     pub(crate) fan_out: FanOut,
@@ -54,7 +54,7 @@ impl Leader {
             heartbeat_ticks: 0,
             term_start: last.next(),
             transfer: None,
-            recent_commits: [Index(u64::MAX); 2],
+            recent_commits: VecDeque::new(),
             reported_time: 0,
             fan_out: FanOut::new(last),
         };
@@ -97,15 +97,6 @@ impl Leader {
         let position = Position::new(node.term(), node.log.last().index.next());
         node.append(vec![Entry { position, payload }]);
         position
-    }
-
-    pub(crate) fn read(&mut self, node: &mut NodeState, token: ReadToken) {
-        if self.reads.len() >= node.limits.reads_waiting_max {
-            node.effects.reads.push(ReadOutcome::Refused { token, refusal: Refusal::Busy });
-            return;
-        }
-        self.reads.wait(token);
-        self.advance(node);
     }
 
     // --- progress ---
@@ -330,11 +321,9 @@ impl Leader {
         }
         self.tick_fan_out(node);
         self.send_late_commits(node);
+        self.note_commit(node);
         self.heartbeat_ticks += 1;
-        if self.heartbeat_ticks >= node.limits.heartbeat_ticks {
-            self.note_commit(node);
-            self.heartbeat_everyone(node);
-        } else if self.reads.must_ask_everyone() {
+        if self.reads.must_ask_everyone() || self.heartbeat_ticks >= node.limits.heartbeat_ticks {
             self.heartbeat_everyone(node);
         }
         true

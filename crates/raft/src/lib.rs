@@ -91,9 +91,11 @@
 //!
 //! The leader must prove that no other leader has committed anything newer. It notes its commit index and
 //! starts a numbered **round** of heartbeats. When a majority has answered this round, a read may be served
-//! at the noted index (§6.4). A read never joins a round whose messages have already left. One round runs at
-//! a time, and the reads that arrive meanwhile share the next one. There are no leases, so reads do not
-//! depend on clocks.
+//! at the noted index (§6.4). A read never joins a round whose messages have already left. Rounds overlap, so
+//! a read waits for one round trip only. There are no leases, so reads do not depend on clocks.
+//!
+//! A follower asks the leader for a read index, and names its own term ([`Input::ReadFor`]). If that is the
+//! leader's term and the two are a majority, the request takes the place of a round.
 //!
 //! Heartbeat answers also carry the follower's clocks. [`Node::clocks`] says what a majority of the clocks
 //! shows. The caller uses the result for timestamps.

@@ -37,6 +37,8 @@ pub struct Limits {
     pub apply_bytes_max: usize,
     /// The most reads without an answer. Further reads get `Busy`.
     pub reads_waiting_max: usize,
+    /// The most read rounds that run at the same time. Further reads share the next round.
+    pub read_rounds_max: usize,
     /// For how many ticks after an [`crate::Input::ClientWaiting`] the leader sends each new commit index to
     /// that follower immediately. Otherwise, the follower gets it with the next append or heartbeat.
     /// `u32::MAX` means always.
@@ -70,5 +72,6 @@ impl Limits {
         assert!(self.apply_bytes_max > 0, "apply_bytes_max must not be 0");
         assert!(self.inflight_messages_max > 0, "inflight_messages_max must not be 0");
         assert!(self.reads_waiting_max > 0, "reads_waiting_max must not be 0");
+        assert!(self.read_rounds_max > 0, "read_rounds_max must not be 0");
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::clocks::{ClockReading, Clocks};
 use crate::effects::{Effects, ReadOutcome, Refusal};
 use crate::follower;
-use crate::input::Input;
+use crate::input::{Input, Reader};
 use crate::limits::Limits;
 use crate::membership::Membership;
 use crate::message::{Body, Message};
@@ -116,7 +116,8 @@ impl Node {
             Input::Propose { payload } => self.propose(payload),
             Input::ApplyMore => self.state.applies_later = false,
             Input::ApplyLater => self.apply_later(),
-            Input::Read { token } => self.read(token),
+            Input::Read { token } => self.read(token, None),
+            Input::ReadFor { token, reader } => self.read(token, Some(&reader)),
             Input::Compact { snapshot, through } => self.compact(snapshot, through),
             Input::Forget { through } => self.forget(through),
             Input::Loaded { load, entries } => self.loaded(&load, entries),
@@ -372,9 +373,12 @@ impl Node {
         self.state.effects.proposed = Some(proposed);
     }
 
-    fn read(&mut self, token: ReadToken) {
+    fn read(&mut self, token: ReadToken, reader: Option<&Reader>) {
         match &mut self.role {
-            RoleState::Leader(leader) => leader.read(&mut self.state, token),
+            RoleState::Leader(leader) => match reader {
+                Some(reader) => leader.read_for(&mut self.state, token, reader),
+                None => leader.read(&mut self.state, token),
+            },
             RoleState::Follower | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
                 let refusal = Refusal::NotLeader { leader: self.state.leader };
                 self.state.effects.reads.push(ReadOutcome::Refused { token, refusal });
@@ -506,6 +510,11 @@ impl Node {
     /// The current membership.
     pub fn membership(&self) -> &Membership {
         self.state.membership()
+    }
+
+    /// The current membership in a form that is cheap to keep, and to compare with itself.
+    pub fn shared_membership(&self) -> &Arc<Membership> {
+        self.state.memberships.latest()
     }
 
     /// The index of the entry or snapshot with the current membership; 0 for the founding one.

@@ -349,16 +349,18 @@ impl Progress {
             && self.advertised_commit < self.heartbeat_commit(commit)
     }
 
-    /// The last index that was sent, if the follower is late to learn of a commit: a client waits at the
-    /// follower, the last append left more than a tick ago, and the follower has not been told that some of
-    /// the sent entries are committed.
-    pub(crate) fn late_commit(&self, commit: Index, now_tick: u64, limits: &Limits) -> Option<Index> {
+    /// The last index that was sent, if the follower has not been told that some of the sent entries are
+    /// committed.
+    pub(crate) fn untold_commit(&self, commit: Index) -> Option<Index> {
         let sent = self.next_index.previous();
-        let is_late = self.state == ProgressState::Replicate
-            && self.advertised_commit < commit.min(sent)
-            && now_tick - self.sent_tick > 1
-            && self.has_waiting_client(now_tick, limits);
-        is_late.then_some(sent)
+        (self.state == ProgressState::Replicate && self.advertised_commit < commit.min(sent)).then_some(sent)
+    }
+
+    /// Like [`Self::untold_commit`], if a client waits at the follower and the last append left more than a
+    /// tick ago.
+    pub(crate) fn late_commit(&self, commit: Index, now_tick: u64, limits: &Limits) -> Option<Index> {
+        let is_late = now_tick - self.sent_tick > 1 && self.has_waiting_client(now_tick, limits);
+        self.untold_commit(commit).filter(|_| is_late)
     }
 
     /// Whether a client waits at this follower: the follower has not been told yet that the client's entries
@@ -447,6 +449,7 @@ mod tests {
             uncommitted_bytes_max: 100,
             apply_bytes_max: 100,
             reads_waiting_max: 1,
+            read_rounds_max: 1,
             notice_ticks: u32::MAX,
             defers_entries: false,
         }

@@ -41,7 +41,7 @@ pub(crate) enum RoleState {
     Follower,
     PreCandidate(Ballot),
     Candidate(Ballot),
-    Leader(Leader),
+    Leader(Box<Leader>),
 }
 
 impl RoleState {

@@ -12,13 +12,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::clocks::ClockReading;
+use crate::input::Reader;
 use crate::leader::Leader;
 use crate::membership::{Membership, Memberships};
 use crate::message::Body;
 use crate::node::Node;
 use crate::node_state::NodeState;
 use crate::progress::Progress;
-use crate::read::{ReadRound, Reads};
+use crate::read::{ReadConditions, Reads};
 use crate::role::Role;
 use crate::types::{Entry, Index, NodeId, Position, ReadToken, Round, Term};
 use crate::verdict::Verdict;
@@ -165,13 +166,35 @@ pub(crate) fn is_ready() -> Option<bool> {
 }
 
 pub(crate) fn wait(reads: &mut Reads, token: ReadToken) -> Option<()> {
-    let round = reads.confirming.as_mut().filter(|_| is_on("read-joins-round"))?;
+    let round = reads.running.back_mut().filter(|_| is_on("read-joins-round"))?;
     round.tokens.push(token);
     Some(())
 }
 
-pub(crate) fn confirm(reads: &mut Reads) -> Option<Option<ReadRound>> {
-    is_on("read-without-round").then(|| reads.confirming.take())
+pub(crate) fn is_confirmed(round: Round, echoed: Round) -> Option<bool> {
+    let is_next = echoed.0 > 0 && round.0 == echoed.0 + 1;
+    (is_on("read-without-round") || is_on("answer-confirms-next-round") && is_next).then_some(true)
+}
+
+/// With this bug, a follower's request counts as its answer to the latest round.
+pub(crate) fn read_for(leader: &mut Leader, node: &mut NodeState, reader: &Reader) -> Option<()> {
+    if is_on("request-confirms-round") && reader.term == node.term() {
+        let round = leader.reads.round();
+        leader.progress.get_mut(&reader.id)?.echo(round);
+        leader.advance(node);
+    }
+    None
+}
+
+/// Each of these bugs leaves out one condition for the read of a follower.
+pub(crate) fn needs_no_round(node: &NodeState, reader: &Reader, mut met: ReadConditions) -> Option<bool> {
+    let is_new_majority =
+        crate::majority(node.membership().voters(), |id| [node.id, reader.id].contains(&id));
+    met.is_same_term |= is_on("request-of-other-term");
+    met.is_ready |= is_on("request-before-own-commit");
+    met.is_member |= is_on("request-of-replaced-server") && node.membership().contains(reader.id);
+    met.is_majority |= is_on("request-without-majority") || is_on("request-by-incoming") && is_new_majority;
+    met.all_hold().then_some(true)
 }
 
 pub(crate) fn on_heartbeat_reply(

@@ -101,6 +101,7 @@ impl Leader {
         }
         self.reads.encode_state(out);
         if !node.membership().joining().is_empty() {
+            out.length(self.recent_commits.len());
             self.recent_commits.iter().for_each(|commit| out.number(commit.0));
         }
         out.id(self.transfer.as_ref().map(|transfer| transfer.to));

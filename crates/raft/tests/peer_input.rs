@@ -145,6 +145,7 @@ fn started() -> Node {
         uncommitted_bytes_max: 300,
         apply_bytes_max: 80,
         reads_waiting_max: 3,
+        read_rounds_max: 2,
         notice_ticks: 4,
         defers_entries: true,
     };

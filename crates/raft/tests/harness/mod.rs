@@ -156,6 +156,7 @@ pub(crate) fn test_limits() -> Limits {
         uncommitted_bytes_max: 4_000,
         apply_bytes_max: 1_000,
         reads_waiting_max: 4,
+        read_rounds_max: 2,
         notice_ticks: u32::MAX,
         defers_entries: false,
     }

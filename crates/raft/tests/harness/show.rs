@@ -234,7 +234,7 @@ fn outcomes(input: &Input, effects: &Effects) -> Vec<String> {
         Some(Err(why)) => lines.push(format!("proposal refused: {}", refusal(why))),
         None => {}
     }
-    if let Input::Read { token } = input
+    if let Input::Read { token } | Input::ReadFor { token, .. } = input
         && effects.reads.is_empty()
     {
         lines.push(format!("read #{} waits", token.0));

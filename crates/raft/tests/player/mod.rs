@@ -9,7 +9,8 @@ use std::path::Path;
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use quorate_raft::{
-    Body, Entry, HardState, Index, Input, LogSlice, Message, NodeId, Payload, Position, ReadToken, Role, Term,
+    Body, Entry, HardState, Index, Input, LogSlice, Message, NodeId, Payload, Position, ReadToken, Reader,
+    Role, Term,
 };
 
 use crate::harness::{Cluster, Flight, show, test_limits};
@@ -468,11 +469,15 @@ impl Player {
         args.reject_next()
     }
 
-    /// `read n1 7`: starts reads with these tokens.
+    /// `read n1 7`: starts reads with these tokens. With `for=n2 term=1`, that follower has asked for them.
     fn read(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
+        let (follower, term) = (args.take_key("for").map(parse_node).transpose()?, number(args, "term", 1)?);
         let id = next_node(args)?;
         while let Some(token) = args.next_pos() {
-            self.cluster.step(id, Input::Read { token: ReadToken(token.parse()?) });
+            let token = ReadToken(token.parse()?);
+            let reader = follower.map(|id| Reader { id, term: Term(term), info: Bytes::new() });
+            self.cluster
+                .step(id, reader.map_or(Input::Read { token }, |reader| Input::ReadFor { token, reader }));
         }
         args.reject_next()
     }
