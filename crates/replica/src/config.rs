@@ -43,6 +43,11 @@ pub struct Config {
     pub election_hold_ms: u64,
     /// Milliseconds after which a request that was sent fails with `INDOUBT`.
     pub request_timeout_ms: u64,
+    /// Milliseconds that are added to each time limit which includes round trips between servers. Follows
+    /// from the election timeout ([`Config::set_election_timeout`]).
+    pub distance_ms: u64,
+    /// Whether this server is in the zone in which the leader should be.
+    pub is_preferred_leader: bool,
     /// Timeouts and limits of Raft.
     pub raft: quorate_raft::Limits,
     /// Bytes of committed entries after which an apply slice ends. The work of an expensive command is
@@ -96,6 +101,8 @@ pub struct Config {
     pub held: QuarantinedWrites,
 }
 
+/// The default of the shortest election timeout, in milliseconds. The longest timeout is twice the shortest.
+pub const ELECTION_TIMEOUT_MS: u64 = 250;
 /// Default for [`Config::apply_bytes_max`]. Applying this amount of small commands takes about 0.5 ms, or 50
 /// ms if each command copies a part of a large database because a snapshot is being taken.
 pub const APPLY_BYTES_MAX: u64 = 64 << 10;
@@ -135,6 +142,12 @@ const _: () = assert!(ITEMS_BYTES_MAX + BUNDLE_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + ENTRY_OVERHEAD_BYTES < quorate_storage::ENTRY_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + (32 << 10) < crate::wire::PEER_FRAME_BYTES_MAX);
 
+/// [`Config::distance_ms`] for this election timeout: the additional time of two elections that each begin
+/// after the longest timeout.
+pub fn distance_ms(election_timeout_ms: u64) -> u64 {
+    4 * election_timeout_ms.saturating_sub(ELECTION_TIMEOUT_MS)
+}
+
 /// Checks that the placement in a server's settings (`wanted`) equals the placement in its state (`found`).
 /// Otherwise a server that was restored from the wrong backup would answer for keys that it does not have.
 ///
@@ -170,6 +183,8 @@ impl Config {
             seed,
             election_hold_ms: 3_000,
             request_timeout_ms: 5_000,
+            distance_ms: 0,
+            is_preferred_leader: false,
             raft: Self::default_limits(),
             apply_bytes_max: APPLY_BYTES_MAX,
             founding_limits: StateLimits::default(),
@@ -196,6 +211,19 @@ impl Config {
         }
     }
 
+    /// Sets the shortest election timeout, and the times that follow from it. Heartbeats keep their interval,
+    /// so that servers with different timeouts work together while an operator changes the setting.
+    pub fn set_election_timeout(&mut self, timeout_ms: u64) {
+        let scaled = |ticks: u32| u32::try_from(u64::from(ticks) * timeout_ms / ELECTION_TIMEOUT_MS);
+        let scaled = |ticks: u32| scaled(ticks).unwrap_or(u32::MAX);
+        let (usual, raft) = (Self::default_limits(), &mut self.raft);
+        raft.election_ticks_min = scaled(usual.election_ticks_min);
+        raft.election_ticks_max = scaled(usual.election_ticks_max);
+        raft.retry_ticks_min = scaled(usual.retry_ticks_min);
+        raft.retry_ticks_max = scaled(usual.retry_ticks_max);
+        self.distance_ms = distance_ms(timeout_ms);
+    }
+
     /// The default timeouts (in ticks of [`TICK_MS`](crate::event::TICK_MS)) and limits of Raft.
     pub fn default_limits() -> quorate_raft::Limits {
         quorate_raft::Limits {
@@ -209,11 +237,14 @@ impl Config {
             append_bytes_max: 1 << 20,
             load_bytes_max: 1 << 20,
             inflight_bytes_max: 8 << 20,
-            inflight_messages_max: 256,
+            // Each step of a leader can send an append and start a read round. Neither should wait for an
+            // answer, even if a round trip takes 100 ms.
+            inflight_messages_max: 4_096,
             uncommitted_bytes_max: 64 << 20,
             // Raft hands over one entry at a time, so that the apply slice can end after any entry.
             apply_bytes_max: 1,
-            reads_waiting_max: 4_096,
+            reads_waiting_max: 16_384,
+            read_rounds_max: 4_096,
             notice_ticks: 25,
             defers_entries: true,
         }

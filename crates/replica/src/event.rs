@@ -112,6 +112,8 @@ pub struct PeerReport {
     pub has_caught_up: bool,
     /// Whether its disk is slow to sync.
     pub has_slow_disk: bool,
+    /// Whether the server is in the zone in which the leader should be.
+    pub is_preferred_leader: bool,
     /// The servers that the reporting server has heard from recently and is connected to. `None` if its
     /// version does not report this.
     pub reaches: Option<BTreeSet<NodeId>>,

@@ -102,6 +102,8 @@ pub(crate) struct Group {
     seen_leader: (Term, Option<NodeId>),
     /// Milliseconds since the start, counted in ticks. All timeouts use this clock.
     pub(crate) uptime_ms: u64,
+    /// [`Config::distance_ms`].
+    pub(crate) distance_ms: u64,
 }
 
 impl Group {
@@ -151,6 +153,7 @@ impl Group {
             apply_slice: ApplySlice::new(config.apply_bytes_max),
             seen_leader: (Term::ZERO, None),
             uptime_ms: 0,
+            distance_ms: config.distance_ms,
         }
     }
 
@@ -268,8 +271,8 @@ impl Group {
     fn receive_service(&mut self, from: NodeId, message: ServiceMessage, out: &mut Outbox) {
         match message {
             ServiceMessage::Forward { items } => self.receive_forward(from, items),
-            ServiceMessage::ReadIndex { start, counter } if self.is_leader() => {
-                self.asked_for_index(from, (start, counter), out);
+            ServiceMessage::ReadIndex { start, counter, term } if self.is_leader() => {
+                self.asked_for_index(from, (start, counter), term, out);
             }
             ServiceMessage::ReadIndexReply { start, counter, index, clock_ms } => {
                 self.receive_read_index(start, ReadToken(counter), index, clock_ms);

@@ -49,7 +49,7 @@ impl Member {
             followers: FollowerHealth::default(),
             reported: plausibility::Reported::new(),
             shutdown: ShutdownState::new(config.raft.election_ticks_min),
-            succession: Succession::default(),
+            succession: Succession::new(config.is_preferred_leader),
         }
     }
 

@@ -6,6 +6,7 @@
 //! `group.rs`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_raft::{Index, Membership, NodeId, Position, Restored};
 #[cfg(feature = "sabotage")]
@@ -117,7 +118,7 @@ pub struct Replica {
     /// pending then.
     seen_membership: Option<(Index, bool)>,
     /// The membership that [`Actions::routes`] was made from.
-    routes: Option<Membership>,
+    routes: Option<Arc<Membership>>,
     programs: Programs,
     leadership: Leadership,
     /// The members that this server's frontend can talk to, with their data directories.

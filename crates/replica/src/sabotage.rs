@@ -181,6 +181,11 @@ pub(crate) fn has_caught_up(replica: &Replica) -> Option<bool> {
     is_on("ready-before-replay").then(|| replica.raft().is_some_and(|node| node.leader().is_some()))
 }
 
+/// A leader in the preferred zone hands over to another server in that zone.
+pub(crate) fn is_leader_preferred() -> Option<bool> {
+    is_on("handover-within-zone").then_some(false)
+}
+
 /// The leader uses its own memory limit.
 pub(crate) fn limit_of_majority(own: u64) -> Option<u64> {
     is_on("memory-limit-of-leader").then_some(own)

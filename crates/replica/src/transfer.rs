@@ -135,6 +135,8 @@ pub(crate) struct Transfers {
     pace: Pace,
     /// [`Config::snapshot_chunk_bytes`].
     chunk_bytes: usize,
+    /// [`Config::distance_ms`].
+    distance_ms: u64,
     /// The jobs for requested pieces that wait for the speed limit.
     paced: VecDeque<SnapshotJob>,
     /// Pieces that wait in `paced` or are being read, and for which server.
@@ -154,6 +156,7 @@ impl Transfers {
             pace: Pace::new(config.snapshot_bytes_per_second),
             stagger: (before, before),
             chunk_bytes: config.snapshot_chunk_bytes,
+            distance_ms: config.distance_ms,
             ..Self::default()
         }
     }
@@ -254,7 +257,8 @@ impl Transfers {
             Some(fetching) if fetching.last == last => fetching.from = from,
             // This server's own disk is slow; the sender is not to blame.
             Some(fetching) if fetching.pieces.as_ref().is_none_or(Pieces::is_storing) => {}
-            Some(fetching) if now_ms.saturating_sub(fetching.progress_ms) < GIVE_UP_MS => {}
+            Some(fetching) if now_ms.saturating_sub(fetching.progress_ms) < GIVE_UP_MS + self.distance_ms => {
+            }
             None if now_ms < self.fetch_not_before_ms => {}
             _ => {
                 self.fetching = Some(Fetching { from, last, pieces: None, progress_ms: now_ms });
@@ -314,7 +318,7 @@ impl Transfers {
         if let Some(fetching) = self.fetching.as_mut().filter(|fetching| fetching.last == last) {
             match &mut fetching.pieces {
                 Some(pieces) => pieces.store(bytes),
-                None => fetching.pieces = Some(Pieces::new(bytes, now_ms)),
+                None => fetching.pieces = Some(Pieces::new(bytes, now_ms).at_distance(self.distance_ms)),
             }
             fetching.progress_ms = now_ms;
             self.ask_for_pieces(now_ms, out);

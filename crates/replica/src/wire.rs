@@ -52,7 +52,9 @@ mod versions;
 pub use identity::IdentityMessage;
 pub(crate) use service::READS_REPORTED_MAX;
 pub use service::{CLIENTS_BYTES_MAX, DiskRoom, HeldAnswer, SERVER_REPORT_BYTES_MAX, ServiceMessage};
-pub use versions::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, VERSION_WITH_HELD_WRITES};
+pub use versions::{
+    PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, VERSION_WITH_HELD_WRITES, VERSION_WITH_READ_TERMS,
+};
 pub(crate) use versions::{VERSION_WITH_CLIENTS, VERSION_WITH_TRANSIT, fit};
 
 /// One message between servers. Its head identifies the sender's cluster, data directory and process, so that

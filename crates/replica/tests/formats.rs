@@ -375,7 +375,8 @@ fn some_frames() -> Vec<Bytes> {
         }),
         raft(Body::InstallSnapshot { last: position }),
         PeerMessage::Service(ServiceMessage::Forward { items: entry::open_gateway(id(1), 2, 3) }),
-        PeerMessage::Service(ServiceMessage::ReadIndex { start: 1, counter: 2 }),
+        PeerMessage::Service(ServiceMessage::ReadIndex { start: 1, counter: 2, term: None }),
+        PeerMessage::Service(ServiceMessage::ReadIndex { start: 1, counter: 2, term: Some(Term(3)) }),
         PeerMessage::Service(ServiceMessage::ReadIndexReply {
             start: 1,
             counter: 2,

@@ -60,6 +60,13 @@ pub enum Change {
         /// The server's address for the other members.
         address: Box<str>,
     },
+    /// Adds a learner that does not become a voter, such as a standby.
+    AddLearner {
+        /// The new server.
+        id: NodeId,
+        /// The server's address for the other members.
+        address: Box<str>,
+    },
     /// Removes a member.
     Remove {
         /// The member.

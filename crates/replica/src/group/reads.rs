@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use quorate_keyspace::Command;
 use quorate_keyspace::keyspace::PREFETCHED_MAX;
-use quorate_raft::{Index, Input, NodeId, ReadOutcome, ReadToken};
+use quorate_raft::{Index, Input, NodeId, ReadOutcome, ReadToken, Reader, Term};
 
 use super::Group;
+use crate::cluster::member_info::{incarnation_of, prefix};
 use crate::command::{Reply, ReplyError};
 use crate::event::{ConnectionId, Outbox, TICK_MS};
 use crate::gateway::Timeouts;
@@ -43,6 +44,8 @@ struct RemoteRead {
     from: NodeId,
     start: u64,
     counter: u64,
+    /// The sender's term and incarnation when it asked. `None` if its version sends no term.
+    reader: Option<Reader>,
 }
 
 /// The requests for a read index that this server is handling.
@@ -126,7 +129,9 @@ impl Group {
         match read {
             ReadOutcome::Confirmed { token, index } => {
                 let clock_ms = self.clock_ms();
-                if let Some(RemoteRead { from, start, counter }) = self.index_requests.remote.remove(&token) {
+                if let Some(RemoteRead { from, start, counter, .. }) =
+                    self.index_requests.remote.remove(&token)
+                {
                     out.send(from, ServiceMessage::ReadIndexReply { start, counter, index, clock_ms });
                 } else {
                     self.gateway.set_clock(clock_ms);
@@ -152,14 +157,24 @@ impl Group {
         if leader == out.id {
             self.confirm_read(token, out);
         } else {
-            out.send(leader, ServiceMessage::ReadIndex { start: self.start, counter: token.0 });
+            let term = Some(self.node.term());
+            out.send(leader, ServiceMessage::ReadIndex { start: self.start, counter: token.0, term });
         }
     }
 
     /// Handles the request of another server to this leader for a read index.
-    pub(super) fn asked_for_index(&mut self, from: NodeId, (start, counter): (u64, u64), out: &mut Outbox) {
+    pub(super) fn asked_for_index(
+        &mut self,
+        from: NodeId,
+        (start, counter): (u64, u64),
+        term: Option<Term>,
+        out: &mut Outbox,
+    ) {
         let token = self.index_requests.take_token();
-        self.index_requests.remote.insert(token, RemoteRead { from, start, counter });
+        // The request was accepted because the membership has the sender's incarnation.
+        let info = incarnation_of(self.node.membership(), from).map(prefix);
+        let reader = term.zip(info).map(|(term, info)| Reader { id: from, term, info });
+        self.index_requests.remote.insert(token, RemoteRead { from, start, counter, reader });
         self.step(Input::ClientWaiting { to: from }, out);
         self.confirm_read(token, out);
     }
@@ -172,12 +187,19 @@ impl Group {
         let read = DelayedRead { token, arrived_ms: self.uptime_ms, clock_ms };
         let is_own = !self.index_requests.remote.contains_key(&token);
         if self.is_time_reached(&read) {
-            self.step(Input::Read { token }, out);
+            self.step_read(token, out);
         } else if is_own || self.index_requests.delayed.len() < DELAYED_READS_MAX {
             self.index_requests.delayed.push(read);
         } else {
             self.index_requests.remote.remove(&token);
         }
+    }
+
+    /// Hands a request to consensus. Only now, after any wait for the replicated time, is it decided whether
+    /// the request needs a round of heartbeats.
+    fn step_read(&mut self, token: ReadToken, out: &mut Outbox) {
+        let reader = self.index_requests.remote.get_mut(&token).and_then(|read| read.reader.take());
+        self.step(reader.map_or(Input::Read { token }, |reader| Input::ReadFor { token, reader }), out);
     }
 
     /// Whether the replicated time has passed the deadlines of all keys that had expired when this read
@@ -200,7 +222,7 @@ impl Group {
         for mut read in std::mem::take(&mut self.index_requests.delayed) {
             read.clock_ms = read.clock_ms.or(clock_ms);
             if self.is_time_reached(&read) {
-                self.step(Input::Read { token: read.token }, out);
+                self.step_read(read.token, out);
             } else {
                 self.index_requests.delayed.push(read);
             }

@@ -45,6 +45,11 @@ impl FollowerHealth {
 }
 
 impl Member {
+    /// [`LAG_MS`], with the allowance for distant servers.
+    fn lag_ms(&self) -> u64 {
+        LAG_MS + self.group.distance_ms
+    }
+
     pub(super) fn tick_members(&mut self) {
         let (now_ms, term) = (self.group.uptime_ms, self.group.node().term());
         if !self.group.is_leader() {
@@ -54,11 +59,12 @@ impl Member {
         if self.followers.led.is_none_or(|(led, _)| led != term) {
             self.followers = FollowerHealth { led: Some((term, now_ms)), ..FollowerHealth::default() };
         }
+        let lag_ms = self.lag_ms();
         let commits = &mut self.followers.commits;
         if commits.back().is_none_or(|(at_ms, _)| now_ms - at_ms >= LOOK_MS) {
             commits.push_back((now_ms, self.group.node().commit()));
         }
-        while commits.get(1).is_some_and(|(at_ms, _)| now_ms - at_ms >= LAG_MS) {
+        while commits.get(1).is_some_and(|(at_ms, _)| now_ms - at_ms >= lag_ms) {
             commits.pop_front();
         }
     }
@@ -118,7 +124,8 @@ impl Member {
         is_forced: bool,
         out: &mut Outbox,
     ) -> Result<MembersReply, ReplyError> {
-        let is_new = self.followers.led.is_none_or(|(_, since_ms)| self.group.uptime_ms - since_ms < LAG_MS);
+        let is_new =
+            self.followers.led.is_none_or(|(_, since_ms)| self.group.uptime_ms - since_ms < self.lag_ms());
         let (known, waiting) = (self.known(roster, out.id), self.waiting_servers());
         let servers = own_servers_flag(neighbours, out.id);
         let view = View {

@@ -7,8 +7,8 @@ use quorate_raft::{Input, NodeId};
 use super::Member;
 use crate::event::{Outbox, Shutdown};
 
-/// The most milliseconds for a shutdown. A handover that fails within an election timeout is tried again with
-/// another server.
+/// The most milliseconds for a shutdown, with the default election timeout. A handover that fails within an
+/// election timeout is tried again with another server.
 pub(crate) const LEAVE_MS_MAX: u64 = 2_000;
 
 /// The state of a shutdown.
@@ -46,7 +46,8 @@ impl Member {
     /// At the end of each step: continues the shutdown, if there is one.
     pub(super) fn continue_shutdown(&mut self, out: &mut Outbox) {
         let Some((since_ms, has_led)) = self.shutdown.since else { return };
-        let is_in_time = self.group.uptime_ms.saturating_sub(since_ms) < LEAVE_MS_MAX;
+        let is_in_time =
+            self.group.uptime_ms.saturating_sub(since_ms) < LEAVE_MS_MAX + self.group.distance_ms;
         out.actions.left = match self.hand_over(has_led, out) {
             HandedOver::Yes if self.group.has_answered_all() => Some(Shutdown::Clean),
             HandedOver::Yes | HandedOver::NotYet if is_in_time => None,

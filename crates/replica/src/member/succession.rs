@@ -2,7 +2,8 @@
 //!
 //! A leader that shuts down hands over to the fittest server. A running leader also hands over if another
 //! server would lead better. That is the case if the leader's disk is full or hangs, or if the other server
-//! reaches a voter that the leader cannot reach.
+//! reaches a voter that the leader cannot reach. If nothing else speaks for or against the other server, it
+//! leads better if it is *preferred*, that is, in the zone of `--leader-zone`, and the leader is not.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,10 @@ const UNREACHED_MS: u64 = 10_000;
 const SETTLED_MS: u64 = 60_000;
 /// The wait before a handover doubles at most this many times, to about 43 minutes.
 const RETURNS_MAX: u32 = 8;
+/// Milliseconds for which a preferred server must be fit before the leader hands over to it.
+const PREFERRED_AFTER_MS: u64 = 10_000;
+/// A handover to a preferred server has lasted if no other handover is due within this many milliseconds.
+const PREFERRED_LASTS_MS: u64 = 600_000;
 /// Milliseconds until the leader tries another handover, if no server took over.
 const HAND_OVER_AGAIN_MS: u64 = 5_000;
 
@@ -43,6 +48,32 @@ pub(super) struct Succession {
     /// when it led later. The wait before the next handover doubles each time, because the other servers may
     /// not reach that voter either.
     returns: u32,
+    /// Whether this server is in the zone in which the leader should be.
+    is_preferred: bool,
+    /// How many handovers to a preferred server have not lasted, and when the latest one began. The wait
+    /// before the next handover doubles each time, because that server may keep failing.
+    to_preferred: (u32, u64),
+}
+
+impl Succession {
+    pub(super) fn new(is_preferred: bool) -> Self {
+        Self { is_preferred, ..Self::default() }
+    }
+
+    /// Milliseconds for which another server must have this advantage before the leader hands over.
+    fn wait_ms(&mut self, advantage: Advantage, now_ms: u64) -> u64 {
+        match advantage {
+            Advantage::Disk => HAND_OVER_AFTER_MS,
+            Advantage::Reach => UNREACHED_MS << self.returns.min(RETURNS_MAX),
+            Advantage::Zone => {
+                let (failures, since_ms) = &mut self.to_preferred;
+                if now_ms - *since_ms >= PREFERRED_LASTS_MS {
+                    *failures = 0;
+                }
+                PREFERRED_AFTER_MS << (*failures).min(RETURNS_MAX)
+            }
+        }
+    }
 }
 
 /// Why another server would be a better leader.
@@ -50,6 +81,7 @@ pub(super) struct Succession {
 pub(crate) enum Advantage {
     Disk,
     Reach,
+    Zone,
 }
 
 /// How well a server could lead. The fields are compared in order, and the first difference decides.
@@ -63,8 +95,18 @@ struct Fitness {
     reached: usize,
     /// A leader with a slow disk can commit quickly only if its followers alone form a majority.
     has_quick_disk: bool,
+    is_preferred: bool,
     match_index: Index,
     id: Reverse<NodeId>,
+}
+
+impl Fitness {
+    /// Whether this server should lead instead of `leader` because of its zone. It must be as healthy in
+    /// every respect, or it would hand the leadership back.
+    fn has_better_zone(self, leader: Self) -> bool {
+        let is_healthy = self.has_caught_up && self.has_room && self.has_quick_disk;
+        self.is_preferred && !leader.is_preferred && is_healthy && self.reached >= leader.reached
+    }
 }
 
 impl Member {
@@ -82,6 +124,21 @@ impl Member {
         self.succession.reports.get(&id).map(|(report, _)| report)
     }
 
+    fn current_report(&self, id: NodeId) -> Option<&PeerReport> {
+        let (report, at_ms) = self.succession.reports.get(&id)?;
+        (self.group.uptime_ms - at_ms < BELIEVED_MS).then_some(report)
+    }
+
+    /// Each server says for itself whether it is preferred. So servers with different settings cannot send
+    /// the leadership back and forth.
+    fn is_preferred(&self, id: NodeId) -> bool {
+        if id == self.group.node().id() {
+            sabotage!(is_leader_preferred());
+            return self.succession.is_preferred;
+        }
+        self.current_report(id).is_some_and(|report| report.is_preferred_leader)
+    }
+
     /// Whether messages of `from` reach `to`, as far as this leader knows.
     fn reaches(&self, from: NodeId, to: NodeId) -> bool {
         sabotage!(reaches(self, to));
@@ -92,9 +149,7 @@ impl Member {
         if from == own || to == own {
             return self.is_connected(if from == own { to } else { from });
         }
-        let current = self.succession.reports.get(&from);
-        let current = current.filter(|(_, at_ms)| self.group.uptime_ms - at_ms < BELIEVED_MS);
-        match current.and_then(|(report, _)| report.reaches.as_ref()) {
+        match self.current_report(from).and_then(|report| report.reaches.as_ref()) {
             Some(reaches) => reaches.contains(&to),
             // Older versions do not report which servers they reach.
             None => self.is_connected(to),
@@ -111,6 +166,7 @@ impl Member {
                 && membership.reached(|other| self.is_disk_usable(other) && self.reaches(id, other)),
             reached: others.filter(|other| has_room(**other) && self.reaches(id, **other)).count(),
             has_quick_disk: self.latest_report(id).is_none_or(|report| !report.has_slow_disk),
+            is_preferred: self.is_preferred(id),
             match_index: self.progress_of(id).map_or(Index::ZERO, Progress::match_index),
             id: Reverse(id),
         }
@@ -123,7 +179,8 @@ impl Member {
         node.voters().iter().copied().filter(is_fit).max_by_key(|id| self.fitness(*id))
     }
 
-    /// A server that would accept writes although this leader does not, or that reaches more servers.
+    /// A server that would accept writes although this leader does not, that reaches more servers, or that is
+    /// in the preferred zone.
     pub(crate) fn better_leader(&self) -> Option<(NodeId, Advantage)> {
         sabotage!(better_leader(self));
         let is_new = |id: NodeId| !self.succession.asked.contains(&id);
@@ -142,6 +199,7 @@ impl Member {
             {
                 Some((id, Advantage::Reach))
             }
+            Some((id, best)) if best.has_better_zone(own_fitness) => Some((id, Advantage::Zone)),
             Some(_) | None => None,
         }
     }
@@ -161,20 +219,28 @@ impl Member {
             return;
         };
         let now_ms = self.group.uptime_ms;
-        let wait_ms = match advantage {
-            Advantage::Disk => HAND_OVER_AFTER_MS,
-            Advantage::Reach => UNREACHED_MS << self.succession.returns.min(RETURNS_MAX),
+        let due_ms = match self.succession.hand_over {
+            Some((reason, due_ms)) if reason == advantage => due_ms,
+            Some(_) | None => now_ms + self.succession.wait_ms(advantage, now_ms),
         };
-        let (reason, due_ms) = self.succession.hand_over.get_or_insert((advantage, now_ms + wait_ms));
-        if *reason != advantage {
-            (*reason, *due_ms) = (advantage, now_ms + wait_ms);
-        }
-        if now_ms < *due_ms {
+        if now_ms < due_ms {
+            self.succession.hand_over = Some((advantage, due_ms));
             return;
         }
-        *due_ms = now_ms + HAND_OVER_AGAIN_MS;
+        self.succession.hand_over = Some((advantage, now_ms + HAND_OVER_AGAIN_MS));
         self.succession.asked.insert(to);
+        self.note_handover(to, advantage, out);
+        self.group.step(Input::Transfer { to: Some(to) }, out);
+    }
+
+    /// Counts a handover, and tells the operator its reason.
+    fn note_handover(&mut self, to: NodeId, advantage: Advantage, out: &mut Outbox) {
         let why = match advantage {
+            Advantage::Zone => {
+                let (failures, _) = self.succession.to_preferred;
+                self.succession.to_preferred = (failures.saturating_add(1), self.group.uptime_ms);
+                return out.inform(format!("server {} takes over, because it is in --leader-zone", to.get()));
+            }
             Advantage::Disk => {
                 let DiskRoom { free_bytes, folder, .. } = &self.disks.own;
                 format!(
@@ -201,6 +267,5 @@ impl Member {
             }
         };
         out.warn(format!("server {} should lead instead of this one, {why}", to.get()));
-        self.group.step(Input::Transfer { to: Some(to) }, out);
     }
 }

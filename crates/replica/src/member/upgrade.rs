@@ -27,8 +27,12 @@ impl Member {
             let (id, theirs, own) = (id.get(), version(*id), version(out.id));
             let servers = servers_flag(neighbours.get(&out.id).map_or("", |neighbour| &neighbour.client));
             if *health != Health::Up {
+                let is_learner = self.group.node().membership().learners().iter().any(|it| it.get() == id);
+                let remove =
+                    format!(". A learner can be removed instead: `quorate members remove {id}{servers}`");
                 return Err(ReplyError::MembersRefused(format!(
-                    "server {id} is {health}: the upgrade can be finished when all servers are up"
+                    "server {id} is {health}: the upgrade can be finished when all servers are up{}",
+                    if is_learner { &remove } else { "" }
                 )));
             }
             if theirs != own {

@@ -66,7 +66,7 @@ impl Replica {
             return;
         }
         let leaderless_ticks = self.ticks - self.entered_tick.max(*led_tick);
-        if leaderless_ticks * TICK_MS < LEADERLESS_MS || self.is_removed() {
+        if leaderless_ticks * TICK_MS < LEADERLESS_MS + self.config.distance_ms || self.is_removed() {
             return;
         }
         let is_missing = |id: NodeId| id != self.config.id && !connected.contains(&id);

@@ -1,5 +1,7 @@
 //! Tells the caller (`quorate-server`) which servers to connect to. The caller manages the connections.
 
+use std::sync::Arc;
+
 use quorate_raft::{Membership, NodeId};
 use quorate_storage::Incarnation;
 
@@ -14,10 +16,10 @@ impl Replica {
     pub(super) fn tell_routes(&mut self) {
         let Some(node) = self.raft() else { return };
         // Comparing indexes is not enough: another membership may have replaced this one at the same index.
-        if self.routes.as_ref() == Some(node.membership()) {
+        if self.routes.as_ref() == Some(node.shared_membership()) {
             return;
         }
-        let membership = node.membership().clone();
+        let membership = Arc::clone(node.shared_membership());
         let unknown = || MemberInfo { incarnation: Incarnation(0), address: Box::default() };
         let info = |id| MemberInfo::of(&membership, id).unwrap_or_else(unknown);
         let others = membership.others(self.config.id).into_iter();

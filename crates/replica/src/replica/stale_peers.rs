@@ -180,7 +180,11 @@ mod tests {
             to: NodeId::new(1).unwrap(),
             incarnation: Incarnation(22),
             boot: Boot { number, nonce },
-            message: PeerMessage::Service(ServiceMessage::ReadIndex { start: nonce, counter: number }),
+            message: PeerMessage::Service(ServiceMessage::ReadIndex {
+                start: nonce,
+                counter: number,
+                term: None,
+            }),
         }
     }
 

@@ -50,6 +50,8 @@ pub(super) struct Pieces {
     arrivals: u64,
     /// When a piece was last requested, or has arrived.
     moved_ms: u64,
+    /// Milliseconds after which a missing piece is requested again.
+    ask_again_ms: u64,
 }
 
 impl Pieces {
@@ -67,7 +69,13 @@ impl Pieces {
             ahead_max: PIECES_MAX,
             arrivals: 0,
             moved_ms: now_ms,
+            ask_again_ms: ASK_AGAIN_MS,
         }
+    }
+
+    /// Waits longer for each piece, by [`Config::distance_ms`](crate::Config::distance_ms).
+    pub(super) fn at_distance(self, distance_ms: u64) -> Self {
+        Self { ask_again_ms: ASK_AGAIN_MS + distance_ms, ..self }
     }
 
     pub(super) fn stored(&self) -> u64 {
@@ -85,7 +93,7 @@ impl Pieces {
 
     /// The offset of the next piece to request.
     pub(super) fn ask(&mut self, now_ms: u64) -> Option<u64> {
-        if self.asked > self.arrived && now_ms.saturating_sub(self.moved_ms) >= ASK_AGAIN_MS {
+        if self.asked > self.arrived && now_ms.saturating_sub(self.moved_ms) >= self.ask_again_ms {
             // The first piece of a large snapshot is always late, because the sender verifies the file.
             if self.total > 0 {
                 (self.ahead_max, self.arrivals) = ((self.ahead / 2).max(1), 0);

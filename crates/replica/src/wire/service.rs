@@ -8,6 +8,7 @@
 //! | 34 | read index reply | start (8), counter (8), index (8), time in ms (8) |
 //! | 35 | fetch snapshot | last position (16), offset (8) |
 //! | 36 | snapshot chunk | last position (16), offset (8), length of the snapshot (8), bytes up to the end |
+//! | 37 | read index | as 33, then the term (8) |
 //! | 40 | check report | position (16), digest (8), 1 = please answer (1) |
 //! | 41 | question about a quarantined write | index (8), ordinal (4) |
 //! | 42 | answer about a quarantined write | index (8), ordinal (4), then 0 = promised and the index of the members (8), 1 = has run and the position of a snapshot (16), 2 = skipped, 3 = unknown |
@@ -18,7 +19,7 @@
 //! | 47 | clients | a message of `quorate-frontend`, up to the end |
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_raft::{Index, Position};
+use quorate_raft::{Index, Position, Term};
 use quorate_storage::WritePlace;
 
 use super::{encode_position, parse_flag, parse_position};
@@ -30,6 +31,7 @@ const READ_INDEX: u8 = 33;
 const READ_INDEX_REPLY: u8 = 34;
 const FETCH_SNAPSHOT: u8 = 35;
 const SNAPSHOT_CHUNK: u8 = 36;
+const READ_INDEX_IN_TERM: u8 = 37;
 const CHECK_REPORT: u8 = 40;
 const ASK_HELD: u8 = 41;
 const HELD: u8 = 42;
@@ -63,6 +65,9 @@ pub enum ServiceMessage {
         start: u64,
         /// Counts the requests of that process.
         counter: u64,
+        /// The sender's term, with which the leader may need no round of heartbeats. `None` if one of the two
+        /// servers has an older version.
+        term: Option<Term>,
     },
     /// The answer to [`Self::ReadIndex`].
     ReadIndexReply {
@@ -181,10 +186,11 @@ impl ServiceMessage {
     pub(super) fn encode(&self, out: &mut BytesMut) {
         match self {
             Self::Forward { items } => encode_rest(FORWARD, items, out),
-            Self::ReadIndex { start, counter } => {
-                out.put_u8(READ_INDEX);
+            Self::ReadIndex { start, counter, term } => {
+                out.put_u8(if term.is_some() { READ_INDEX_IN_TERM } else { READ_INDEX });
                 out.put_u64_le(*start);
                 out.put_u64_le(*counter);
+                term.iter().for_each(|term| out.put_u64_le(term.0));
             }
             Self::ReadIndexReply { start, counter, index, clock_ms } => {
                 out.put_u8(READ_INDEX_REPLY);
@@ -271,7 +277,12 @@ impl ServiceMessage {
                 let rest = reader.rest();
                 Self::Forward { items: reader.take(rest)? }
             }
-            READ_INDEX => Self::ReadIndex { start: reader.u64()?, counter: reader.u64()? },
+            READ_INDEX => Self::ReadIndex { start: reader.u64()?, counter: reader.u64()?, term: None },
+            READ_INDEX_IN_TERM => Self::ReadIndex {
+                start: reader.u64()?,
+                counter: reader.u64()?,
+                term: Some(Term(reader.u64()?)),
+            },
             READ_INDEX_REPLY => Self::ReadIndexReply {
                 start: reader.u64()?,
                 counter: reader.u64()?,

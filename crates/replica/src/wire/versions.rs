@@ -2,10 +2,10 @@
 
 use quorate_raft::{Body, Message};
 
-use super::PeerMessage;
+use super::{PeerMessage, ServiceMessage};
 
 /// The newest version that this code supports. Two servers use the highest version that both support.
-pub const PROTOCOL_VERSION: u16 = 9;
+pub const PROTOCOL_VERSION: u16 = 10;
 /// The oldest version that this code supports.
 pub const PROTOCOL_VERSION_MIN: u16 = 5;
 
@@ -18,12 +18,18 @@ pub(crate) const VERSION_WITH_CLIENTS: u16 = 7;
 pub const VERSION_WITH_HELD_WRITES: u16 = 8;
 /// The first version in which a server reports that a large message is on its way.
 pub(crate) const VERSION_WITH_TRANSIT: u16 = 9;
+/// The first version in which a request for a read index carries the follower's term.
+pub const VERSION_WITH_READ_TERMS: u16 = 10;
 
 /// Leaves out what a server with this protocol version does not understand.
 pub(crate) fn fit(message: &mut PeerMessage, version: impl FnOnce() -> Option<u16>) {
-    if let PeerMessage::Raft(Message { body: Body::HeartbeatReply { clock, .. }, .. }) = message
-        && version().is_none_or(|version| version < VERSION_WITH_CLIENTS)
+    if let PeerMessage::Raft(Message { body: Body::HeartbeatReply { clock, .. }, .. }) = message {
+        if version().is_none_or(|version| version < VERSION_WITH_CLIENTS) {
+            clock.replicated = 0;
+        }
+    } else if let PeerMessage::Service(ServiceMessage::ReadIndex { term, .. }) = message
+        && version().is_none_or(|version| version < VERSION_WITH_READ_TERMS)
     {
-        clock.replicated = 0;
+        *term = None;
     }
 }

@@ -88,7 +88,7 @@ fn hostile(incarnation: Incarnation) -> Vec<PeerMessage> {
             received: Index(1),
         }),
         PeerMessage::Service(ServiceMessage::Forward { items: entry::open_gateway(id(1), 77, 1) }),
-        PeerMessage::Service(ServiceMessage::ReadIndex { start: 1, counter: 1 }),
+        PeerMessage::Service(ServiceMessage::ReadIndex { start: 1, counter: 1, term: None }),
         PeerMessage::Service(ServiceMessage::ReadIndexReply {
             start: 1,
             counter: 1,

@@ -69,6 +69,7 @@ fn report_memory_left(cluster: &mut Cluster, node: NodeId, memory_left_bytes: Op
         memory_left_bytes,
         has_caught_up,
         has_slow_disk,
+        is_preferred_leader: false,
         reaches: None,
     };
     for other in (1..=3).map(id).filter(|other| *other != node) {

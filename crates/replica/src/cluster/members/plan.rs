@@ -101,6 +101,12 @@ fn describe(change: &Change) -> String {
         Change::Add { id, address } => {
             format!("server {} at {address} becomes a voter, once it has caught up", id.get())
         }
+        Change::AddLearner { id, address } => {
+            format!(
+                "server {} at {address} becomes a learner: it receives all data, and does not vote",
+                id.get()
+            )
+        }
         Change::Remove { id } => format!("server {} is removed from the cluster", id.get()),
         Change::Replace { old, new, address } => {
             format!("server {} at {address} replaces server {}, once it has caught up", new.get(), old.get())
@@ -125,12 +131,15 @@ impl View<'_> {
         let Roster { voters, learners, joining, .. } = self.roster;
         let here = |is_here: bool| if is_here { Already::Done } else { Already::No };
         Ok(match change {
-            Change::Add { id, address } => {
+            Change::Add { id, address } | Change::AddLearner { id, address } => {
                 if !self.roster.contains(*id) {
                     return Ok(Already::No);
                 }
                 self.check_folder(*id)?;
                 self.check_address(*id, address)?;
+                if matches!(change, Change::AddLearner { .. }) {
+                    return self.check_learner(*id).map(|()| Already::Done);
+                }
                 if joining.contains_key(id) { Already::UnderWay } else { here(voters.contains(id)) }
             }
             Change::Remove { id } => {
@@ -207,7 +216,10 @@ impl View<'_> {
                 self.roster.joining.contains_key(id)
             }
             Change::Transfer { .. } | Change::SetAddress { .. } => true,
-            Change::Add { .. } | Change::Replace { .. } | Change::Promote { .. } => false,
+            Change::Add { .. }
+            | Change::AddLearner { .. }
+            | Change::Replace { .. }
+            | Change::Promote { .. } => false,
         };
         match self.roster.joining.first_key_value() {
             Some((joiner, _)) if !is_about_joiner => Err(Refused::Never(format!(
@@ -224,11 +236,11 @@ impl View<'_> {
     fn target(&self, change: &Change) -> Result<Roster, Refused> {
         let mut target = self.roster.clone();
         match change {
-            Change::Add { id, address } => {
+            Change::Add { id, address } | Change::AddLearner { id, address } => {
                 self.check_new_address(*id, address)?;
                 self.info(&mut target, *id, address)?;
                 target.learners.insert(*id);
-                target.joining.insert(*id, None);
+                target.joining.extend(matches!(change, Change::Add { .. }).then_some((*id, None)));
             }
             Change::Remove { id } => self.remove(&mut target, *id)?,
             Change::Replace { old, new, address } => {
@@ -317,6 +329,17 @@ impl View<'_> {
         };
         target.infos.insert(id, MemberInfo { incarnation, address: address.into() });
         Ok(())
+    }
+
+    fn check_learner(&self, id: NodeId) -> Result<(), Refused> {
+        if self.roster.learners.contains(&id) && !self.roster.joining.contains_key(&id) {
+            return Ok(());
+        }
+        Err(Refused::Never(format!(
+            "server {id} is a voter, or is becoming one. To make it a learner, run `quorate members demote {id}{servers}`",
+            id = id.get(),
+            servers = self.servers
+        )))
     }
 
     fn check_known(&self, id: NodeId) -> Result<(), Refused> {
