@@ -140,6 +140,23 @@ pub fn unreachable_ports<'a>(
     }
 }
 
+/// The most characters of a zone's name, as for the value of a label in Kubernetes.
+pub const ZONE_CHARS_MAX: usize = 63;
+
+/// Parses the name of an availability zone.
+///
+/// # Errors
+/// If the name is empty or too long, or has characters that would break a line of `INFO`.
+pub fn parse_zone(text: &str) -> Result<String, String> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_./".contains(letter);
+    if text.is_empty() || text.len() > ZONE_CHARS_MAX || !text.chars().all(is_allowed) {
+        return Err(format!(
+            "write one name such as eu-west-1a, with at most {ZONE_CHARS_MAX} letters, digits and the characters - _ . /"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

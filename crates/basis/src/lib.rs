@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`settings`] | reads flags, environment variables and the file of `--config` |
-//! | [`units`], [`address`] | parse sizes, durations, addresses and node ids |
+//! | [`units`], [`address`] | parse sizes, durations, addresses, zones and node ids |
 //! | [`text_file`] | reads files that people write, such as passwords |
 //! | [`groups`] | the ports and directories of the groups of a sharded cluster |
 //! | [`file_disk`] | a data directory in the real file system |

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::map::Map;
+use crate::plan::Layout;
 
 /// Whether this group may be created without data. It may not if it exists, or has ever existed: otherwise,
 /// machines that have lost their disks would create a second, empty group for the same keys.
@@ -11,21 +12,41 @@ pub fn may_found_empty(map: &Map, group: u8) -> bool {
     !map.groups.contains_key(&group) && !map.retired.values().any(|retired| *retired == group)
 }
 
-/// The founders of each of `groups` groups. The groups take the machines in turn, so the numbers of groups on
-/// two machines differ by at most one. `copies` must not exceed the number of machines.
-pub fn place(groups: u8, machines: &[u64], copies: usize) -> BTreeMap<u8, Vec<u64>> {
-    let mut turns = machines.iter().copied().cycle();
-    (1..=groups).map(|group| (group, turns.by_ref().take(copies).collect())).collect()
+/// The founders of each of `groups` groups, from these machines. Each copy goes to the zone with the fewest
+/// copies of its group, and there to the machine with the fewest groups. `layout` has the zones. `copies`
+/// must not exceed the number of machines.
+pub fn place(groups: u8, machines: &[u64], copies: usize, layout: &Layout) -> BTreeMap<u8, Vec<u64>> {
+    let mut placed: BTreeMap<u8, Vec<u64>> = BTreeMap::new();
+    for group in 1..=groups {
+        let mut founders = Vec::new();
+        for _ in 0..copies {
+            let load = |id: &u64| placed.values().filter(|founders| founders.contains(id)).count();
+            let free = machines.iter().copied().filter(|id| !founders.contains(id));
+            let best = free.min_by_key(|id| (layout.in_zone_of(*id, founders.iter().copied()), load(id)));
+            founders.extend(best);
+        }
+        placed.insert(group, founders);
+    }
+    placed
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plan::Host;
 
     #[test]
     fn the_groups_are_spread_evenly() {
-        let placed = place(3, &[1, 2, 3, 4], 3);
+        let placed = place(3, &[1, 2, 3, 4], 3, &Layout::default());
         assert_eq!(placed, [(1, vec![1, 2, 3]), (2, vec![4, 1, 2]), (3, vec![3, 4, 1])].into());
+    }
+
+    #[test]
+    fn each_group_gets_one_copy_in_each_zone() {
+        let host = |zone: &str| Host { zone: zone.to_owned(), ..Host::default() };
+        let machines = (1..).zip(["a", "a", "b", "b", "c"].map(host)).collect();
+        let placed = place(2, &[1, 2, 3, 4, 5], 3, &Layout { machines, ..Layout::default() });
+        assert_eq!(placed, [(1, vec![1, 3, 5]), (2, vec![2, 4, 5])].into());
     }
 
     #[test]

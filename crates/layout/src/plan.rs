@@ -17,12 +17,14 @@ pub struct Layout {
 }
 
 /// A machine that answers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Host {
     /// An operator is emptying the machine, so it takes no group.
     pub is_leaving: bool,
     /// The machine's memory.
     pub room: Room,
+    /// The machine's availability zone; empty if it has none.
+    pub zone: String,
 }
 
 /// One group, as its leader reports it.
@@ -257,6 +259,19 @@ impl Wish {
     }
 }
 
+impl Layout {
+    /// How many of `others` are in the zone of the machine `id`, not counting that machine. A machine whose
+    /// zone is unknown shares it with no other machine.
+    pub fn in_zone_of(&self, id: u64, others: impl IntoIterator<Item = u64>) -> usize {
+        sabotage!(in_zone_of());
+        let zone = |id: u64| self.machines.get(&id).map(|host| &host.zone).filter(|zone| !zone.is_empty());
+        others
+            .into_iter()
+            .filter(|other| *other != id && zone(id).is_some() && zone(*other) == zone(id))
+            .count()
+    }
+}
+
 impl Group {
     /// The node ids of the voters.
     pub fn voters(&self) -> impl Iterator<Item = u64> {
@@ -349,11 +364,18 @@ impl Draft<'_> {
         self.layout.machines[&id].room.fits(&sizes)
     }
 
-    /// The machine for another copy of this group: a machine that the goal names, with the fewest groups.
+    /// How many other voters of this group would be in the zone of `id`, once the voter `old` has left.
+    fn crowding(&self, group: u8, id: u64, old: Option<u64>) -> usize {
+        let staying = |other: &u64| Some(*other) != old && !self.wish.empties(*other);
+        self.layout.in_zone_of(id, self.layout.groups[&group].voters().filter(staying))
+    }
+
+    /// The machine for another copy of this group: a machine that the goal names, in the zone with the fewest
+    /// copies, with the fewest groups.
     fn best_target(&self, group: u8, targets: &[u64]) -> Result<u64, NoMachine> {
         let members = &self.layout.groups[&group].members;
         let mut free: Vec<u64> = targets.iter().copied().filter(|id| !members.contains_key(id)).collect();
-        free.sort_by_key(|id| (!self.is_named(*id), self.load(*id)));
+        free.sort_by_key(|id| (!self.is_named(*id), self.crowding(group, *id, None), self.load(*id)));
         let found = free.iter().copied().find(|id| self.has_room(*id, group));
         found.ok_or(NoMachine { group, too_small: free.first().copied() })
     }
@@ -367,12 +389,15 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes surplus voters: first those on machines to empty, then those that are missing.
+    /// Removes surplus voters: first those on machines to empty, then those that are missing, then those
+    /// in the zone with the most copies.
     fn shrink(&mut self, number: u8, wanted: usize) {
         loop {
             let group = &self.layout.groups[&number];
-            let order =
-                |id: &u64| (self.wish.empties(*id), group.members[id].health != Health::Up, self.load(*id));
+            let order = |id: &u64| {
+                let is_missing = group.members[id].health != Health::Up;
+                (self.wish.empties(*id), is_missing, self.crowding(number, *id, None), self.load(*id))
+            };
             let Some(id) = group.voters().max_by_key(order).filter(|_| group.voters().count() > wanted)
             else {
                 return;
@@ -401,17 +426,22 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Moves groups from the fullest machines to the emptiest machines, as long as that narrows a gap.
+    /// Moves copies to zones with fewer copies of their group, and then from the fullest machines to the
+    /// emptiest machines, as long as that narrows a gap. No move brings more copies of a group into one zone,
+    /// so the moves end.
     fn balance(&mut self, targets: &[u64]) {
         loop {
             let loads: BTreeMap<u64, usize> = targets.iter().map(|id| (*id, self.load(*id))).collect();
             let mut moves = Vec::new();
             for (number, group) in &self.layout.groups {
                 for (old, old_load) in group.voters().filter_map(|old| Some((old, *loads.get(&old)?))) {
-                    let emptier = loads
-                        .iter()
-                        .filter(|(new, load)| **load + 1 < old_load && !group.members.contains_key(new));
-                    moves.extend(emptier.map(|(new, load)| (Reverse(old_load), *load, *number, old, *new)));
+                    let before = self.crowding(*number, old, None);
+                    for (new, load) in loads.iter().filter(|(new, _)| !group.members.contains_key(new)) {
+                        let crowding = self.crowding(*number, *new, Some(old)).cmp(&before);
+                        if crowding.then((load + 1).cmp(&old_load)).is_lt() {
+                            moves.push(((crowding, Reverse(old_load)), *load, *number, old, *new));
+                        }
+                    }
                 }
             }
             moves.sort_unstable();

@@ -56,3 +56,8 @@ pub(crate) fn delays_readiness() -> Option<bool> {
 pub(crate) fn proxy_may_stop() -> Option<bool> {
     is_on("proxy-stops-first").then_some(true)
 }
+
+/// Plans ignore the zones of the machines.
+pub(crate) fn in_zone_of() -> Option<usize> {
+    is_on("zones-ignored").then_some(0)
+}

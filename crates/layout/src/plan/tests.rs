@@ -4,10 +4,10 @@ const UP: Member = Member { vote: Vote::Voter, health: Health::Up };
 
 /// Four groups of 100 bytes on the machines 1 to 3. The machines up to `count` answer.
 fn layout(count: u64) -> Layout {
-    let host = Host { is_leaving: false, room: Room { bytes: 1_000, is_shared: true } };
+    let host = Host { is_leaving: false, room: Room { bytes: 1_000, is_shared: true }, zone: String::new() };
     let group = Group { index: Some(7), bytes: 100, members: (1..=3).map(|id| (id, UP)).collect() };
     Layout {
-        machines: (1..=count).map(|id| (id, host)).collect(),
+        machines: (1..=count).map(|id| (id, host.clone())).collect(),
         groups: (1..=4).map(|number| (number, group.clone())).collect(),
     }
 }
@@ -87,4 +87,30 @@ fn the_goal_is_not_reached_while_a_group_has_no_leader() {
     let mut layout = layout(3);
     layout.groups.get_mut(&3).unwrap().index = None;
     assert_eq!(wish(Goal::Balance).next(&layout), Ok(Next::Wait(3, Obstacle::Unsettled)));
+}
+
+/// Like [`layout`], with one machine in each of these zones.
+fn in_zones(zones: &str) -> Layout {
+    let mut layout = layout(zones.len() as u64);
+    layout.machines.values_mut().zip(zones.chars()).for_each(|(host, zone)| host.zone = zone.to_string());
+    layout
+}
+
+#[test]
+fn balancing_spreads_the_copies_over_the_zones_before_it_evens_the_load() {
+    assert_eq!(carry_out(&wish(Goal::Balance), in_zones("aabc")), (4, vec![2, 2, 4, 4]));
+    assert_eq!(carry_out(&wish(Goal::Balance), in_zones("abca")), (2, vec![2, 4, 4, 2]));
+}
+
+#[test]
+fn the_copies_of_a_removed_machine_stay_in_its_zone() {
+    assert_eq!(carry_out(&wish(Goal::Remove([2].into())), in_zones("abcab")), (4, vec![4, 0, 4, 0, 4]));
+}
+
+#[test]
+fn surplus_copies_leave_the_zones_that_have_two() {
+    let mut layout = in_zones("aabbc");
+    layout.groups.retain(|group, _| *group == 1);
+    [4, 5].into_iter().for_each(|id| set(&mut layout, 1, id, UP));
+    assert_eq!(carry_out(&Wish { goal: Goal::Refill(1), copies: Some(3) }, layout), (2, vec![1, 0, 1, 0, 1]));
 }
