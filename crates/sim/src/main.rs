@@ -17,10 +17,11 @@ use quorate_sim::checks::liveness::ELECTION_TIMEOUT;
 use quorate_sim::explore;
 use quorate_sim::lab::{Outcome, SCENARIOS};
 use quorate_sim::report::trace::Trace;
+use quorate_sim::run::Report;
 use quorate_sim::run::case::Case;
+use quorate_sim::run::overrides::Override;
 use quorate_sim::run::shrink;
 use quorate_sim::run::speed::{self, CALM_OPERATIONS_A_SECOND_MIN, Calm};
-use quorate_sim::run::{Report, run};
 use quorate_sim::sabotage::{self, Sabotage};
 use quorate_sim::world::schedule::SECOND;
 
@@ -68,6 +69,9 @@ enum Command {
         /// Continue after a violation.
         #[arg(long)]
         keep_going: bool,
+        /// Change an option of every seed, as for `run`; can be repeated.
+        #[arg(long, value_name = "PATH=VALUE")]
+        set: Vec<Override>,
     },
     /// Runs the tests of the MIT course, each with the limits of the course and our own.
     Lab {
@@ -149,8 +153,12 @@ enum Command {
         #[arg(long)]
         sabotage: bool,
     },
-    /// Tries every order of events of three real nodes. Takes minutes and up to half a gigabyte of memory.
-    Explore,
+    /// Tries every order of events of a few real nodes. Takes minutes and up to half a gigabyte of memory.
+    Explore {
+        /// Only the searches for stale reads, with and without their deliberate bugs.
+        #[arg(long)]
+        reads: bool,
+    },
     /// Measures the speed of the simulator on one thread: five servers, five Clerks, faults and checks.
     Speed {
         /// The first seed.
@@ -196,8 +204,10 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             return cli::shrink::shrink_and_print(&mut out, &which.case(), attempts);
         }
         Command::Check { file } => return check(&mut out, &file),
-        Command::Seeds { from, count, jobs, keep_going } => {
-            run_seeds(&mut out, from, count, jobs, keep_going)
+        Command::Seeds { from, count, jobs, keep_going, set } => {
+            let first = Case { overrides: set, ..Case::of_seed(from) };
+            first.options()?;
+            run_seeds(&mut out, &first, count, jobs, keep_going)
         }
         Command::Lab { list: true, .. } => {
             SCENARIOS.iter().try_for_each(|test| writeln!(out, "{test}")).map(|()| true)
@@ -234,19 +244,27 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             };
             cli::migrations::run(&mut out, from, count, run)
         }
-        Command::Explore => explore_all(&mut out),
+        Command::Explore { reads } => explore_all(&mut out, reads),
         Command::Speed { from, count } => speed(&mut out, from, count),
         Command::Determinism { seed } => cli::determinism::compare(&mut out, seed),
     };
     Ok(done?)
 }
 
-fn explore_all(out: &mut impl io::Write) -> io::Result<bool> {
+fn explore_all(out: &mut impl io::Write, is_reads_only: bool) -> io::Result<bool> {
     let mut is_sound = true;
-    for bounds in explore::by_hand() {
+    for (bug, bounds) in explore::read_bugs() {
+        let report = explore::run_sabotaged(&bounds, explore::Sabotage::Named(bug));
+        writeln!(out, "with the deliberate bug {bug}: {bounds}\n{report}")?;
+        is_sound &= report.violation.is_some();
+    }
+    let mut searches = Vec::from(explore::read_bugs().map(|(_, bounds)| bounds));
+    searches.extend(explore::reads_by_hand());
+    searches.extend(if is_reads_only { Vec::new() } else { explore::by_hand().into() });
+    for bounds in searches {
         let report = explore::run(&bounds);
         writeln!(out, "{bounds}\n{report}")?;
-        is_sound &= report.violation.is_none();
+        is_sound &= report.violation.is_none() && report.is_complete;
     }
     Ok(is_sound)
 }
@@ -293,11 +311,12 @@ impl Totals {
 )]
 fn run_seeds(
     out: &mut impl io::Write,
-    from: u64,
+    first: &Case,
     count: u64,
     jobs: u64,
     keep_going: bool,
 ) -> io::Result<bool> {
+    let from = first.seed;
     let began = std::time::Instant::now();
     let next = AtomicU64::new(from);
     let stop = AtomicBool::new(false);
@@ -308,13 +327,14 @@ fn run_seeds(
             if seed >= from.saturating_add(count) || stop.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            let report = run(seed, Trace::default());
+            let case = Case { seed, ..first.clone() };
+            let report = case.run(Trace::default()).map_err(io::Error::other)?;
             let mut totals = totals.lock().expect("no worker panics while it counts");
             totals.add(&report);
             let mut out = io::stderr().lock();
             if report.violation.is_some() {
                 stop.store(!keep_going, Ordering::Relaxed);
-                print_report(&mut out, Some(&Case::of_seed(seed)), &report)?;
+                print_report(&mut out, Some(&case), &report)?;
             } else if totals.seeds % 100 == 0 {
                 let rate = totals.seeds as f64 / began.elapsed().as_secs_f64();
                 writeln!(out, "{} of {count} seeds, {rate:.1} per second", totals.seeds)?;

@@ -3,7 +3,7 @@
 
 #![allow(clippy::print_stdout, reason = "the report explains a failure")]
 
-use quorate_sim::explore::{Bounds, Report, Sabotage, run, run_sabotaged};
+use quorate_sim::explore::{Bounds, Report, Sabotage, read_bugs, run, run_sabotaged};
 
 const CALM: Bounds = Bounds::CALM;
 
@@ -100,4 +100,12 @@ fn a_reply_before_the_sync_is_found() {
 #[test]
 fn a_leader_that_counts_itself_before_its_sync_is_found() {
     must_fail(Sabotage::ReportsBeforeSync, "leader completeness", 16);
+}
+
+#[test]
+fn each_condition_of_a_read_without_a_round_is_needed_and_together_they_are_enough() {
+    for (bug, bounds) in read_bugs() {
+        must_fail_within(&bounds, Sabotage::Named(bug), "stale read", 20);
+        assert!(check(&bounds, 400).reads_confirmed > 0, "no read was ever confirmed");
+    }
 }

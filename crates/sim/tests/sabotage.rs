@@ -299,6 +299,16 @@ fn a_server_that_restarts_without_its_snapshot_is_found() {
 }
 
 #[test]
+fn a_read_that_a_minority_confirms_is_found() {
+    is_found("request-without-majority", 1, 20);
+}
+
+#[test]
+fn a_loop_of_handovers_within_a_zone_is_found() {
+    is_found("handover-within-zone", 1, 5);
+}
+
+#[test]
 fn names_are_unique() {
     let names: BTreeSet<&str> = SABOTAGES.iter().map(|sabotage| sabotage.name).collect();
     assert_eq!(names.len(), SABOTAGES.len());

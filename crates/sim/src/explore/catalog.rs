@@ -6,14 +6,22 @@ use std::collections::BTreeMap;
 
 use quorate_raft::{NodeId, Position, ReadOutcome};
 
-use super::Sabotage;
 use super::judge::History;
-use super::local::{Act, Local, NODES, Outcome, Packet, node_id, place_of};
+use super::local::{Act, Local, Outcome, Packet, node_id, place_of};
+use super::start::NODES_MAX;
+use super::{Bounds, Sabotage};
 
-/// All permutations of the three nodes, as the new index of each node. Such a *renaming* swaps node ids. The
-/// first renaming changes nothing.
-pub(super) const RENAMINGS: [[usize; NODES]; 6] =
-    [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+/// The new index of each node. Such a *renaming* swaps node ids.
+pub(super) type Renaming = [usize; NODES_MAX];
+
+/// All permutations of three nodes. The first changes nothing.
+const RENAMINGS: [Renaming; 6] =
+    [[0, 1, 2, 3, 4], [0, 2, 1, 3, 4], [1, 0, 2, 3, 4], [1, 2, 0, 3, 4], [2, 0, 1, 3, 4], [2, 1, 0, 3, 4]];
+
+/// The renamings that make no difference within these bounds. In a split network, each one does.
+pub(super) fn renamings(bounds: &Bounds) -> &'static [Renaming] {
+    if bounds.start.is_split() { &RENAMINGS[..1] } else { &RENAMINGS }
+}
 
 /// The *names* of an item: for each renaming, a number that identifies the renamed item. Two items are equal
 /// after their renamings if these numbers are equal.
@@ -61,7 +69,7 @@ impl<T> Table<T> {
         thing: T,
         words: impl Fn(&T, &dyn Fn(NodeId) -> NodeId) -> Vec<u64>,
     ) -> u32 {
-        let mut name = |renaming: [usize; NODES]| {
+        let mut name = |renaming: Renaming| {
             let words = words(&thing, &|id| node_id(renaming[place_of(id)]));
             let next = names.len() as u32;
             *names.entry(words).or_insert(next)

@@ -1,7 +1,9 @@
 //! Checks the properties of figure 3 of the Raft paper, and remembers what those checks need: the leader of
 //! each term, and everything that was ever committed.
 
-use quorate_raft::{Entry, Index, Node, NodeId, ReadOutcome, Role, Term};
+use std::collections::BTreeMap;
+
+use quorate_raft::{Entry, Index, Node, NodeId, ReadOutcome, ReadToken, Role, Term};
 
 use super::local::push_entries;
 
@@ -14,8 +16,8 @@ pub(super) struct History {
     committed: Vec<Entry>,
     /// For each entry the term of the node that committed it first.
     committed_in: Vec<Term>,
-    /// The node with a read in progress, and how much was committed when the read began.
-    read: Option<(NodeId, Index)>,
+    /// The reads in progress, and how much was committed when each began.
+    reads: BTreeMap<ReadToken, Index>,
 }
 
 impl History {
@@ -27,43 +29,31 @@ impl History {
         self.committed.len()
     }
 
-    pub(super) fn is_reading(&self) -> bool {
-        self.read.is_some()
+    pub(super) fn read_began(&mut self, token: ReadToken) {
+        self.reads.insert(token, Index(self.committed.len() as u64));
     }
 
-    pub(super) fn read_asked(&mut self, of: NodeId) {
-        self.read = Some((of, Index(self.committed.len() as u64)));
-    }
-
-    /// Records the crash of a node. A read in progress on that node gets no reply.
-    pub(super) fn crashed(&mut self, node: NodeId) {
-        if self.read.is_some_and(|(reader, _)| reader == node) {
-            self.read = None;
-        }
-    }
-
-    /// Handles the result of the current read. Returns whether it was confirmed. The read index must not be
-    /// below what was committed when the read began (thesis §6.4).
-    pub(super) fn read_settled(&mut self, outcomes: &[ReadOutcome]) -> Result<bool, String> {
-        let Some(&outcome) = outcomes.first() else { return Ok(false) };
-        let (reader, floor) = self.read.take().ok_or("a read that was never requested is answered")?;
+    /// Handles the result of a read. Returns whether it was confirmed. The read index must not be below what
+    /// was committed when the read began (thesis §6.4).
+    pub(super) fn read_settled(&mut self, leader: NodeId, outcome: ReadOutcome) -> Result<bool, String> {
+        let (ReadOutcome::Confirmed { token, .. } | ReadOutcome::Refused { token, .. }) = outcome;
+        let floor = self.reads.remove(&token).ok_or("a read that was never requested is answered")?;
         match outcome {
             ReadOutcome::Refused { .. } => Ok(false),
             ReadOutcome::Confirmed { index, .. } if index >= floor => Ok(true),
             ReadOutcome::Confirmed { index, .. } => Err(format!(
-                "stale read: {reader} confirms {index}, but {floor} was committed when it was asked"
+                "stale read: {leader} confirms {index}, but {floor} was committed when the read began"
             )),
         }
     }
 
     /// Checks all nodes after an event at the node with the index `changed`.
-    pub(super) fn judge(&mut self, nodes: [&Node; 3], changed: usize) -> Result<(), String> {
-        let [one, two, three] = nodes;
-        for (one, other) in [(one, two), (one, three), (two, three)] {
-            log_matching(one, other)?;
+    pub(super) fn judge(&mut self, nodes: &[&Node], changed: usize) -> Result<(), String> {
+        for other in nodes.iter().filter(|other| other.id() != nodes[changed].id()) {
+            log_matching(nodes[changed], other)?;
         }
         self.state_machine_safety(nodes[changed])?;
-        for node in nodes.into_iter().filter(|node| node.role() == Role::Leader) {
+        for node in nodes.iter().filter(|node| node.role() == Role::Leader) {
             self.election_safety(node)?;
             self.leader_completeness(node)?;
         }
@@ -145,7 +135,7 @@ impl History {
         words.extend(self.leaders.iter().map(|leader| leader.map_or(0, |id| rename(id).get())));
         push_entries(&mut words, &self.committed);
         words.extend(self.committed_in.iter().map(|term| term.0));
-        words.extend(self.read.iter().flat_map(|&(reader, floor)| [rename(reader).get(), floor.0]));
+        words.extend(self.reads.iter().flat_map(|(token, floor)| [token.0, floor.0]));
         words
     }
 }

@@ -6,16 +6,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use quorate_raft::{
-    Body, Config, DropReason, Effects, Entry, Envelope, HardState, Index, Input, Limits, Membership, Message,
-    Node, NodeId, Payload, Persist, Position, ReadOutcome, ReadToken, Restored, Role, Round,
+    Body, Config, DropReason, Effects, Entry, Envelope, HardState, Index, Input, Limits, Message, Node,
+    NodeId, Payload, Persist, Position, ReadOutcome, ReadToken, Reader, Restored, Role, Round,
 };
 
-use super::{Bounds, Sabotage};
+use super::start::INFO;
+use super::{Bounds, Sabotage, Start};
 
 /// The shortest election timeout that is possible with one heartbeat per tick.
 const ELECTION_TICKS: u32 = 2;
-
-pub(super) const NODES: usize = 3;
 
 /// The id of the node at `place`, counted from 0.
 pub(super) fn node_id(place: usize) -> NodeId {
@@ -31,7 +30,15 @@ pub(super) fn place_of(id: NodeId) -> usize {
 pub(super) struct Packet {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
-    pub(super) message: Message,
+    pub(super) content: Content,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Content {
+    Raft(Message),
+    /// A request for a read index. The search checks the index where the leader confirms it, so there is no
+    /// reply.
+    ReadIndex(ReadToken, Reader),
 }
 
 /// What survives a crash.
@@ -92,7 +99,15 @@ pub(super) enum Act {
     Sync,
     Crash,
     Propose(u8),
-    Read,
+    /// A read with this token begins at the leader.
+    Read(u8),
+    /// A read with this token begins at a follower, which asks the node at this place. A real follower asks
+    /// only its leader, but the proof does not depend on that.
+    FollowerRead(u8, u8),
+    /// A read with this token begins at a server whose id now belongs to this leader's next node.
+    ReplacedRead(u8),
+    /// The leader begins the change of [`Start::target`].
+    Reconfigure,
     Compact,
     /// The snapshot that the node requested has arrived.
     Install,
@@ -101,6 +116,7 @@ pub(super) enum Act {
 /// A node with its disk and its queued writes.
 #[derive(Clone, Debug)]
 pub(super) struct Local {
+    start: Start,
     pub(super) node: Node,
     pub(super) disk: Disk,
     pub(super) pending: VecDeque<Persist>,
@@ -117,11 +133,11 @@ pub(super) struct Outcome {
 }
 
 impl Local {
-    pub(super) fn new(id: NodeId) -> Self {
-        Self::start(id, Disk::default())
+    pub(super) fn new(start: Start, id: NodeId) -> Self {
+        Self::boot(start, id, Disk::default())
     }
 
-    fn start(id: NodeId, mut disk: Disk) -> Self {
+    fn boot(start: Start, id: NodeId, mut disk: Disk) -> Self {
         let limits = Limits {
             heartbeat_ticks: 1,
             election_ticks_min: ELECTION_TICKS,
@@ -137,15 +153,15 @@ impl Local {
             uncommitted_bytes_max: 1 << 10,
             apply_bytes_max: 1 << 10,
             reads_waiting_max: 4,
+            read_rounds_max: 2,
             notice_ticks: u32::MAX,
             defers_entries: false,
         };
-        let voters = (0..NODES).map(node_id).collect();
         let node = Node::new(
-            Config { id, membership: Membership::simple(voters), own_info: Bytes::new(), limits, seed: 0 },
+            Config { id, membership: start.founding(), own_info: INFO, limits, seed: 0 },
             disk.recover(),
         );
-        Self { node, disk, pending: VecDeque::new(), fetched: None }
+        Self { start, node, disk, pending: VecDeque::new(), fetched: None }
     }
 
     /// Whether the event is possible.
@@ -158,7 +174,10 @@ impl Local {
             Act::Crash => true,
             Act::Compact => self.node.applied() > self.node.snapshot().index,
             Act::Install => self.fetched.is_some(),
-            Act::Heartbeat | Act::Propose(_) | Act::Read => role == Role::Leader,
+            Act::FollowerRead(_, asked) => role == Role::Follower && node_id(asked.into()) != self.node.id(),
+            Act::Heartbeat | Act::Propose(_) | Act::Read(_) | Act::ReplacedRead(_) | Act::Reconfigure => {
+                role == Role::Leader
+            }
         }
     }
 
@@ -171,21 +190,38 @@ impl Local {
                 let ticks = (0..ELECTION_TICKS).map(|_| Input::Tick);
                 let mut outcome = self.steps(ticks, sabotage)?;
                 if grants {
-                    outcome.sent.retain(|packet| !matches!(packet.message.body, Body::PreVote { .. }));
+                    outcome.sent.retain(|packet| {
+                        !matches!(packet.content, Content::Raft(Message { body: Body::PreVote { .. }, .. }))
+                    });
                 }
                 Ok(outcome)
             }
             Act::GrantPreVote => {
-                let from = node_id((place_of(self.node.id()) + 1) % NODES);
                 let term = self.node.term().next().expect("terms are few");
                 let message = Message { term, body: Body::PreVoteReply { granted: true } };
-                self.steps([Input::Message { from, message }], sabotage)
+                let voters = self.node.voters().iter().filter(|id| **id != self.node.id());
+                self.steps(voters.map(|&from| Input::Message { from, message: message.clone() }), sabotage)
             }
             Act::Heartbeat => self.steps([Input::Tick], sabotage),
             Act::Propose(number) => {
                 self.steps([Input::Propose { payload: Bytes::from(vec![number]) }], sabotage)
             }
-            Act::Read => self.steps([Input::Read { token: ReadToken(0) }], sabotage),
+            Act::Read(token) => self.steps([Input::Read { token: ReadToken(token.into()) }], sabotage),
+            Act::FollowerRead(token, asked) => {
+                let (from, to) = (self.node.id(), node_id(asked.into()));
+                let reader = Reader { id: from, term: self.node.term(), info: INFO };
+                let request =
+                    Packet { from, to, content: Content::ReadIndex(ReadToken(token.into()), reader) };
+                Ok(Outcome { sent: vec![request], ..Outcome::of(self.clone()) })
+            }
+            Act::ReplacedRead(token) => {
+                let id = node_id((place_of(self.node.id()) + 1) % self.start.nodes());
+                let reader = Reader { id, term: self.node.term(), info: Bytes::from_static(b"replaced") };
+                self.steps([Input::ReadFor { token: ReadToken(token.into()), reader }], sabotage)
+            }
+            Act::Reconfigure => {
+                self.steps(self.start.target().map(|target| Input::Reconfigure { target }), sabotage)
+            }
             Act::Compact => self.compacted(sabotage),
             Act::Install => {
                 let mut local = self.clone();
@@ -213,7 +249,10 @@ impl Local {
     }
 
     pub(super) fn deliver(&self, packet: &Packet, sabotage: Option<Sabotage>) -> Result<Outcome, String> {
-        let input = Input::Message { from: packet.from, message: packet.message.clone() };
+        let input = match packet.content.clone() {
+            Content::Raft(message) => Input::Message { from: packet.from, message },
+            Content::ReadIndex(token, reader) => Input::ReadFor { token, reader },
+        };
         let outcome = self.steps([input], sabotage)?;
         if sabotage.is_some() {
             // With a deliberate bug, another node may really violate the protocol. The checks of the Raft
@@ -242,10 +281,15 @@ impl Local {
             Some(Sabotage::ForgetsSnapshot) if disk.snapshot != Position::ZERO => {
                 disk = Disk { hard_state: disk.hard_state, ..Disk::default() };
             }
-            Some(Sabotage::ForgetsSnapshot | Sabotage::AnswersBeforeSync | Sabotage::ReportsBeforeSync)
+            Some(
+                Sabotage::ForgetsSnapshot
+                | Sabotage::AnswersBeforeSync
+                | Sabotage::ReportsBeforeSync
+                | Sabotage::Named(_),
+            )
             | None => {}
         }
-        Outcome::of(Self::start(self.node.id(), disk))
+        Outcome::of(Self::boot(self.start, self.node.id(), disk))
     }
 
     fn synced(&self, sabotage: Option<Sabotage>) -> Result<Outcome, String> {
@@ -336,23 +380,27 @@ impl Outcome {
 
 impl Packet {
     fn from(from: NodeId, envelope: Envelope) -> Self {
-        Self { from, to: envelope.to, message: envelope.message }
+        Self { from, to: envelope.to, content: Content::Raft(envelope.message) }
     }
 
     pub(super) fn words(&self, rename: &dyn Fn(NodeId) -> NodeId) -> Vec<u64> {
         let mut words = vec![rename(self.from).get(), rename(self.to).get()];
-        push_message(&mut words, &self.message);
+        match &self.content {
+            Content::Raft(message) => push_message(&mut words, message),
+            Content::ReadIndex(token, reader) => words.extend([reader.term.0, 11, token.0]),
+        }
         words
     }
 
     /// Whether the receiver will ignore the message, now and after any crash, because the message's term has
     /// passed, or the receiver no longer waits for this reply.
     pub(super) fn is_dead_at(&self, receiver: &Local, bounds: &Bounds) -> bool {
-        let term = self.message.term;
+        let Content::Raft(message) = &self.content else { return false };
+        let term = message.term;
         let durable = receiver.disk.hard_state.term;
         let (node, role) = (&receiver.node, receiver.node.role());
         let asks = |wanted: Role| node.term() == term && role == wanted;
-        match self.message.body {
+        match message.body {
             Body::PreVoteReply { .. } | Body::VoteReply { granted: false } => durable >= term,
             Body::VoteReply { granted: true } => durable >= term && !asks(Role::Candidate),
             // This reply only shows that the sender is alive, which matters only if time passes.
@@ -390,7 +438,8 @@ pub(super) fn push_entries(words: &mut Vec<u64>, entries: &[Entry]) {
             Payload::Noop => u64::MAX,
             // Here a proposal is one byte.
             Payload::Data(data) => data.first().copied().map_or(0, u64::from),
-            Payload::Membership(_) => unreachable!("the membership never changes here"),
+            // Here there is at most one change.
+            Payload::Membership(membership) => u64::MAX - 1 - u64::from(membership.is_joint()),
         });
     }
 }

@@ -1,5 +1,6 @@
-//! Exhaustive search: three real `quorate_raft::Node`s, and **every** order in which timeouts, messages,
-//! syncs, crashes and proposals can happen within bounds. A *node* is the Raft state machine of one server.
+//! Exhaustive search: a few real `quorate_raft::Node`s, usually three, and **every** order in which timeouts,
+//! messages, syncs, crashes and proposals can happen within bounds. A *node* is the Raft state machine of one
+//! server.
 //!
 //! The module `world` draws single random runs; this module tries all runs, but only for elections and
 //! replication. In searches that were started by hand, up to 7 million states (three terms) were explored
@@ -11,7 +12,7 @@
 //! - A message in flight arrives. Messages have no order, can be duplicated, and may never arrive.
 //! - The oldest write of a node is synced.
 //! - A node crashes and restarts from its synced data.
-//! - A leader gets a proposal or a read.
+//! - A leader gets a proposal or a read. A follower gets a read, and asks any node for a read index.
 //! - A node takes a snapshot of everything it has applied and compacts its log, or receives a snapshot that
 //!   it requested.
 //!
@@ -36,11 +37,15 @@ mod catalog;
 mod judge;
 mod local;
 mod search;
+mod start;
 
 use std::fmt;
 
-#[derive(Clone, Debug)]
+pub use start::Start;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bounds {
+    pub start: Start,
     /// The highest term in which a node may start an election.
     pub terms: u64,
     /// The most crashes of all nodes together.
@@ -50,6 +55,10 @@ pub struct Bounds {
     /// The most messages that arrive twice.
     pub duplicates: u8,
     pub reads: u8,
+    pub follower_reads: u8,
+    /// The most reads at a server that has the id of a follower, but has been replaced. Such a server hears
+    /// nothing more, so it stays in the term of the leader that it asks.
+    pub replaced_reads: u8,
     /// The most snapshots of all nodes together.
     pub compactions: u8,
     /// States with more messages in flight are counted but not searched. With a limit, messages can be lost.
@@ -66,12 +75,15 @@ impl Bounds {
     /// Two terms and immediate syncs, without crashes, proposals or other optional events. Each search adds
     /// the events that it examines.
     pub const CALM: Self = Self {
+        start: Start::Empty,
         terms: 2,
         crashes: 0,
         proposals: 0,
         heartbeats: 0,
         duplicates: 0,
         reads: 0,
+        follower_reads: 0,
+        replaced_reads: 0,
         compactions: 0,
         in_flight: usize::MAX,
         writes_waiting: 0,
@@ -93,7 +105,32 @@ pub fn by_hand() -> [Bounds; 6] {
     ]
 }
 
-/// A deliberate bug in the code around the node, to show that the search can fail.
+/// Reads at followers together with other events, within bounds that are too large for the tests.
+pub fn reads_by_hand() -> [Bounds; 3] {
+    let read = Bounds { start: Start::Led, follower_reads: 1, states_max: 40_000_000, ..Bounds::CALM };
+    [
+        Bounds { reads: 1, proposals: 1, ..read.clone() },
+        Bounds { crashes: 1, duplicates: 1, ..read.clone() },
+        Bounds { terms: 3, ..read },
+    ]
+}
+
+/// The deliberate bugs that make a read stale, each with bounds within which it shows.
+pub fn read_bugs() -> [(&'static str, Bounds); 7] {
+    let led = Bounds { start: Start::Led, states_max: 5_000_000, ..Bounds::CALM };
+    let at_follower = Bounds { follower_reads: 1, ..led.clone() };
+    [
+        ("request-of-other-term", at_follower.clone()),
+        ("request-confirms-round", Bounds { reads: 1, ..at_follower.clone() }),
+        ("request-before-own-commit", Bounds { start: Start::Empty, ..at_follower.clone() }),
+        ("request-without-majority", Bounds { start: Start::InMinority, ..at_follower.clone() }),
+        ("request-by-incoming", Bounds { start: Start::InJointMinority, ..at_follower }),
+        ("request-of-replaced-server", Bounds { replaced_reads: 1, ..led.clone() }),
+        ("answer-confirms-next-round", Bounds { reads: 2, ..led }),
+    ]
+}
+
+/// A deliberate bug in the node or in the code around it, to show that the search can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
     /// A crash loses the vote but not the term.
@@ -106,6 +143,8 @@ pub enum Sabotage {
     AnswersBeforeSync,
     /// The node is told that a write is synced when it is only queued.
     ReportsBeforeSync,
+    /// A bug of `quorate_raft::sabotage`.
+    Named(&'static str),
 }
 
 /// A violated property and the shortest sequence of events that leads to it.
@@ -150,7 +189,10 @@ pub fn run(bounds: &Bounds) -> Report {
 
 /// Searches all states within the bounds, with a deliberate bug switched on.
 pub fn run_sabotaged(bounds: &Bounds, sabotage: Sabotage) -> Report {
-    search::search(bounds, Some(sabotage))
+    quorate_raft::sabotage::turn_on(if let Sabotage::Named(bug) = sabotage { Some(bug) } else { None });
+    let report = search::search(bounds, Some(sabotage));
+    quorate_raft::sabotage::turn_on(None);
+    report
 }
 
 impl fmt::Display for Bounds {
@@ -159,9 +201,17 @@ impl fmt::Display for Bounds {
             self;
         write!(
             f,
-            "3 nodes, terms ≤ {terms}, {crashes} crashes, {proposals} proposals, {heartbeats} heartbeats, "
+            "{}, terms ≤ {terms}, {crashes} crashes, {proposals} proposals, {heartbeats} heartbeats, ",
+            self.start
         )?;
         write!(f, "{duplicates} duplicates, {reads} reads, {compactions} compactions, ")?;
+        if self.follower_reads + self.replaced_reads > 0 {
+            write!(
+                f,
+                "{} reads at followers, {} at replaced servers, ",
+                self.follower_reads, self.replaced_reads
+            )?;
+        }
         if *in_flight < usize::MAX {
             write!(f, "{in_flight} messages in flight, ")?;
         }

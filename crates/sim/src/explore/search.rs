@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate_raft::{Index, Node};
+use quorate_raft::{Index, Node, ReadOutcome, ReadToken};
 
-use super::catalog::{Catalog, Event, RENAMINGS, Step};
+use super::catalog::{Catalog, Event, Step, renamings};
 use super::judge::History;
-use super::local::{Act, Local, NODES, node_id, place_of};
-use super::{Bounds, Report, Sabotage, Violation};
+use super::local::{Act, Content, Local, node_id, place_of};
+use super::start::NODES_MAX;
+use super::{Bounds, Report, Sabotage, Start, Violation};
 use crate::report::trace_format::BodyText;
 
 /// How many events of each kind may still happen.
@@ -19,13 +20,17 @@ struct Left {
     heartbeats: u8,
     duplicates: u8,
     reads: u8,
+    follower_reads: u8,
+    replaced_reads: u8,
     compactions: u8,
 }
 
 /// A state of the whole cluster, as the numbers under which the `Catalog` stores its parts.
 #[derive(Clone, Debug)]
 struct World {
-    locals: [u32; NODES],
+    /// Only the first [`Start::nodes`] count.
+    locals: [u32; NODES_MAX],
+    is_split: bool,
     history: u32,
     left: Left,
     /// Messages in flight, in ascending order.
@@ -99,16 +104,64 @@ impl Search<'_> {
     }
 
     fn root(&mut self) -> World {
-        let locals = [0, 1, 2].map(|place| self.catalog.keep_local(Local::new(node_id(place))));
+        let start = self.bounds.start;
+        let mut locals = [0; NODES_MAX];
+        for (place, local) in locals.iter_mut().enumerate().take(start.nodes()) {
+            *local = self.catalog.keep_local(Local::new(start, node_id(place)));
+        }
         let history = self.catalog.keep_history(History::default());
-        let Bounds { crashes, proposals, heartbeats, duplicates, reads, compactions, .. } = *self.bounds;
-        let left = Left { crashes, proposals, heartbeats, duplicates, reads, compactions };
-        World { locals, history, left, flying: Vec::new() }
+        let Bounds {
+            crashes,
+            proposals,
+            heartbeats,
+            duplicates,
+            reads,
+            follower_reads,
+            replaced_reads,
+            compactions,
+            ..
+        } = *self.bounds;
+        let left = Left {
+            crashes,
+            proposals,
+            heartbeats,
+            duplicates,
+            reads,
+            follower_reads,
+            replaced_reads,
+            compactions,
+        };
+        let mut world = World { locals, is_split: false, history, left, flying: Vec::new() };
+        if start != Start::Empty {
+            self.settle(&mut world, &[Act::TimeOut, Act::GrantPreVote]);
+            world.is_split = start.is_split();
+            self.settle(&mut world, &[Act::Reconfigure]);
+        }
+        world
+    }
+
+    /// Lets these things happen at the first node, and then delivers messages until none are left.
+    fn settle(&mut self, world: &mut World, acts: &[Act]) {
+        let mut acts = acts.iter().map(|act| (0, Event::Act(*act)));
+        let first = |search: &Self, world: &World| {
+            let packet = *world.flying.first()?;
+            Some((place_of(search.catalog.packet(packet).to) as u8, Event::Deliver(packet)))
+        };
+        while let Some((place, event)) = acts.next().or_else(|| first(self, world)) {
+            match self.follow(world, Move { place, event, stays: false }).expect("a calm beginning") {
+                Some(after) => *world = after,
+                None => world.flying.retain(|packet| Event::Deliver(*packet) != event),
+            }
+        }
+    }
+
+    fn locals<'a>(&self, world: &'a World) -> &'a [u32] {
+        &world.locals[..self.bounds.start.nodes()]
     }
 
     fn reach(&mut self, world: World, way: (u32, Move), next: &mut Vec<(World, u32)>) {
         let is_late = |local: &u32| self.catalog.local(*local).node.term().0 > self.bounds.terms;
-        if world.flying.len() > self.bounds.in_flight || world.locals.iter().any(is_late) {
+        if world.flying.len() > self.bounds.in_flight || self.locals(&world).iter().any(is_late) {
             self.report.cut += 1;
             return;
         }
@@ -122,21 +175,34 @@ impl Search<'_> {
 
     /// All possible events.
     fn moves(&self, world: &World) -> Vec<Move> {
-        let Left { crashes, proposals, heartbeats, duplicates, reads, compactions } = world.left;
-        let can_read = reads > 0 && !self.catalog.history(world.history).is_reading();
+        let Left {
+            crashes,
+            proposals,
+            heartbeats,
+            duplicates,
+            reads,
+            follower_reads,
+            replaced_reads,
+            compactions,
+        } = world.left;
+        let token = reads + follower_reads + replaced_reads;
         let acts = [
             (true, Act::TimeOut),
             (self.bounds.granted_pre_votes, Act::GrantPreVote),
             (true, Act::Sync),
             (heartbeats > 0, Act::Heartbeat),
             (proposals > 0, Act::Propose(proposals)),
-            (can_read, Act::Read),
+            (reads > 0, Act::Read(token)),
+            (replaced_reads > 0, Act::ReplacedRead(token)),
             (crashes > 0, Act::Crash),
             (compactions > 0, Act::Compact),
             (true, Act::Install),
         ];
+        let asked = 0..self.bounds.start.nodes() as u8;
+        let questions = asked.map(|asked| (follower_reads > 0, Act::FollowerRead(token, asked)));
+        let acts: Vec<_> = acts.into_iter().chain(questions).collect();
         let mut moves = Vec::new();
-        for (place, &local) in world.locals.iter().enumerate() {
+        for (place, &local) in self.locals(world).iter().enumerate() {
             let local = self.catalog.local(local);
             let possible =
                 acts.iter().filter(|(allowed, act)| *allowed && local.can(*act, self.bounds.terms));
@@ -150,7 +216,7 @@ impl Search<'_> {
             let place = place_of(self.catalog.packet(packet).to) as u8;
             let arrives = Move { place, event: Event::Deliver(packet), stays: false };
             moves.push(arrives);
-            if duplicates > 0 {
+            if duplicates > 0 && matches!(self.catalog.packet(packet).content, Content::Raft(_)) {
                 moves.push(Move { stays: true, ..arrives });
             }
             if self.bounds.in_flight < usize::MAX {
@@ -203,7 +269,9 @@ impl Search<'_> {
         for number in sent {
             let packet = self.catalog.packet(number);
             let receiver = self.catalog.local(world.locals[place_of(packet.to)]);
-            if packet.is_dead_at(receiver, self.bounds) {
+            let is_cut =
+                world.is_split && !self.bounds.start.connects(place_of(packet.from), place_of(packet.to));
+            if is_cut || packet.is_dead_at(receiver, self.bounds) {
                 continue;
             }
             if let Err(at) = world.flying.binary_search(&number) {
@@ -214,23 +282,20 @@ impl Search<'_> {
         has_sent
     }
 
-    fn judge(
-        &mut self,
-        world: &mut World,
-        event: Move,
-        reads: &[quorate_raft::ReadOutcome],
-    ) -> Result<(), String> {
+    fn judge(&mut self, world: &mut World, event: Move, reads: &[ReadOutcome]) -> Result<(), String> {
         let place = usize::from(event.place);
         let mut history = self.catalog.history(world.history).clone();
-        match event.event {
-            Event::Act(Act::Crash) => history.crashed(node_id(place)),
-            Event::Act(Act::Read) => history.read_asked(node_id(place)),
-            Event::Act(_) | Event::Deliver(_) | Event::Lose(_) => {}
+        if let Event::Act(Act::Read(token) | Act::FollowerRead(token, _) | Act::ReplacedRead(token)) =
+            event.event
+        {
+            history.read_began(ReadToken(token.into()));
         }
-        if history.read_settled(reads)? {
-            self.report.reads_confirmed += 1;
+        for read in reads {
+            self.report.reads_confirmed += u64::from(history.read_settled(node_id(place), *read)?);
         }
-        history.judge(world.locals.map(|local| &self.catalog.local(local).node), place)?;
+        let nodes: Vec<&Node> =
+            self.locals(world).iter().map(|local| &self.catalog.local(*local).node).collect();
+        history.judge(&nodes, place)?;
         self.report.terms_led = self.report.terms_led.max(history.terms_led());
         self.report.committed = self.report.committed.max(history.committed());
         world.history = self.catalog.keep_history(history);
@@ -241,16 +306,35 @@ impl Search<'_> {
     /// all renamings. The hash has 128 bits, so among 10^9 states, the probability of a collision is below
     /// 10^-20.
     fn name(&self, world: &World) -> u128 {
-        let mut names = RENAMINGS.iter().enumerate().map(|(way, renaming)| {
-            let mut locals = [0; NODES];
-            for (&place, &local) in renaming.iter().zip(&world.locals) {
+        let mut names = renamings(self.bounds).iter().enumerate().map(|(way, renaming)| {
+            let mut locals = [0; NODES_MAX];
+            for (&place, &local) in renaming.iter().zip(self.locals(world)) {
                 locals[place] = self.catalog.local_names(local)[way];
             }
             let mut flying: Vec<u32> =
                 world.flying.iter().map(|&packet| self.catalog.packet_names(packet)[way]).collect();
             flying.sort_unstable();
-            let Left { crashes, proposals, heartbeats, duplicates, reads, compactions } = world.left;
-            let left = [crashes, proposals, heartbeats, duplicates, reads, compactions].map(u32::from);
+            let Left {
+                crashes,
+                proposals,
+                heartbeats,
+                duplicates,
+                reads,
+                follower_reads,
+                replaced_reads,
+                compactions,
+            } = world.left;
+            let left = [
+                crashes,
+                proposals,
+                heartbeats,
+                duplicates,
+                reads,
+                follower_reads,
+                replaced_reads,
+                compactions,
+            ]
+            .map(u32::from);
             let history = self.catalog.history_names(world.history)[way];
             let words = locals.into_iter().chain([history]).chain(left).chain(flying);
             words.fold(0x6A09_E667_F3BC_C908_B2FB_1366_EA95_7D3E, mix)
@@ -297,7 +381,9 @@ impl Search<'_> {
             Event::Act(Act::Sync) => format!("{id} syncs its oldest write"),
             Event::Act(Act::Crash) => format!("{id} crashes and starts"),
             Event::Act(Act::Propose(number)) => format!("{id} gets proposal {number}"),
-            Event::Act(Act::Read) => format!("{id} gets a read"),
+            Event::Act(Act::Read(_) | Act::FollowerRead(..)) => format!("{id} gets a read"),
+            Event::Act(Act::ReplacedRead(_)) => format!("{id} is asked by a server that was replaced"),
+            Event::Act(Act::Reconfigure) => format!("{id} changes the members"),
             Event::Act(Act::Compact) => format!("{id} takes a snapshot"),
             Event::Act(Act::Install) => format!("{id} receives a snapshot"),
             Event::Deliver(packet) | Event::Lose(packet) => {
@@ -310,8 +396,11 @@ impl Search<'_> {
                 } else {
                     ""
                 };
-                let (from, term, body) = (packet.from, packet.message.term, &packet.message.body);
-                format!("{from} → {id} in {term}: {}{stays}", BodyText(body))
+                let (term, text) = match &packet.content {
+                    Content::Raft(message) => (message.term, BodyText(&message.body).to_string()),
+                    Content::ReadIndex(_, reader) => (reader.term, "read index?".to_owned()),
+                };
+                format!("{} → {id} in {term}: {text}{stays}", packet.from)
             }
         }
     }
@@ -322,10 +411,12 @@ fn spend(left: &mut Left, event: Move) {
         Event::Act(Act::Heartbeat) => left.heartbeats -= 1,
         Event::Act(Act::Crash) => left.crashes -= 1,
         Event::Act(Act::Propose(_)) => left.proposals -= 1,
-        Event::Act(Act::Read) => left.reads -= 1,
+        Event::Act(Act::Read(_)) => left.reads -= 1,
+        Event::Act(Act::FollowerRead(..)) => left.follower_reads -= 1,
+        Event::Act(Act::ReplacedRead(_)) => left.replaced_reads -= 1,
         Event::Act(Act::Compact) => left.compactions -= 1,
         Event::Deliver(_) if event.stays => left.duplicates -= 1,
-        Event::Act(Act::TimeOut | Act::GrantPreVote | Act::Sync | Act::Install)
+        Event::Act(Act::TimeOut | Act::GrantPreVote | Act::Sync | Act::Install | Act::Reconfigure)
         | Event::Deliver(_)
         | Event::Lose(_) => {}
     }

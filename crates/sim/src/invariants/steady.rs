@@ -5,6 +5,7 @@
 use quorate_raft::{Role, Term};
 
 use super::{View, Violation, violation};
+use crate::run::flags::Flags;
 use crate::run::options::{FaultOptions, Options};
 use crate::world::schedule::{MS, Micros, SECOND};
 
@@ -24,12 +25,13 @@ const RESETS_APART: Micros = 4 * SECOND;
 pub struct Steady {
     is_watched: bool,
     since: Option<(Term, Micros)>,
+    flags: Flags,
 }
 
 impl Steady {
     /// Creates the check. It is active only if the run's options give no reason for an election.
     pub fn of(options: &Options) -> Self {
-        Self { is_watched: has_no_reason(options), since: None }
+        Self { is_watched: has_no_reason(options), since: None, flags: options.faults.flags.clone() }
     }
 
     /// Stops the check, because from now on there is a reason for an election.
@@ -47,7 +49,11 @@ impl Steady {
             }
             Some((term, _)) if view.term <= term => Ok(()),
             Some(_) | None => {
-                if view.role == Role::Leader {
+                // A leader outside of the preferred zone hands over.
+                let is_leaving = self.flags.leader_zone && !self.flags.is_preferred_leader(view.host);
+                if view.role == Role::Leader && is_leaving {
+                    self.since = None;
+                } else if view.role == Role::Leader {
                     self.since = Some((view.term, now));
                 }
                 Ok(())

@@ -1,13 +1,15 @@
 //! The runs of `quorate machines`. Any number of events can happen between a command's look at the cluster,
 //! its request for admission, and its request to the leader.
 
+use std::collections::BTreeSet;
+
 use quorate_layout::COPIES;
 use quorate_layout::founding::may_found_empty;
 use quorate_layout::map::Map;
 use quorate_layout::plan::{Change, Goal, Group, Health, Host, Layout, Member, Next, Step, Wish};
 
 use super::cluster::voters_of;
-use super::world::{GROUP_BYTES, World};
+use super::world::{GROUP_BYTES, Machine, World};
 
 /// The most commands that run at once.
 const COMMANDS_MAX: usize = 6;
@@ -141,6 +143,27 @@ impl World {
         true
     }
 
+    /// The founders are the first machines, and two of them share a zone.
+    fn zone_of(&self, id: u64) -> String {
+        (id / 2).checked_rem(self.zones).map(|zone| format!("zone-{zone}")).unwrap_or_default()
+    }
+
+    /// No group has two voters in one zone while a machine in a zone without a voter has room for it.
+    fn check_zones(&self) -> Result<(), String> {
+        for (group, cluster) in self.clusters.iter().filter(|_| self.zones > 0) {
+            let zones: BTreeSet<String> = cluster.voters().map(|(id, _)| self.zone_of(id)).collect();
+            let is_better = |(id, machine): (&u64, &Machine)| {
+                let held = self.clusters.values().filter(|it| it.members.contains_key(id)).count();
+                let has_room = machine.room.fits(&vec![GROUP_BYTES; held + 1]);
+                has_room && !machine.is_leaving && !zones.contains(&self.zone_of(*id))
+            };
+            if zones.len() < cluster.voters().count() && self.machines.iter().any(is_better) {
+                return Err(format!("group {group} has two voters in one zone: {cluster:?}"));
+            }
+        }
+        Ok(())
+    }
+
     fn layout(&self) -> Layout {
         let answering = self.machines.iter().filter(|(_, machine)| !machine.is_down);
         let group = |number: u8| {
@@ -162,7 +185,9 @@ impl World {
         };
         Layout {
             machines: answering
-                .map(|(id, it)| (*id, Host { is_leaving: it.is_leaving, room: it.room }))
+                .map(|(id, it)| {
+                    (*id, Host { is_leaving: it.is_leaving, room: it.room, zone: self.zone_of(*id) })
+                })
                 .collect(),
             groups: self.clusters.keys().copied().map(group).collect(),
         }
@@ -227,7 +252,7 @@ impl World {
                 Err(format!("group {group} does not get its copies again: {cluster:?}"))
             }
             None if !self.commands.is_empty() => Err(format!("balance does not end: {:?}", self.layout())),
-            None => Ok(()),
+            None => self.check_zones(),
         }
     }
 }

@@ -6,7 +6,7 @@ use quorate_layout::COPIES;
 use quorate_layout::founding::place;
 use quorate_layout::holding::{Directory, Holdings, Room};
 use quorate_layout::map::Map;
-use quorate_layout::plan::Vote;
+use quorate_layout::plan::{Layout, Vote};
 
 use super::cluster::{Cluster, Members, voters_of};
 use super::commands::Command;
@@ -52,6 +52,8 @@ pub(super) struct World {
     speed: f64,
     /// What the commands pass as `--copies`.
     pub(super) copies: Option<usize>,
+    /// The machines take turns among this number of zones; 0 if they have no zones.
+    pub(super) zones: u64,
     pub(super) commands: Vec<Command>,
     pub(super) proxies: Vec<Proxy>,
     /// The machines of which `remove` has said that they can be switched off.
@@ -81,7 +83,8 @@ impl World {
             );
         }
         let mut clusters = BTreeMap::new();
-        for (group, founders) in place(groups, &Vec::from_iter(1..=first), first as usize) {
+        for (group, founders) in place(groups, &Vec::from_iter(1..=first), first as usize, &Layout::default())
+        {
             let cluster = Cluster::new(
                 format!("cluster-{group}"),
                 founders.iter().map(|id| (*id, (0, Vote::Voter))).collect(),
@@ -104,6 +107,7 @@ impl World {
             clusters,
             speed,
             copies,
+            zones: [0, 3, 0, 4][(seed % 4) as usize],
             commands,
             proxies,
             removed,

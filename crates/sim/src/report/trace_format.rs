@@ -38,8 +38,9 @@ impl fmt::Display for PeerText<'_> {
             PeerMessage::Service(ServiceMessage::Forward { items }) => {
                 write!(f, "forward {} bytes", items.len())
             }
-            PeerMessage::Service(ServiceMessage::ReadIndex { start, counter }) => {
-                write!(f, "read index? {start}.{counter}")
+            PeerMessage::Service(ServiceMessage::ReadIndex { start, counter, term }) => {
+                write!(f, "read index? {start}.{counter}")?;
+                term.iter().try_for_each(|term| write!(f, " in {term}"))
             }
             PeerMessage::Service(ServiceMessage::ReadIndexReply { start, counter, index, clock_ms }) => {
                 write!(f, "read index {start}.{counter} is {index} at {clock_ms} ms")

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::run::duration;
+use crate::world::network::HostIndex;
 use crate::world::poison::Poison;
 use crate::world::schedule::Micros;
 
@@ -52,7 +53,20 @@ pub struct Flags {
     /// Members restart with an older or a newer version. The upgrade is never finished.
     #[serde(default)]
     pub programs_differ: bool,
+    /// The probability that a process speaks the peer protocol of version 0.2.0, in which a request for a
+    /// read index has no term. Like that version, it then runs one read round at a time.
+    #[serde(default)]
+    pub old_protocol: f64,
+    /// The servers with odd ids are in the zone in which the leader should be.
+    #[serde(default)]
+    pub leader_zone: bool,
     /// Some writes crash the servers that run them.
     #[serde(default)]
     pub poison: Option<Poison>,
+}
+
+impl Flags {
+    pub fn is_preferred_leader(&self, host: HostIndex) -> bool {
+        self.leader_zone && host.is_multiple_of(2)
+    }
 }

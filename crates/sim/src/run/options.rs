@@ -283,6 +283,7 @@ impl Options {
     pub fn without_changes(mut self) -> Self {
         self.spares = 0;
         (self.faults.change, self.faults.transfer) = (None, None);
+        self.faults.flags.leader_zone = false;
         self
     }
 

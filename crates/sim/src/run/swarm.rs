@@ -30,6 +30,7 @@ const MEMORY: u64 = 0x6d65_6d6f_7279;
 const THREADS: u64 = 0x7468_7265_6164;
 const LINKS: u64 = 0x6c69_6e6b_7321;
 const DEGRADATIONS: u64 = 0x6169_6c6d_656e;
+const ZONES: u64 = 0x7a6f_6e65_7321;
 
 impl Options {
     /// Draws the options of a seed.
@@ -85,6 +86,9 @@ impl Options {
         if links.chance(0.05) {
             options.slow_down_links(links);
         }
+        let zones = &mut Prng::new(prng.clone().draw() ^ ZONES);
+        options.faults.flags.old_protocol = sometimes(zones, 0.75, 0.5);
+        options.faults.flags.leader_zone = !calm && zones.chance(0.15);
         // With this short interval, the servers compare their states many times in each run.
         options.host.check_interval_ms = Prng::new(prng.clone().draw() ^ CHECKS).between(200, 3_000);
         options

@@ -87,6 +87,21 @@ const PROTOCOLS: &[Sabotage] = &[
         conditions::reads,
     ),
     named("old-echo", "the reply to an earlier round counts", conditions::late_reads),
+    named(
+        "answer-confirms-next-round",
+        "a reply also confirms the round after its own",
+        conditions::late_reads,
+    ),
+    named(
+        "request-without-majority",
+        "a follower's request counts although two servers are no majority",
+        conditions::reads_in_a_minority,
+    ),
+    named(
+        "handover-within-zone",
+        "a leader in the preferred zone hands over to another server there",
+        conditions::leader_zone,
+    ),
     named("old-process-reply", "a read reply from before a restart counts", conditions::short_lives),
     named(
         "timeout-drawn-once",

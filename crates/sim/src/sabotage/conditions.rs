@@ -4,6 +4,7 @@
 mod clients;
 mod clocks;
 mod logs;
+mod reads;
 
 use quorate_replica::replica::LOG_MEMORY_BYTES;
 
@@ -16,6 +17,7 @@ use crate::world::schedule::{MS, SECOND};
 pub(super) use clients::*;
 pub(super) use clocks::*;
 pub(super) use logs::*;
+pub(super) use reads::*;
 
 /// Fewer clients and less time than in a normal run: most bugs show early or never.
 pub(super) fn light(options: &mut Options, prng: &mut Prng) {
@@ -89,60 +91,6 @@ pub(super) fn late_messages(options: &mut Options, prng: &mut Prng) {
     options.network.duplication = 0.2;
 }
 
-/// Clients that only read, while leaders are cut off for longer than an election takes.
-pub(super) fn reads(options: &mut Options, prng: &mut Prng) {
-    light(options, prng);
-    options.nodes = if prng.chance(0.7) { 3 } else { 5 };
-    options.faults = FaultOptions {
-        partition: Some(prng.between(1_500, 3_000) * MS),
-        pause: if prng.chance(0.5) { Some(3 * SECOND) } else { None },
-        clients_first: 0.5,
-        lasts_min: 700 * MS,
-        lasts_max: 1_500 * MS,
-        ..FaultOptions::default()
-    };
-    options.network = options.network.without_faults();
-    options.workload.think_max = 20 * MS;
-    options.workload.readers = 3;
-    options.workload.clerks = 5;
-    options.workload.pipelined_clients = 0;
-    options.workload.append_keys = 1;
-    options.workload.mixed_keys = 1;
-}
-
-/// Clients that only read, while many messages between servers are late by about the length of an election,
-/// and links are cut in single directions. A leader may be replaced without noticing it.
-pub(super) fn late_reads(options: &mut Options, prng: &mut Prng) {
-    reads(options, prng);
-    options.nodes = 3;
-    options.faults_last = 30 * SECOND;
-    options.faults.partition = Some(prng.between(900, 1_500) * MS);
-    options.faults.odd_cuts = 1.0;
-    options.faults.lasts_min = 400 * MS;
-    options.faults.lasts_max = 800 * MS;
-    options.faults.pause = None;
-    options.network.delay_min = 200;
-    options.network.delay_max = 800;
-    options.network.tail = 0.5;
-    options.network.delay_cap = prng.between(400, 900) * MS;
-    options.network.reorder = 1.0;
-    options.workload.readers = 9;
-    options.workload.clerks = 12;
-}
-
-/// Processes that live for a short time and receive late messages that were meant for the previous process.
-pub(super) fn short_lives(options: &mut Options, prng: &mut Prng) {
-    late_reads(options, prng);
-    options.faults.partition = None;
-    options.faults_last = 15 * SECOND;
-    options.faults.process_crash = Some(prng.between(100, 200) * MS);
-    options.faults.crash_again = 0.3;
-    (options.faults.lasts_min, options.faults.lasts_max) = (MS, 5 * MS);
-    options.network.delay_cap = 120 * MS;
-    // Otherwise, no client would return to a server that has restarted.
-    options.workload.connection_cut = Some(5 * MS);
-}
-
 /// Leaders lose entries that they have sent but not synced, lead again, and receive late acknowledgements for
 /// them.
 pub(super) fn late_acknowledgements(options: &mut Options, prng: &mut Prng) {
@@ -185,6 +133,14 @@ fn calm(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
     *options = options.without_faults();
     options.nodes = if prng.chance(0.7) { 3 } else { 5 };
+}
+
+/// No faults, and several servers in the zone for leaders.
+pub(super) fn leader_zone(options: &mut Options, prng: &mut Prng) {
+    calm(options, prng);
+    quiet(options);
+    options.faults_last = 30 * SECOND;
+    options.faults.flags.leader_zone = true;
 }
 
 /// The only fault: on some disks a sync takes longer than an election timeout.

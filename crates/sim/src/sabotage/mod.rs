@@ -80,7 +80,7 @@ impl Sabotage {
     /// The options of a seed under the conditions of the bug, and the random stream for the rest of the run.
     pub fn swarm(&self, seed: u64) -> (Options, Prng) {
         let mut prng = Prng::new(seed);
-        // The conditions of some bugs switch membership changes on again.
+        // The conditions of some bugs switch membership changes and the zone for leaders on again.
         let mut options = Options::swarm(&mut prng).without_changes();
         (self.conditions)(&mut options, &mut prng);
         (options, prng)

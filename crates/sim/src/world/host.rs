@@ -163,6 +163,8 @@ pub struct Host {
     /// The server runs the older version that
     /// [`Poison::old_program_on`](crate::world::poison::Poison::old_program_on) describes.
     pub has_old_program: bool,
+    /// The current process speaks the protocol of [`Flags::old_protocol`](crate::run::flags::Flags).
+    pub has_old_protocol: bool,
     /// The server has joined the cluster, and has stored its membership on disk.
     pub was_member: bool,
     /// A bit on the disk has flipped. If the server notices it, it never starts again.
@@ -188,6 +190,9 @@ pub struct Host {
     pub machine_starts: u64,
 }
 
+/// The peer protocol of version 0.2.0.
+const OLD_PROTOCOL: u16 = VERSION_WITH_HELD_WRITES;
+
 impl Host {
     /// Whether the other servers may have to manage without this server.
     pub fn is_hit(&self) -> bool {
@@ -199,15 +204,19 @@ impl Host {
         self.amnesia.as_ref().is_some_and(|amnesia| amnesia.incarnation == self.incarnation)
     }
 
-    /// The greeting that the server sends when it connects to another server.
-    pub fn greeting(&self, node: NodeId) -> Greeted {
+    /// The greeting that the server sends when it connects to `other`.
+    pub fn greeting(&self, node: NodeId, other: &Self) -> Greeted {
         Greeted {
             node,
             incarnation: self.incarnation,
             address: Box::default(),
             client_address: Box::default(),
             program: format!("0.{}.0", self.level_max).into(),
-            protocol: if self.has_old_program { VERSION_WITH_HELD_WRITES - 1 } else { PROTOCOL_VERSION },
+            protocol: match () {
+                () if self.has_old_program => VERSION_WITH_HELD_WRITES - 1,
+                () if self.has_old_protocol || other.has_old_protocol => OLD_PROTOCOL,
+                () => PROTOCOL_VERSION,
+            },
             level_min: LEVEL_MIN,
             level_max: self.level_max,
         }

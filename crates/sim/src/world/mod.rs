@@ -5,7 +5,7 @@
 //! | files | content |
 //! |---|---|
 //! | `schedule`, `prng` | the virtual clock with its event queue, and the random numbers |
-//! | `host`, `shell` | the state of a server, and the loop that runs its replica |
+//! | `host`, `settings`, `shell` | the state of a server, its settings, and the loop that runs its replica |
 //! | `disk`, `snapshots` | a server's log writes and snapshot work |
 //! | `network`, `links`, `slow_links` | messages and connections between servers |
 //! | `client_links`, `client_side`, `socket_thread` | connections of clients, and a server's frontend |
@@ -30,6 +30,7 @@ pub mod operator;
 pub mod poison;
 pub mod prng;
 pub mod schedule;
+mod settings;
 pub mod shell;
 mod shutdown;
 mod slow_links;

@@ -7,26 +7,20 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use quorate_frontend::Input;
 use quorate_keyspace::Published;
+use quorate_raft::Role;
 use quorate_raft::sabotage::correctly;
-use quorate_raft::{Index, Role};
-use quorate_replica::EvictionPolicy;
-use quorate_replica::cluster::versions::LEVEL_MAX;
-use quorate_replica::config::QUICK_READ_WORK_MAX;
 use quorate_replica::event::{ChangedKey, Heard};
-use quorate_replica::replica::{Actions, Answer, Config, Event, Notice, PeerReport, Replica, Request};
+use quorate_replica::replica::{Actions, Answer, Event, Notice, PeerReport, Replica, Request};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
 use quorate_replica::transfer::snapshot_worker;
-use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
+use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage, ServiceMessage};
 use quorate_storage::identity::IDENTITY_FILE;
-use quorate_storage::{
-    Folder, FolderConfig, Identity, Incarnation, KnownBoots, QuarantinedWrites, SnapshotReader,
-};
+use quorate_storage::{Folder, Identity, Incarnation, KnownBoots, QuarantinedWrites, SnapshotReader};
 
-use crate::checks::degraded_servers::Degradation;
 use crate::invariants::{Invariants, Violation, answered};
 use crate::report::timeline::Kind;
 use crate::report::trace_format::PeerText;
-use crate::run::options::{HostOptions, SLOW_WAKE_MAX};
+use crate::run::options::SLOW_WAKE_MAX;
 use crate::world::client_links::Received;
 use crate::world::host::{FolderCopy, Host, Process, host_of, node_id};
 use crate::world::network::{Flight, HostIndex};
@@ -49,11 +43,6 @@ type Told = (Vec<Heard>, Published, Vec<Answer>, Option<Vec<ChangedKey>>);
 
 /// The number of groups of actions in one step (sends, writes and replies). The groups may run in any order.
 const PARTS: usize = 3;
-
-/// The eviction policies that a server may use. They evict only keys with a TTL. The clients that check
-/// counters and values use no such keys.
-const VOLATILE_POLICIES: [EvictionPolicy; 3] =
-    [EvictionPolicy::VolatileLru, EvictionPolicy::VolatileRandom, EvictionPolicy::VolatileTtl];
 
 impl World {
     pub(crate) fn start(&mut self, host: HostIndex) -> Result<(), Violation> {
@@ -149,86 +138,6 @@ impl World {
         *copy = Some(FolderCopy { disk: image, ledger, incarnation, boot_number });
     }
 
-    fn config(&mut self, host: HostIndex) -> Config {
-        self.starts += 1;
-        let founders = self.options.nodes as usize;
-        let members = (0..founders).map(node_id).collect();
-        let seed = self.random.hosts.draw();
-        let mut config = Config::new(node_id(host), members, self.starts, seed);
-        // If the cluster may have moved to other members, founders that lost their data directories must not
-        // found a second cluster.
-        let has_changed = self.invariants.members.committed().0 > Index::ZERO;
-        config.joins =
-            host >= founders || self.hosts[host].amnesia.is_some() && (has_changed || founders == 1);
-        config.address = format!("n{}:2", host + 1).into();
-        config.founding_limits.gateway_ttl_ms = self.options.host.gateway_ttl_ms;
-        config.log_bytes_max = self.options.host.log_bytes_max;
-        config.history_bytes_max = self.options.host.history_bytes_max;
-        config.log_tail_bytes = self.options.host.log_tail_bytes;
-        config.log_memory_bytes = self.options.host.log_memory_bytes;
-        (config.log_grows, config.log_tail_grows) =
-            (self.options.faults.flags.log_grows, self.options.faults.flags.log_grows);
-        config.check_interval_ms = self.options.host.check_interval_ms;
-        let HostOptions { snapshot_chunk_bytes, snapshot_chunks_per_second, .. } = self.options.host;
-        config.snapshot_chunk_bytes = snapshot_chunk_bytes;
-        config.snapshot_bytes_per_second = snapshot_chunk_bytes as u64 * snapshot_chunks_per_second;
-        // The reserved disk space differs from boot to boot.
-        config.disk_reserve_bytes =
-            self.options.host.segment_bytes * [0, 1, 2, 4][(self.starts % 4) as usize];
-        config.folder = format!("n{}", host + 1).into();
-        // On some servers, most reads count as long, and so run outside the replica's step.
-        let most_are_long = self.options.host.read_unit > 0 || self.starts % 2 == 1;
-        config.quick_read_work_max = if most_are_long { 1 } else { QUICK_READ_WORK_MAX };
-        if self.options.host.script_lasts > 0 {
-            // With the smallest apply slice, even the small scripts of the simulator count as long writes.
-            config.apply_bytes_max = 1;
-        } else if self.options.faults.ailment == Some(Degradation::LongReplay) {
-            // An apply slice then holds one entry, but no entry exceeds the slice by so much that the next
-            // step must pause.
-            config.apply_bytes_max = 64;
-        }
-        let flags = &self.options.faults.flags;
-        if let Some((min, max)) = flags.election_ticks {
-            (config.raft.election_ticks_min, config.raft.election_ticks_max) = (min, max);
-        }
-        config.replay_work_max = flags.replay_work_max.unwrap_or(config.replay_work_max);
-        config.raft.append_bytes_max = flags.append_bytes_max.unwrap_or(config.raft.append_bytes_max);
-        if flags.limits_differ {
-            config.founding_limits.gateway_ttl_ms = self.random.hosts.between(2_000, 60_000);
-        }
-        if let Some(most) = self.options.faults.flags.memory_bytes_max {
-            let is_limited = self.random.hosts.chance(0.8);
-            config.memory_bytes_max = if is_limited { self.random.hosts.between(most / 2, most) } else { 0 };
-            if self.options.faults.flags.evicts {
-                config.eviction = VOLATILE_POLICIES[(self.starts % 3) as usize];
-            }
-        }
-        if self.hosts[host].has_little_memory {
-            config.memory_bytes_max = 1;
-        }
-        if self.options.faults.flags.programs_differ {
-            // The cluster is founded with the older version.
-            let is_newer = self.hosts[host].was_member && self.random.hosts.chance(0.8);
-            config.level_max = LEVEL_MAX + u16::from(is_newer);
-        }
-        self.hosts[host].level_max = config.level_max;
-        self.hosts[host].memory_bytes_max = config.memory_bytes_max;
-        config
-    }
-
-    fn folder_config(&mut self, host: HostIndex) -> FolderConfig {
-        let draw = self.random.hosts.draw();
-        if let Some(amnesia) = &mut self.hosts[host].amnesia {
-            amnesia.nonces.insert(draw);
-        }
-        FolderConfig {
-            node: node_id(host),
-            fresh_incarnation: Incarnation(draw),
-            segment_bytes: self.options.host.segment_bytes,
-            memory_bytes: self.options.host.log_memory_bytes,
-        }
-    }
-
     /// Schedules an event in the current process of a server.
     pub(crate) fn schedule_in_process(&mut self, host: HostIndex, delay: u64, what: ProcessEvent) {
         let life = self.hosts[host].life;
@@ -251,7 +160,15 @@ impl World {
                 if self.trace.has_all() || self.trace.is_on() && !text.is_routine() {
                     self.line(format_args!("n{} ← n{} {text}", to + 1, from + 1));
                 }
-                self.give(to, Event::Peer(envelope));
+                // The old version does not know this message. It can get one that was sent to an earlier
+                // process.
+                let is_new = matches!(
+                    envelope.message,
+                    PeerMessage::Service(ServiceMessage::ReadIndex { term: Some(_), .. })
+                );
+                if !(is_new && self.hosts[to].has_old_protocol) {
+                    self.give(to, Event::Peer(envelope));
+                }
                 Ok(())
             }
             Err(_) if flight.is_corrupted => {
@@ -309,6 +226,7 @@ impl World {
             memory_left_bytes,
             has_caught_up,
             has_slow_disk: now < self.hosts[host].slow_until,
+            is_preferred_leader: self.options.faults.flags.is_preferred_leader(host),
             reaches: Some(reached.into_iter().map(node_id).collect()),
         };
         for other in running {
