@@ -24,7 +24,7 @@ use crate::nodes::{self, NodePort, Proxy};
 use crate::overview::Overview;
 use crate::questions::KnownGroup;
 use crate::spare::Spare;
-use crate::{CONNECTING_MAX, Secrets, Settings, Shared, client, routed};
+use crate::{CONNECTING_MAX, Secrets, Settings, Shared, client, routed, zone};
 
 // A group is asked for its format level only until it accepts scripts for the whole group.
 const _: () = assert!(LEVEL_OF_SPLIT_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
@@ -169,7 +169,9 @@ impl Groups {
     pub(crate) async fn begin(&self) -> anyhow::Result<()> {
         let mut begun = JoinSet::new();
         for shared in self.all.iter().cloned() {
-            begun.spawn(async move { shared.health.begin(&shared.settings.listen).await });
+            begun.spawn(
+                async move { shared.health.begin(&shared.settings.listen, &shared.settings.zone).await },
+            );
         }
         begun.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
         self.tell_serving();
@@ -187,6 +189,7 @@ impl Groups {
         for shared in self.all.iter().cloned() {
             let (groups, mut choice) = (self.clone(), shared.health.choice());
             let clients = self.metrics.clients.clone();
+            tokio::spawn(zone::watch(shared.clone()));
             tokio::spawn(async move { shared.health.watch(&shared, || clients.get() > 0).await });
             tokio::spawn(async move {
                 while choice.changed().await.is_ok() {

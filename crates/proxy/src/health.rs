@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::questions::{self, KnownGroup};
-use crate::{Address, Secrets, Shared};
+use crate::questions::{self, KnownGroup, Said};
+use crate::{Address, Secrets, Shared, zone};
 
 /// Time between two health checks.
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -66,6 +66,8 @@ pub(crate) struct Health {
     /// The number of the last health check that has ended.
     ended: watch::Sender<u64>,
     hurry: Notify,
+    /// A server to which the next health check changes.
+    wish: Mutex<Option<usize>>,
 }
 
 impl Health {
@@ -85,6 +87,7 @@ impl Health {
             begun: AtomicU64::new(0),
             ended: watch::Sender::new(0),
             hurry: Notify::new(),
+            wish: Mutex::default(),
         }
     }
 
@@ -115,6 +118,26 @@ impl Health {
     pub(crate) fn addresses(&self) -> Vec<(Arc<str>, bool)> {
         let servers = self.servers();
         servers.in_use().into_iter().map(|at| (servers.get(at).clone(), servers.needs_proof(at))).collect()
+    }
+
+    /// The indexes of the addresses at which the group may be.
+    pub(crate) fn places(&self) -> Vec<usize> {
+        self.servers().in_use()
+    }
+
+    /// What a server says about itself, if it answers as a server of this group.
+    pub(crate) async fn said_by(&self, server: usize) -> Option<Said> {
+        if self.servers().needs_proof(server) {
+            timeout(SILENCE, self.identify(server)).await.ok()?.ok()?;
+        }
+        let numbers = self.claim.as_ref().map_or([1, 1], |group| group.numbers);
+        questions::ask_one(&self.upstream(), &self.server(server), numbers).await.ok()
+    }
+
+    /// Moves all clients to this server, if it passes a health check.
+    pub(crate) fn change_to(&self, server: usize) {
+        *self.wish.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
+        self.hurry.notify_one();
     }
 
     /// The identity of the group. `None` without sharding.
@@ -239,10 +262,14 @@ impl Health {
 
     /// Runs the first health check, and logs whether the proxy can serve. A wrong password is an error, but a
     /// cluster that does not answer yet only causes a warning.
-    pub(crate) async fn begin(&self, listen: &[Address]) -> anyhow::Result<()> {
+    pub(crate) async fn begin(&self, listen: &[Address], own_zone: &str) -> anyhow::Result<()> {
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
         let listen = listen.join(", ");
-        let reason = self.ask().await;
+        let mut reason = self.ask().await;
+        if let Some(near) = zone::better_server(self, own_zone).await {
+            self.change_to(near);
+            reason = self.ask().await;
+        }
         let choice = *self.choice.borrow();
         let server = self.server(choice.server);
         if !choice.is_well {
@@ -298,7 +325,10 @@ impl Health {
             Some(claim) => claim.learn(&self.upstream()).await,
             None => Ok(None),
         };
-        let server = leader.as_ref().ok().copied().flatten().unwrap_or(choice.server);
+        let wish = self.wish.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let server = wish.or(leader.as_ref().ok().copied().flatten()).unwrap_or(choice.server);
+        // If the wished server fails the check, the clients stay where they are.
+        let usual = if wish.is_some() { choice.server } else { server };
         choice.server = server;
         let checked = match leader {
             Ok(_) => Ok(self.check_again(server).await),
@@ -313,7 +343,7 @@ impl Health {
             Ok(Err(error)) => {
                 reason = self.explain(server, &error);
                 let refusal;
-                (choice, refusal) = self.find_another(server, &mut reason).await;
+                (choice, refusal) = self.find_another(usual, &mut reason).await;
                 refusal
             }
         };

@@ -46,6 +46,7 @@ mod questions;
 mod routed;
 mod secrets;
 mod spare;
+mod zone;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -120,6 +121,8 @@ pub struct Settings {
     pub cluster_listen: Option<HostAndPort>,
     /// Whether pipelines go to all their groups at once, and commands such as `MGET` are split by group.
     pub parallel_groups: bool,
+    /// The availability zone of the proxy, whose servers it prefers. Empty if it has none.
+    pub zone: Arc<str>,
     /// The TLS settings for the connections of clients, in a sharded cluster.
     pub for_clients: Option<Arc<ServerConfig>>,
     /// Which clients may connect without TLS, if `for_clients` is set.

@@ -45,6 +45,7 @@ impl NodePort {
             group: self.group,
             map: Arc::new(map(&news.proxies, &own, (self.group, groups.count()))),
             accepts_whole_group: news.accepting_whole_group.contains(self.group),
+            zone: groups.all[0].settings.zone.clone(),
         }
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct Said {
     leads: bool,
     /// The server's format level. 0 if the server's version is too old to report it.
     pub(crate) level: u16,
+    /// The server's `--zone`; empty if it has none.
+    pub(crate) zone: Bytes,
 }
 
 /// An answer to `GROUP`, and the connection on which it has come.
@@ -30,7 +32,7 @@ pub(crate) type Heard = io::Result<(Said, Box<dyn Socket>)>;
 #[derive(Debug)]
 pub(crate) struct KnownGroup {
     /// The number of this group, and the number of groups.
-    numbers: [u8; 2],
+    pub(crate) numbers: [u8; 2],
     pub(crate) claim: Claim,
 }
 
@@ -121,6 +123,7 @@ async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::
                 name: Bytes::copy_from_slice(name),
                 leads: rest.first() == Some(&Frame::Integer(1)),
                 level: u16::try_from(level).unwrap_or(0),
+                zone: rest.get(2).and_then(Frame::as_text).cloned().unwrap_or_default(),
             })
         }
         [Frame::Integer(own), Frame::Integer(all), ..] => Err(io::Error::other(format!(
@@ -147,12 +150,17 @@ pub(crate) async fn map(upstream: &Upstream, server: &Arc<str>) -> Option<Map> {
 /// Whether the server of this connection has a majority. A read proves that. If the connection has no
 /// permission to read, the server's own verdict must do.
 pub(crate) async fn serves(socket: &mut Box<dyn Socket>) -> bool {
+    reads_or_says(socket, |word| word != NOT_SERVING).await
+}
+
+/// Whether a read succeeds or, without the permission to read, the server's verdict is good enough.
+pub(crate) async fn reads_or_says(socket: &mut Box<dyn Socket>, is_enough: fn(&str) -> bool) -> bool {
     match call(socket, &["DBSIZE"]).await {
         Ok(Frame::Integer(_)) => true,
         Ok(Frame::Error(text))
             if text.starts_with(b"NOAUTH Authentication") || text.starts_with(b"NOPERM") =>
         {
-            verdict(socket).await.is_ok_and(|(word, _)| word != NOT_SERVING)
+            verdict(socket).await.is_ok_and(|(word, _)| is_enough(&word))
         }
         Ok(_) | Err(_) => false,
     }

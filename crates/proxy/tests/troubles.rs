@@ -76,6 +76,7 @@ async fn proxy(servers: Vec<Arc<str>>) -> Client {
         groups: Vec::new(),
         cluster_listen: None,
         parallel_groups: false,
+        zone: "".into(),
         for_clients: None,
         plain_clients: PlainClients::Local,
         discovers: false,

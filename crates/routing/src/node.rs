@@ -30,6 +30,8 @@ pub struct Node {
     /// a script's number of keys, so that the script may use all keys of the group. Below that format level,
     /// a script can use these keys without the word.
     pub accepts_whole_group: bool,
+    /// The proxy's availability zone, which clients see in place of the server's. Empty if it has none.
+    pub zone: Arc<str>,
 }
 
 impl Node {
@@ -63,15 +65,20 @@ impl Node {
             b"info" => return self.info(reply),
             b"hello" => {
                 let role = if self.map.is_master() { "master" } else { "replica" };
+                let reply = self.with_zone(reply, "availability_zone");
                 return with_field(&with_field(&reply, "mode", "cluster"), "role", role);
             }
             b"config" if subcommand == b"get" => {
-                let reply = with_field(&reply, "cluster-enabled", "yes");
+                let reply = with_field(&self.with_zone(reply, "availability-zone"), "cluster-enabled", "yes");
                 return with_field(&reply, "port", &self.map.port().to_string());
             }
             _ => return reply,
         }
         bytes.freeze()
+    }
+
+    fn with_zone(&self, reply: Bytes, field: &str) -> Bytes {
+        if self.zone.is_empty() { reply } else { with_field(&reply, field, &self.zone) }
     }
 
     /// Answers `CLUSTER subcommand arguments …`.
@@ -161,6 +168,9 @@ impl Node {
                 "tcp_port" => info += &format!("tcp_port:{}\r\n", self.map.port()),
                 "role" => info += &self.map.replication(),
                 "connected_slaves" => {}
+                "availability_zone" if !self.zone.is_empty() => {
+                    info += &format!("availability_zone:{}\r\n", self.zone);
+                }
                 _ => info += line,
             }
         }

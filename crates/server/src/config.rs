@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command};
-use quorate_basis::address::{Address, parse_id, parse_peers};
+use quorate_basis::address::{Address, parse_id, parse_peers, parse_zone};
 use quorate_basis::certificates::PEER_NAME;
 use quorate_basis::log_output::LogFormat;
 use quorate_basis::settings::{Notes, is_in_file};
@@ -20,6 +20,7 @@ use quorate_replica::EvictionPolicy;
 use quorate_replica::config::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
 
 mod advice;
+mod distance;
 mod groups;
 pub(crate) mod machine;
 mod memory;
@@ -96,6 +97,13 @@ pub struct ServeConfig {
     /// --machines that belongs to this machine, or else its host name]
     #[arg(long, value_name = "NAME", env = "QUORATE_MACHINE_NAME")]
     machine_name: Option<String>,
+    /// Availability zone of this machine, such as eu-west-1a. Clients see it in INFO and HELLO, the copies of
+    /// a group are spread over the zones, and a proxy prefers servers in its own zone [default: none]
+    #[arg(long, value_name = "NAME", env = "QUORATE_ZONE", value_parser = parse_zone)]
+    pub(crate) zone: Option<String>,
+    /// Zone in which leaders should be, as long as a healthy server runs there [default: any zone]
+    #[arg(long, value_name = "NAME", env = "QUORATE_LEADER_ZONE", value_parser = parse_zone)]
+    leader_zone: Option<String>,
     /// Whether a machine that leads more groups than another machine transfers leadership to it
     #[arg(
         long,
@@ -228,6 +236,10 @@ pub struct ServeConfig {
     /// Address that clients are told to use for this server, if it differs from --listen
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_ADVERTISE")]
     pub(crate) advertise: Option<Address>,
+    /// Shortest time without a message from the leader after which a server starts an election, from 250ms to
+    /// 2s. Raise it to 2.5 round trips if the voters are more than 100ms apart
+    #[arg(long, value_name = "DURATION", env = "QUORATE_ELECTION_TIMEOUT", value_parser = distance::parse_election_timeout, default_value = "250ms")]
+    pub(crate) election_timeout: Duration,
     /// How long a request waits for a leader before it fails
     #[arg(long, value_name = "DURATION", env = "QUORATE_ELECTION_HOLD", value_parser = parse_duration, default_value = "3s")]
     pub(crate) election_hold: Duration,
@@ -385,6 +397,9 @@ impl ServeConfig {
                  to the same cluster. Run `quorate certs init cluster.key` once, copy the file to each server, and start \
                  them with `--cluster-key cluster.key`"
             ));
+        }
+        if self.leader_zone.is_some() && self.zone.is_none() {
+            return Err("--leader-zone needs --zone, the zone of this machine".to_owned());
         }
         if self.announce_stops && self.stop_delay.is_zero() {
             return Err(

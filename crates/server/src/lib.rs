@@ -54,7 +54,7 @@ pub use commands::table::has as has_command;
 pub use commands::unsupported::instead as instead_of_command;
 pub use config::ServeConfig;
 pub use config::machine::{Assignment, MachineSettings};
-pub use problem::Kind;
+pub use problem::{Kind, degrades};
 pub use replica::running_write::machine_start;
 pub use serve::{exit_on_panic, print_ready_line, replace_process, serve};
 pub use tls::machine::MachineTls;

@@ -63,6 +63,8 @@ kinds! {
     ProxyDown = "proxy-down", false;
     MemoryFull = "memory-full", false;
     LimitsDiffer = "limits-differ", false;
+    ZoneIndispensable = "zone-indispensable", false;
+    LearnerMissing = "learner-missing", false;
     ConnectionsFull = "connections-full", true;
     SessionsFull = "sessions-full", false;
     ClockWrong = "clock-wrong", false;
@@ -70,6 +72,12 @@ kinds! {
     ArchiveLate = "archive-late", false;
     SnapshotFailed = "snapshot-failed", true;
     CertificateExpires = "certificate-expires", true;
+}
+
+/// Whether the problem of this name makes a cluster degraded. A zone that must not fail is only a warning:
+/// some regions have no third zone, and scripts that wait for `Healthy` must work there, too.
+pub fn degrades(name: &str) -> bool {
+    name != Kind::ZoneIndispensable.name()
 }
 
 impl Kind {

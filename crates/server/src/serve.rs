@@ -330,6 +330,8 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     let config = &server.config;
     let mut replica =
         Config::new(config.id, config.peers.keys().copied().collect(), server.process.number, seed);
+    replica.set_election_timeout(milliseconds(config.election_timeout));
+    replica.is_preferred_leader = config.is_preferred_leader();
     replica.election_hold_ms = milliseconds(config.election_hold);
     replica.request_timeout_ms = milliseconds(config.request_timeout);
     replica.log_bytes_max = config.log_max();

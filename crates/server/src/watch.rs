@@ -9,3 +9,4 @@ pub(crate) mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod own_report;
 pub(crate) mod reach;
+mod zones;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate::Kind;
 use quorate_basis::address::Address;
 use quorate_layout::MACHINES_MAX;
 use quorate_layout::leaders::next_transfer;
@@ -136,10 +137,14 @@ pub(crate) async fn spread_leaders(supervisor: Rc<Supervisor>) {
             let machine = view
                 .machine(id)
                 .filter(|it| it.uptime_s >= SETTLED_AFTER_S && !it.is_stopping && !it.is_leaving);
-            // A server with a slow or full disk would hand the leadership back.
-            machine
-                .and_then(|machine| machine.servers.get(&group))
-                .is_some_and(|server| server.report.has_caught_up && server.report.problems.is_empty())
+            // A server outside of `--leader-zone`, or with a slow or full disk, would hand the leadership
+            // back.
+            let machine =
+                machine.filter(|it| it.is_preferred_leader || !supervisor.own.settings.is_preferred_leader);
+            machine.and_then(|machine| machine.servers.get(&group)).is_some_and(|server| {
+                let is_harmless = |(name, _): &(String, String)| name == Kind::ZoneIndispensable.name();
+                server.report.has_caught_up && server.report.problems.iter().all(is_harmless)
+            })
         };
         let (mut leads, mut successors) = (BTreeMap::new(), BTreeMap::new());
         for (group, leader) in (1..=view.groups).filter_map(|group| Some((group, view.leader(group)?))) {

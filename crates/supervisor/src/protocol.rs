@@ -92,6 +92,10 @@ pub struct MachineReport {
     pub uptime_s: u64,
     /// Its memory for data.
     pub room: Room,
+    /// Its setting `--zone`; empty if it has none.
+    pub zone: String,
+    /// It is in the zone of its `--leader-zone`.
+    pub is_preferred_leader: bool,
     /// An operator is emptying the machine.
     pub is_leaving: bool,
     /// The machine's service is stopping.

@@ -172,6 +172,7 @@ fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
         listen: vec![Listen::Tcp(own.settings.listen.to_string())],
         cluster_listen: own.settings.cluster_listen.clone(),
         parallel_groups: own.settings.parallel_groups,
+        zone: own.settings.zone.as_str().into(),
         for_clients,
         plain_clients: match (own.settings.requires_tls, own.settings.plain_clients) {
             (true, _) => PlainClients::Refused,

@@ -137,6 +137,8 @@ impl Supervisor {
             groups: settings.groups,
             uptime_s: self.started.elapsed().as_secs(),
             room: settings.room,
+            zone: settings.zone.clone(),
+            is_preferred_leader: settings.is_preferred_leader,
             is_leaving: state.is_leaving,
             is_stopping: self.is_stopping.get(),
             is_proxy_down: self.is_proxy_down(),

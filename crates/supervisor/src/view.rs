@@ -108,7 +108,10 @@ impl View {
     /// The input for a plan.
     pub fn layout(&self) -> Layout {
         let host = |machine: &MachineReport| {
-            (machine.id, Host { is_leaving: machine.is_leaving, room: machine.room })
+            (
+                machine.id,
+                Host { is_leaving: machine.is_leaving, room: machine.room, zone: machine.zone.clone() },
+            )
         };
         Layout {
             machines: self.machines.iter().filter(|machine| !machine.is_stopping).map(host).collect(),

@@ -49,6 +49,10 @@ enum MembersCommand {
         /// The server's peer address, at which the other servers reach it
         #[arg(value_name = "HOST:PORT")]
         address: Address,
+        /// Adds the server as a learner, which receives all data but never votes, such as a standby in
+        /// another region. The command does not wait until the learner has caught up
+        #[arg(long)]
+        learner: bool,
     },
     /// Removes a server from the cluster
     Remove {
@@ -119,7 +123,7 @@ pub(crate) fn members(args: MembersArgs) -> Result<(), Failed> {
     target.read_secrets()?;
     let mut leader = Leader::new(target.access.located().servers, target.timeout);
     if let (
-        MembersCommand::Add { id, address } | MembersCommand::Replace { new: id, address, .. },
+        MembersCommand::Add { id, address, .. } | MembersCommand::Replace { new: id, address, .. },
         Some(group),
     ) = (&mut command, target.access.group)
     {
@@ -144,7 +148,12 @@ pub(crate) fn members(args: MembersArgs) -> Result<(), Failed> {
 fn request(command: &MembersCommand) -> Option<(String, Goal)> {
     Some(match command {
         MembersCommand::List { .. } => return None,
-        MembersCommand::Add { id, address } => (format!("MEMBERS ADD {id} {address}"), Goal::Voter(id.get())),
+        MembersCommand::Add { id, address, learner: true } => {
+            (format!("MEMBERS ADD {id} {address} LEARNER"), Goal::Learner(id.get()))
+        }
+        MembersCommand::Add { id, address, learner: false } => {
+            (format!("MEMBERS ADD {id} {address}"), Goal::Voter(id.get()))
+        }
         MembersCommand::Remove { id } => (format!("MEMBERS REMOVE {id}"), Goal::Gone(id.get())),
         MembersCommand::Replace { old, new, address } => {
             (format!("MEMBERS REPLACE {old} {new} {address}"), Goal::Replaced(old.get(), new.get()))

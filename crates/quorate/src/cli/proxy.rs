@@ -64,6 +64,10 @@ pub(crate) struct ProxyArgs {
         default_missing_value = "true"
     )]
     parallel_groups: bool,
+    /// Availability zone of the proxy. The proxy prefers a server with the same --zone, if that server is no
+    /// slower [default: none]
+    #[arg(long, value_name = "NAME", env = "QUORATE_ZONE", value_parser = quorate_basis::address::parse_zone)]
+    zone: Option<String>,
     /// In a sharded cluster (--groups): directory with the certificate that the proxy shows to clients
     /// (tls.crt, tls.key; see `quorate certs issue`). Clients on other machines must then use TLS
     #[arg(long, value_name = "DIR", env = "QUORATE_PROXY_TLS_CERTS")]
@@ -156,6 +160,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
         groups: several.collect::<anyhow::Result<_>>()?,
         cluster_listen: args.cluster_listen.clone(),
         parallel_groups: args.parallel_groups,
+        zone: args.zone.as_deref().unwrap_or_default().into(),
         for_clients: args.tls_certs.as_deref().map(for_clients).transpose()?,
         plain_clients: PlainClients::Local,
         discovers: args.access.discovers,

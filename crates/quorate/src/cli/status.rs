@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate::Kind;
+use quorate::{Kind, degrades};
 use quorate_basis::address::Address;
 use quorate_basis::wording;
 use quorate_tool::groups::expected::WRONG_GROUP;
@@ -281,8 +281,8 @@ fn health(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> St
     };
     let problems = problems(infos, others.is_empty());
     let verb = if all == 1 { "is" } else { "are" };
-    let word =
-        if others.is_empty() && problems.is_empty() && refusing.is_empty() { "Healthy" } else { "Degraded" };
+    let is_degraded = infos.iter().flatten().flat_map(Info::problems).any(|(name, _)| degrades(name));
+    let word = if others.is_empty() && !is_degraded && refusing.is_empty() { "Healthy" } else { "Degraded" };
     let mut text = format!("{word}: {up} of {all} servers {verb} up, {may_fail} may fail.");
     for Member { id, health, .. } in others {
         let answers = has_answered(infos, *id);

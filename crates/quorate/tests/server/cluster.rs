@@ -8,4 +8,6 @@ pub(crate) mod members;
 pub(crate) mod peer_connections;
 pub(crate) mod rolling_restart;
 pub(crate) mod snapshots;
+pub(crate) mod standby;
 pub(crate) mod upgrade;
+pub(crate) mod zones;

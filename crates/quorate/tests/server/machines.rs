@@ -7,6 +7,7 @@ mod interrupted;
 mod moving;
 mod repair;
 mod service;
+mod zones;
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -37,7 +38,8 @@ pub(crate) struct Fleet {
     groups: u8,
     /// The ports for clients, for other servers, and for HTTP.
     ports: [u16; 3],
-    /// Lines that replace those of `init` about TLS and the first password.
+    /// Lines that replace those of `init` about TLS and the first password. `{half}` stands for half of the
+    /// machine's number.
     settings: String,
     running: BTreeMap<usize, Server>,
     folder: TempDir,
@@ -86,7 +88,7 @@ impl Fleet {
              disk-reserve = \"0\"\n{}",
             kept.collect::<Vec<_>>().join("\n"),
             self.data(number),
-            self.settings.replace("{host}", &host),
+            self.settings.replace("{host}", &host).replace("{half}", &(number / 2).to_string()),
         );
         let file = self.path(&format!("etc/{number}.toml"));
         std::fs::write(&file, text).unwrap();

@@ -48,8 +48,19 @@ pub(crate) fn state_folder() -> &'static Path {
 
 /// Polls until the condition returns a value.
 #[track_caller]
-pub(crate) fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + SOON;
+pub(crate) fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
+    wait_at_most(SOON, what, condition)
+}
+
+/// Like [`wait_for`], for something that the product itself delays by ten seconds or more, and may put off.
+#[track_caller]
+pub(crate) fn wait_long<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
+    wait_at_most(4 * SOON, what, condition)
+}
+
+#[track_caller]
+fn wait_at_most<T>(time: Duration, what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + time;
     loop {
         if let Some(value) = condition() {
             return value;

@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn a_script_names_the_whole_group_only_if_the_group_accepts_that() {
         for (accepts_whole_group, count) in [(false, "0"), (true, WHOLE_GROUP)] {
-            let node = Node { group: 2, map: Arc::default(), accepts_whole_group };
+            let node = Node { group: 2, map: Arc::default(), accepts_whole_group, zone: Arc::default() };
             let (mut router, mut out) =
                 (Router::new(3, (1..=3).collect(), "", Some(node)), Output::default());
             router.command(Ok(["EVAL_RO", "return 1", "0"].map(Bytes::from).into()), &mut out);

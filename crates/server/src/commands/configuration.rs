@@ -41,6 +41,7 @@ fn settings(call: &Call<'_>) -> Vec<(String, String)> {
     [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
+        ("availability-zone", config.zone.as_deref().unwrap_or_default()),
         ("bind", config.listen.host.as_str()),
         ("cluster-enabled", if as_node.is_some() { "yes" } else { "no" }),
         ("databases", &quorate_keyspace::DATABASES.to_string()),

@@ -114,8 +114,9 @@ pub(super) fn hello(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         PortKind::Sentinel => ("sentinel", None),
         PortKind::Cluster => ("cluster", Some(cluster::role(call.server))),
     };
+    let zone = call.server.config.zone.as_deref();
     let mut reply = call.reply();
-    reply.map(6 + usize::from(role.is_some()));
+    reply.map(6 + usize::from(role.is_some()) + usize::from(zone.is_some()));
     for (field, text) in [("server", SERVER_NAME), ("version", REDIS_VERSION)] {
         reply.bulk(field.as_bytes());
         reply.bulk(text.as_bytes());
@@ -132,6 +133,10 @@ pub(super) fn hello(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
     reply.bulk(b"modules");
     reply.array(0);
+    if let Some(zone) = zone {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
     Ok(Outcome::Answered)
 }
 

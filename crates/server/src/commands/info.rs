@@ -107,6 +107,7 @@ pub(super) fn describe_server(
     line(text, "tcp_port", port);
     line(text, "uptime_in_seconds", uptime);
     line(text, "uptime_in_days", uptime / 86_400);
+    line(text, "availability_zone", server.config.zone.as_deref().unwrap_or_default());
 }
 
 fn clients(server: &Server, _: &Status, text: &mut String) {

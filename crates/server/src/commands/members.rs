@@ -18,9 +18,12 @@ pub(super) fn list(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     ask(call, MembersAsk::List)
 }
 
-/// `MEMBERS ADD <id> <address> [FORCE]`.
+/// `MEMBERS ADD <id> <address> [LEARNER] [FORCE]`.
 pub(super) fn add(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let (id, address) = (id(call, 2)?, address(call, 3)?);
+    if call.arguments.get(4).is_some_and(|word| is_word(word, "learner")) {
+        return change(call, 5, Change::AddLearner { id, address });
+    }
     change(call, 4, Change::Add { id, address })
 }
 

@@ -96,12 +96,13 @@ fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     };
     let (placement, status) = (machine.keyspace().placement(), server.replica.status());
     let mut reply = call.reply();
-    reply.array(5);
+    reply.array(5 + usize::from(server.config.zone.is_some()));
     reply.integer(placement.group().into());
     reply.integer(placement.groups().into());
     reply.bulk(status.cluster.unwrap_or_default().as_bytes());
     reply.integer((status.leader == Some(status.id)).into());
     reply.integer(status.level.unwrap_or_default().into());
+    server.config.zone.iter().for_each(|zone| reply.bulk(zone.as_bytes()));
     Ok(Outcome::Answered)
 }
 

@@ -70,6 +70,10 @@ pub struct MachineSettings {
     pub requires_tls: bool,
     pub plain_clients: bool,
     pub spread_leaders: bool,
+    /// Empty without `--zone`.
+    pub zone: String,
+    /// The machine is in the zone of `--leader-zone`.
+    pub is_preferred_leader: bool,
     pub parallel_groups: bool,
     pub stop_delay: Duration,
     pub max_connections: usize,
@@ -122,6 +126,8 @@ impl ServeConfig {
             requires_tls: self.requires_tls(),
             plain_clients: self.plain_clients,
             spread_leaders: self.spread_leaders,
+            zone: self.zone.clone().unwrap_or_default(),
+            is_preferred_leader: self.is_preferred_leader(),
             parallel_groups: self.parallel_groups,
             stop_delay: self.stop_delay,
             max_connections: self.max_connections,

@@ -89,6 +89,19 @@ fn every_setting_is_shown_as_text() {
 }
 
 #[test]
+fn wrong_settings_for_distance_are_refused() {
+    for (flag, advice) in [
+        ("--election-timeout=100ms", "from 250ms to 2s"),
+        ("--election-timeout=1m", "from 250ms to 2s"),
+        ("--zone=a,b", "one name such as"),
+        ("--leader-zone=a", "needs --zone"),
+    ] {
+        let error = serve(&["--id=1", "--data=d", THREE, flag]).unwrap_err();
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
 fn a_mistake_in_the_file_is_named() {
     let error = with_file("lisen = \"a:1\"", &[]).unwrap_err();
     assert!(error.contains("there is no setting 'lisen': do you mean 'listen'?"), "{error}");

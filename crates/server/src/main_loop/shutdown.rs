@@ -17,7 +17,8 @@ use crate::dispatch::announcements;
 use crate::server::Server;
 use crate::watch::monitor;
 
-/// How long the server waits for the handover of leadership and for the last answers.
+/// How long the server waits for the handover of leadership and for the last answers, with the default
+/// election timeout.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
 /// The signals and other requests that stop the server.
@@ -123,7 +124,7 @@ pub(crate) async fn run(server: &Server, orders: &mut StopRequests) {
         }
     });
     tokio::select! {
-        left = timeout(STOP_WAIT, left) => match left {
+        left = timeout(STOP_WAIT + server.config.distance(), left) => match left {
             Ok(Shutdown::Clean) => {}
             Ok(Shutdown::Incomplete) | Err(_) => match server.clients.connections.count() {
                 0 => info!("stopped without handing over leadership: no other server could take it"),

@@ -77,6 +77,10 @@ pub(crate) struct Report {
     pub(crate) sentinel_address: String,
     /// Clients can use the Sentinel port as the port of a replica.
     pub(crate) has_replica_port: bool,
+    /// Empty without `--zone`.
+    pub(crate) zone: String,
+    /// The server is in the zone of its `--leader-zone`.
+    pub(crate) is_preferred_leader: bool,
 }
 
 /// A [`Problem`] as text, because a server of a later version may report a kind that this server does not
@@ -129,6 +133,7 @@ impl Reports {
             &mut report.data,
             &mut report.address,
             &mut report.http_address,
+            &mut report.zone,
         ];
         let problems = report.problems.iter_mut().flat_map(|problem| [&mut problem.name, &mut problem.text]);
         // Control characters are removed, because a terminal would interpret them.
@@ -147,6 +152,7 @@ impl Reports {
             memory_left_bytes: report.memory_left_bytes,
             has_caught_up: !report.is_replaying,
             has_slow_disk: report.problems.iter().any(|problem| problem.name == Kind::DiskSlow.name()),
+            is_preferred_leader: report.is_preferred_leader && !report.is_leaving,
             reaches: report.reaches.as_ref().map(|ids| ids.iter().copied().filter_map(NodeId::new).collect()),
         });
         self.silent_s.borrow_mut().remove(&from);

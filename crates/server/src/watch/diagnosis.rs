@@ -23,6 +23,7 @@ use crate::server::Server;
 use crate::watch::archive_age::archive_late;
 use crate::watch::log_problems::{cannot_catch_up, log_damaged};
 use crate::watch::reach::Reach;
+use crate::watch::zones::{learner_missing, zone_indispensable};
 
 /// The server warns when this fraction of the memory limit is used.
 const MEMORY_PART: (u64, u64) = (9, 10);
@@ -63,8 +64,10 @@ pub(crate) fn verdict(server: &Server, status: &Status, problems: &[Problem]) ->
     };
     let verb = if all == 1 { "is" } else { "are" };
     let others = server.peers.reports.all();
-    let is_well = |id: &NodeId| others.get(id).is_none_or(|heard| heard.report.problems.is_empty());
-    let is_healthy = problems.is_empty() && missing == 0 && status.members.iter().all(is_well);
+    let theirs =
+        status.members.iter().filter_map(|id| others.get(id)).flat_map(|heard| &heard.report.problems);
+    let mut names = problems.iter().map(|own| own.kind.name()).chain(theirs.map(|their| their.name.as_str()));
+    let is_healthy = missing == 0 && !names.any(crate::problem::degrades);
     let word = if is_healthy { "Healthy" } else { "Degraded" };
     (format!("{word}: {up} of {all} servers {verb} up, {may_fail} may fail."), true)
 }
@@ -107,6 +110,8 @@ pub(crate) fn diagnose(server: &Server, status: &Status) -> Vec<Problem> {
                 proxy_down(server),
                 memory_full(server, status),
                 limits_differ(server, status),
+                zone_indispensable(server, status),
+                learner_missing(server),
                 connections_full(server),
                 sessions_full(server, status),
                 clock_wrong(server),
@@ -214,14 +219,14 @@ fn data_refused(status: &Status) -> Option<Problem> {
     Some(Problem { kind: Kind::DataRefused, text })
 }
 
-/// Reports a member with a different memory limit. Small differences are tolerated, because the default limit
-/// is half of the memory, which differs a little even between similar machines.
 fn proxy_down(server: &Server) -> Option<Problem> {
     let text = "the proxy of this machine does not answer, so applications cannot connect here. The log of the \
                 machine says why";
     server.topology.is_proxy_down.get().then(|| Problem { kind: Kind::ProxyDown, text: text.to_owned() })
 }
 
+/// Reports a member with a different memory limit. Small differences are tolerated, because the default limit
+/// is half of the memory, which differs a little even between similar machines.
 fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
     // The share of a group depends on the number of groups on each machine, so different limits are normal.
     if server.config.shares_memory() {

@@ -52,6 +52,8 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         cluster_address: address(PortKind::Cluster),
         sentinel_address: address(PortKind::Sentinel),
         has_replica_port: server.config.sentinel_listen.is_some(),
+        zone: server.config.zone.clone().unwrap_or_default(),
+        is_preferred_leader: server.config.is_preferred_leader(),
         reaches: Some(reached.map(|id| id.get()).collect()),
     }
 }

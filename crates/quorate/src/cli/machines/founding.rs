@@ -66,8 +66,11 @@ pub(super) async fn bootstrap(
 fn plan(view: &View, ids: &[u64], copies: usize) -> Result<Founders, String> {
     // In a cluster that exists, an unknown group may be on machines that do not answer.
     let is_new = view.map.groups.is_empty();
-    let mut founders =
-        if is_new { addresses(view, place(view.groups, ids, copies)) } else { Founders::new() };
+    let mut founders = if is_new {
+        addresses(view, place(view.groups, ids, copies, &view.layout()))
+    } else {
+        Founders::new()
+    };
     // An interrupted run has told some machines its plan.
     view.machines.iter().for_each(|machine| founders.extend(machine.founders.clone()));
     founders.retain(|group, _| !view.map.groups.contains_key(group));
@@ -188,7 +191,7 @@ fn place_restored(
         kept.map(|(_, group)| group.bytes).collect::<Vec<u64>>()
     };
     ids.sort_by_key(|id| kept_on(id).len());
-    let placed = place(backups.len() as u8, &ids, copies(args, &ids)?);
+    let placed = place(backups.len() as u8, &ids, copies(args, &ids)?, &layout);
     let placed: BTreeMap<u8, Vec<u64>> = backups.keys().copied().zip(placed.into_values()).collect();
     for machine in view.machines.iter().filter(|machine| !args.ignore_size && ids.contains(&machine.id)) {
         let mut sizes = kept_on(&machine.id);

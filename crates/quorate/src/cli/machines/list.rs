@@ -27,6 +27,7 @@ pub(super) async fn list(cluster: &mut Cluster, is_json: bool) -> Result<(), Fai
             json!({
                 "name": name, "id": id, "state": state, "groups": groups, "leads": leads, "memory_bytes": memory_bytes,
                 "memory_bytes_max": report.map(|it| it.room.bytes), "version": report.map(|it| &it.version),
+                "zone": report.map(|it| &it.zone).filter(|zone| !zone.is_empty()),
             })
         };
         let machines: Vec<_> = rows.iter().map(object).collect();
@@ -46,12 +47,12 @@ pub(super) async fn list(cluster: &mut Cluster, is_json: bool) -> Result<(), Fai
             leads,
             memory(row.memory_bytes, room),
             version,
+            row.report.map(|it| it.zone.clone()).unwrap_or_default(),
         ]
     };
-    let table = with_headings(
-        &["MACHINE", "ID", "STATE", "GROUPS", "LEADS", "MEMORY", "VERSION"],
-        rows.iter().map(cells),
-    );
+    let headings = ["MACHINE", "ID", "STATE", "GROUPS", "LEADS", "MEMORY", "VERSION", "ZONE"];
+    let columns = headings.len() - usize::from(view.machines.iter().all(|machine| machine.zone.is_empty()));
+    let table = with_headings(&headings[..columns], rows.iter().map(|row| cells(row)[..columns].to_vec()));
     let notes: String = notes.into_iter().map(|note| note + "\n").collect();
     Ok(print(format!("{}\n{table}{notes}", view.verdict()))?)
 }

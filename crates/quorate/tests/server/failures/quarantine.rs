@@ -9,6 +9,7 @@ use quorate_resp::Frame;
 use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{ProcessRecord, WritePlace};
 
+use crate::cluster::standby::{STANDBY, with_standby};
 use crate::support::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
 
 /// Writes a key, and returns the place of that write in the log.
@@ -32,7 +33,10 @@ fn ended_twice(folder: &Path, place: WritePlace) {
 
 /// A cluster whose servers were crashed by the write of `bad`, between those of `before` and `after`.
 fn ended() -> Cluster {
-    let mut cluster = Cluster::start(3);
+    end(Cluster::start(3))
+}
+
+fn end(mut cluster: Cluster) -> Cluster {
     let mut client = cluster.server(0).client();
     write(&mut client, "before");
     let place = write(&mut client, "bad");
@@ -102,6 +106,27 @@ fn the_operator_decides_if_a_server_cannot_be_asked() {
     // The last server learns it when it returns.
     cluster.servers[2] = Some(cluster.plans[2].start());
     serves_without_it(&cluster);
+}
+
+/// The standby may have run the write, and its clients may have seen the result.
+#[test]
+fn the_operator_decides_if_a_standby_is_absent() {
+    let mut cluster = with_standby();
+    cluster.take(STANDBY).kill();
+    let mut cluster = end(cluster);
+    (0..3).for_each(|at| cluster.restart(at));
+    wait_for("the problem", || {
+        text(&cluster.server(0).client().call(&["INFO"]))
+            .contains("have promised not to run it: 4.")
+            .then_some(())
+    });
+    let folder = cluster.plans[0].data.display().to_string();
+    let (code, said, error) = run(&["skip", "--data", &folder, "--yes-lose-data"], b"");
+    assert_eq!(code, 0, "{said}{error}");
+    serves_without_it(&cluster);
+    cluster.restart(STANDBY);
+    cluster.server(STANDBY).serving();
+    assert_eq!(cluster.server(STANDBY).client().call(&["EXISTS", "bad", "after"]), Frame::Integer(1));
 }
 
 /// `quorate recover` runs the log, too.

@@ -353,7 +353,7 @@ pub(super) static ROWS: &[Row] = &[
         "Takes a step of a migration, and returns the state of all migrations.",
     ),
     row("server", MEMBERS, "members|add", -4, OURS, members::add)
-        .about("id address [FORCE | IF-INDEX index]", "Adds a server as a voter once it has caught up."),
+        .about("id address [LEARNER] [FORCE | IF-INDEX index]", "Adds a server as a voter once it has caught up, or as a learner."),
     row("server", MEMBERS, "members|demote", -3, OURS, members::demote)
         .about("id [FORCE | IF-INDEX index]", "Turns a voter into a learner."),
     row("server", MEMBERS, "members|finish-upgrade", 2, OURS, members::finish_upgrade)
