@@ -1,0 +1,37 @@
+// For `scripts/instructions`: a preloaded library that stops the monotonic clock at SIGUSR2. A server then has no
+// ticks, so the number of its instructions does not depend on how long it runs.
+
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <time.h>
+
+// The clock is a day ahead. Otherwise the deadlines that a server computes from the stopped clock would be in
+// the kernel's past, and each wait would become a busy loop.
+enum { AHEAD_S = 24 * 60 * 60 };
+
+static int (*real_clock)(clockid_t, struct timespec *);
+static struct timespec stopped_at;
+static atomic_bool is_stopped;
+
+static void stop(int signal) {
+    (void)signal;
+    clock_gettime(CLOCK_MONOTONIC, &stopped_at);
+    is_stopped = 1;
+}
+
+__attribute__((constructor)) static void begin(void) {
+    signal(SIGUSR2, stop);
+}
+
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    if (clock == CLOCK_MONOTONIC && is_stopped) {
+        *now = stopped_at;
+        return 0;
+    }
+    if (!real_clock) real_clock = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
+    int result = real_clock(clock, now);
+    if (clock == CLOCK_MONOTONIC) now->tv_sec += AHEAD_S;
+    return result;
+}
