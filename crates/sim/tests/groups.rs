@@ -51,8 +51,8 @@ fn a_second_round_of_health_checks_fits_into_the_time_limit() {
     run(1_226_400_906).unwrap();
 }
 
-/// A proxy that has just restarted closes a session only in the group that has answered its health check.
+/// Otherwise it would open and close a session only in the groups that have answered first.
 #[test]
-fn a_session_can_stay_open_in_a_group_that_a_new_proxy_has_not_heard_from() {
+fn a_restarted_proxy_checks_all_groups_before_it_accepts_clients() {
     run(7_501_004_796).unwrap();
 }

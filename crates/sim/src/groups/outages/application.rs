@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
+use quorate_resp::{ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::GroupSet;
 
 use super::faults::{Needs, Record, State};
@@ -186,12 +186,7 @@ impl Application {
             let request =
                 self.unanswered.pop_front().ok_or_else(|| format!("{answer:?} answers no command"))?;
             self.subscribed_since = (request.expected == Expected::Subscriber).then_some(self.busy_since);
-            // `SESSION CLOSE` leaves out a group that its proxy does not count as serving, and a proxy that
-            // has just restarted may not have heard from each group.
-            let may_be_open =
-                matches!((request.expected, &answer), (Expected::Expired(_), Frame::Integer(_)))
-                    && !record.all_run_since(self.busy_since, &self.peers);
-            if !self.workload.answered(&request, &answer)? && !may_be_open {
+            if !self.workload.answered(&request, &answer)? {
                 self.check_failure(&request, &format!("{answer:?}"), record)?;
             }
             self.pause(network);

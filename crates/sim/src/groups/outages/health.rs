@@ -97,6 +97,8 @@ pub(super) struct Health {
     probes: Vec<Probe>,
     asks_all: bool,
     next_check_at: Micros,
+    /// Whether the first check has ended.
+    pub(super) is_checked: bool,
 }
 
 impl Health {
@@ -104,7 +106,16 @@ impl Health {
     pub(super) fn new(proxy: Process, group: u8, network: &mut Network) -> Self {
         let server = *network.prng.pick(&servers_of(group)).expect("a group has servers");
         let down_since = Some(network.now());
-        Self { proxy, group, server, down_since, probes: Vec::new(), asks_all: false, next_check_at: 0 }
+        Self {
+            proxy,
+            group,
+            server,
+            down_since,
+            probes: Vec::new(),
+            asks_all: false,
+            next_check_at: 0,
+            is_checked: false,
+        }
     }
 
     pub(super) fn is_well(&self) -> bool {
@@ -140,7 +151,7 @@ impl Health {
             network.note(format_args!("{:?} chooses {choice:?} for group {}", self.proxy, self.group));
         }
         self.probes.drain(..).for_each(|mut probe| probe.cancel(network));
-        (self.server, self.down_since) = (server, down_since);
+        (self.server, self.down_since, self.is_checked) = (server, down_since, true);
         (self.asks_all, self.next_check_at) = (false, network.now() + CHECK_EVERY);
     }
 }

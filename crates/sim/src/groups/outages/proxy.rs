@@ -52,6 +52,10 @@ impl Proxy {
 
     pub(super) fn work(&mut self, network: &mut Network) {
         self.health.iter_mut().for_each(|health| health.work(network));
+        // Like the real proxy, the model accepts clients only after the first health check of each group.
+        if !self.health.iter().all(|health| health.is_checked) {
+            return;
+        }
         let serving =
             (1..).zip(&self.health).filter(|(_, it)| it.is_well()).map(|(group, _)| group).collect();
         let has_changed = std::mem::replace(&mut self.serving, serving) != serving;
