@@ -177,7 +177,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     let server = Rc::new(Server::new(config, random()?, tls, passwords));
     let config = &server.config;
     start_socket_threads(&server).context("--socket-threads")?;
-    let mut accepting = accept_clients(&server, clients);
+    let accepting = accept_clients(&server, clients);
     http::start(&server).await?;
     tokio::task::spawn_local(monitor::run(Rc::clone(&server)));
     let loaded = tokio::select! {
@@ -211,17 +211,12 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     let peers = peers.listen(listener::BACKLOG).with_context(|| flag("peer-listen", config.peer_listen()))?;
     start_tasks(&server, peers);
     let mut replica_loop = ReplicaLoop::new(&server, &mut disk, &mut snapshots, &mut reads);
+    // In a task of its own, the signals are not polled at each iteration of the main loop.
+    let stopped = tokio::task::spawn_local(shutdown::when_requested(Rc::clone(&server), orders, accepting));
     let ended = tokio::select! {
         ended = replica_loop.run(first) => Some(ended),
         Err(error) = become_ready(&server) => return Err(error),
-        () = async {
-            orders.stop().await;
-            let is_urgent = shutdown::announce(&server, &mut orders).await;
-            accepting.abort_all();
-            if !is_urgent {
-                shutdown::run(&server, &mut orders).await;
-            }
-        } => None,
+        _ = stopped => None,
     };
     server.peers.finish();
     if ended.is_none() {

@@ -99,9 +99,10 @@ impl<'a> ReplicaLoop<'a> {
             if let Some(ended) = self.execute(actions) {
                 return ended;
             }
-            self.slow_log.check("one step of the replica", stepped - begun);
-            self.slow_log.check("executing the actions of one step", stepped.elapsed());
-            Counters::note_longest(&self.server.figures.counters.longest_turn_us, begun.elapsed());
+            let (stepping, executing) = (stepped - begun, stepped.elapsed());
+            self.slow_log.check("one step of the replica", stepping);
+            self.slow_log.check("executing the actions of one step", executing);
+            Counters::note_longest(&self.server.figures.counters.longest_turn_us, stepping + executing);
         }
     }
 

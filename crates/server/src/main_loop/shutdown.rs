@@ -3,6 +3,7 @@
 
 use std::future::poll_fn;
 use std::io::Read;
+use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use anyhow::Context as _;
 use quorate_replica::replica::{Event, Shutdown};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -88,9 +90,20 @@ fn watch_stdin() -> anyhow::Result<oneshot::Receiver<()>> {
     Ok(closed)
 }
 
+/// Waits for a request to stop, and returns when the server may end. `accepting` are the tasks that accept
+/// clients.
+pub(crate) async fn when_requested(server: Rc<Server>, mut orders: StopRequests, mut accepting: JoinSet<()>) {
+    orders.stop().await;
+    let is_urgent = announce(&server, &mut orders).await;
+    accepting.abort_all();
+    if !is_urgent {
+        run(&server, &mut orders).await;
+    }
+}
+
 /// Keeps serving for `--stop-delay`, while `/readyz` says that the server is about to stop. Returns whether
 /// the server must stop at once.
-pub(crate) async fn announce(server: &Server, orders: &mut StopRequests) -> bool {
+async fn announce(server: &Server, orders: &mut StopRequests) -> bool {
     server.replica.leaving.begin();
     // The other servers must not send clients here.
     monitor::report(server);
@@ -109,7 +122,7 @@ pub(crate) async fn announce(server: &Server, orders: &mut StopRequests) -> bool
 }
 
 /// Hands over leadership and answers the commands that have arrived, but reads no new ones.
-pub(crate) async fn run(server: &Server, orders: &mut StopRequests) {
+async fn run(server: &Server, orders: &mut StopRequests) {
     info!("stopping: handing over leadership and answering the commands that have arrived");
     server.inbox.close();
     server.clients.sockets.leave();
