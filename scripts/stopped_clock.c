@@ -5,6 +5,7 @@
 #include <dlfcn.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <sys/epoll.h>
 #include <time.h>
 
 // The clock is a day ahead. Otherwise the deadlines that a server computes from the stopped clock would be in
@@ -12,6 +13,7 @@
 enum { AHEAD_S = 24 * 60 * 60 };
 
 static int (*real_clock)(clockid_t, struct timespec *);
+static int (*real_wait)(int, struct epoll_event *, int, int);
 static struct timespec stopped_at;
 static atomic_bool is_stopped;
 
@@ -34,4 +36,11 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = real_clock(clock, now);
     if (clock == CLOCK_MONOTONIC) now->tv_sec += AHEAD_S;
     return result;
+}
+
+// No timeout ends while the clock is stopped. The kernel would still end each wait by its own clock, and a server
+// would then wait again, the more often the slower the machine is.
+int epoll_wait(int poll, struct epoll_event *events, int events_max, int timeout_ms) {
+    if (!real_wait) real_wait = (int (*)(int, struct epoll_event *, int, int))dlsym(RTLD_NEXT, "epoll_wait");
+    return real_wait(poll, events, events_max, is_stopped && timeout_ms > 0 ? -1 : timeout_ms);
 }
