@@ -49,10 +49,21 @@ pub enum Kind {
     List = 4,
     /// Entries in the order of their ids, and consumer groups.
     Stream = 5,
+    /// A JSON document. It is no collection: its value is its compact text, stored like a string.
+    Json = 6,
+    /// A Bloom filter. It is no collection: its value is plain bytes, stored like a string.
+    Bloom = 7,
 }
 
 impl Kind {
-    const ALL: [Self; 5] = [Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream];
+    const ALL: [Self; 7] =
+        [Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream, Self::Json, Self::Bloom];
+
+    /// Whether a value of this type is a [`Collection`]. Any other value is plain bytes.
+    #[inline]
+    pub fn is_collection(self) -> bool {
+        !matches!(self, Self::Json | Self::Bloom)
+    }
 
     /// The name that `TYPE` returns.
     pub fn name(self) -> &'static str {
@@ -62,6 +73,8 @@ impl Kind {
             Self::SortedSet => "zset",
             Self::List => "list",
             Self::Stream => "stream",
+            Self::Json => "ReJSON-RL",
+            Self::Bloom => "MBbloom--",
         }
     }
 
@@ -367,7 +380,7 @@ impl Collection {
         match self.kind {
             Kind::Hash | Kind::Set => self.value(name).is_some(),
             Kind::SortedSet => self.score(name).is_some(),
-            Kind::List | Kind::Stream => false,
+            Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => false,
         }
     }
 

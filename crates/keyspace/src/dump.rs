@@ -6,9 +6,12 @@
 //! also reads the compact encodings that Redis writes.
 
 mod load;
+mod modules;
 mod packed;
 mod pieces;
 mod streams;
+
+use std::ops::Range;
 
 use crate::collection::{Collection, Kind};
 use crate::record::Record;
@@ -120,8 +123,13 @@ pub fn dump_for(dialect: Dialect, value: Record<'_>, seed: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len() + value.len() / 8 + 32);
     let version = match value.collection(seed) {
         None => {
-            out.push(STRING);
-            put_text(&mut out, &value.to_bytes());
+            match value.kind() {
+                None => {
+                    out.push(STRING);
+                    put_text(&mut out, &value.to_bytes());
+                }
+                Some(_) => modules::put(&mut out, value, &mut |_| {}),
+            }
             VERSIONS[0]
         }
         Some(collection) => put_collection(&mut out, &collection, dialect, None),
@@ -142,16 +150,23 @@ pub fn write_in_pieces(dialect: Dialect, value: Record<'_>, seed: u64, mut write
     };
     if let Some(collection) = value.collection(seed) {
         put_collection(&mut out, &collection, dialect, Some(&mut spill));
+    } else if value.kind().is_some() {
+        modules::put(&mut out, value, &mut spill);
     } else {
         out.push(STRING);
-        put_length(&mut out, value.len() as u64);
-        for piece in value.pieces(0, value.len()) {
-            out.extend_from_slice(piece);
-            spill(&mut out);
-        }
+        put_range(&mut out, value, 0..value.len(), &mut spill);
     }
     if !out.is_empty() {
         write(&out);
+    }
+}
+
+/// Appends a range of plain bytes as a text. Calls `spill` after each piece.
+fn put_range(out: &mut Vec<u8>, value: Record<'_>, range: Range<usize>, spill: &mut dyn FnMut(&mut Vec<u8>)) {
+    put_length(out, range.len() as u64);
+    for piece in value.pieces(range.start, range.end) {
+        out.extend_from_slice(piece);
+        spill(out);
     }
 }
 
@@ -264,6 +279,7 @@ fn put_collection(out: &mut Vec<u8>, collection: &Collection, dialect: Dialect, 
             streams::put(out, collection, true, spill);
             return VERSIONS[1];
         }
+        Kind::Json | Kind::Bloom => unreachable!("no collection has this type"),
     }
     VERSIONS[0]
 }
@@ -293,7 +309,7 @@ mod tests {
                     Kind::SortedSet => drop(collection.set_score(text, place as f64 / 3.0 - 1.0)),
                     Kind::List => collection.insert_element(place, text),
                     Kind::Hash => drop(collection.set(text, text)),
-                    Kind::Set | Kind::Stream => drop(collection.set(text, b"")),
+                    Kind::Set | Kind::Stream | Kind::Json | Kind::Bloom => drop(collection.set(text, b"")),
                 }
             }
             all.push(of(collection));

@@ -8,6 +8,7 @@
 //! it.
 
 mod collections;
+mod plain_bytes;
 mod scripts;
 
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::KEY_TABLES;
-use crate::collection::LARGE_BYTES;
+use crate::collection::{Kind, LARGE_BYTES};
 use crate::costs::{
     CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, charge_for, charge_to_read, paid,
 };
@@ -224,7 +225,7 @@ impl<'a> Edit<'a> {
                 Deadline::Never => 0,
                 Deadline::At(deadline_ms) => deadline_ms,
             };
-            slot.set_string(bytes, Meta { version, deadline_ms });
+            slot.set_bytes(None, bytes, Meta { version, deadline_ms });
         })?;
         if matches!(deadline, Deadline::At(_)) {
             self.happens(key, Events::GENERIC, "expire")?;
@@ -244,7 +245,7 @@ impl<'a> Edit<'a> {
             let gap = offset.saturating_sub(length);
             self.charge_gap(gap)?;
         }
-        self.change(key, |slot, version| slot.write(offset, bytes, version))
+        self.change(key, |slot, version| slot.write(None, offset, bytes, version))
     }
 
     /// Charges for the zeros that extend a string. A long gap must also fit below the memory limit, which a
@@ -273,7 +274,7 @@ impl<'a> Edit<'a> {
             self.happens(key, Events::NEW, "new")?;
         }
         // Charges for copying the list of chunks, which a long string has.
-        let length = if value.kind.is_none() { value.len() } else { 0 };
+        let length = if value.kind.is_some_and(Kind::is_collection) { 0 } else { value.len() };
         let bytes = length / CHUNK_LIST_PART;
         paid(charge_for(bytes as u64 / 2, bytes) && charge_bytes(bytes))?;
         self.charge_to_share(value.record())?;

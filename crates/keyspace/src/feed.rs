@@ -193,9 +193,9 @@ fn fields(state: &Keyspace, change: &Change<'_>) -> Vec<Vec<u8>> {
             }
             match value.kind() {
                 _ if value.len() > CHANGE_VALUE_BYTES_MAX => {}
+                None | Some(Kind::Json) => add("value", value.to_bytes().into_owned()),
                 // The payload is encoded in base64, because many clients expect only text.
                 Some(_) => add("dump", BASE64.encode(dump(value, state.seed())).into_bytes()),
-                None => add("value", value.to_bytes().into_owned()),
             }
         }
     }

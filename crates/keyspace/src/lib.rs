@@ -38,6 +38,7 @@
 //! | `record`, `slot`, `value` | A key that is read, a key that is changed, and a value outside of a page |
 //! | `deadlines` | The keys with a TTL, in the order in which they expire |
 //! | `collection`, `tree` | Hashes, sets, sorted sets, lists and streams, and the B+ tree that holds them |
+//! | `bloom` | The layout and the mathematics of Bloom filters |
 //! | `discarded` | Emptied databases and large collections, whose memory another thread frees |
 //! | `scripts` | Lua scripts and libraries of functions, and the commands inside them |
 //! | `slots` | Sharding: which group has a key |
@@ -52,6 +53,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bloom;
 mod categories;
 pub mod collection;
 pub mod command;

@@ -142,7 +142,7 @@ impl KeyLoader {
         bytes: &[u8],
     ) -> bool {
         let value;
-        let held = if kind.is_none() && bytes.len() <= SMALL_BYTES_MAX {
+        let held = if !kind.is_some_and(Kind::is_collection) && bytes.len() <= SMALL_BYTES_MAX {
             Held::Borrowed(bytes)
         } else {
             let Some(loaded) = Value::load(kind, seed, bytes) else { return false };

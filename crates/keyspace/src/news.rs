@@ -71,6 +71,7 @@ impl Events {
             "hash" => Self::of(b'h'),
             "sorted set" | "geo" => Self::of(b'z'),
             "stream" => Self::of(b't'),
+            "json" | "bloom" => Self::of(b'd'),
             _ => Self::GENERIC,
         }
     }

@@ -29,7 +29,7 @@ pub(crate) enum Held<'a> {
     Shared(&'a Body),
 }
 
-/// The form of a value.
+/// The form of a value. A JSON document and a Bloom filter have the forms of a string.
 pub(crate) enum Content<'a> {
     Small(&'a [u8]),
     Large(&'a Large),
@@ -68,7 +68,7 @@ impl<'a> Record<'a> {
         self.meta
     }
 
-    /// The type of the collection; `None` for a string.
+    /// The type of the value; `None` for a string.
     pub fn kind(self) -> Option<Kind> {
         self.kind
     }
@@ -82,8 +82,8 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn content(self) -> Content<'a> {
         match (self.held.block(), self.kind) {
-            (Ok(bytes), None) => Content::Small(bytes),
-            (Ok(block), Some(kind)) => Content::Packed(Packed { kind, block }),
+            (Ok(block), Some(kind)) if kind.is_collection() => Content::Packed(Packed { kind, block }),
+            (Ok(bytes), _) => Content::Small(bytes),
             (Err(More::Large(large)), _) => Content::Large(large),
             (Err(More::Collection(collection)), _) => Content::Collection(collection),
         }
@@ -104,7 +104,7 @@ impl<'a> Record<'a> {
         self.packed().map_or(0, Packed::opening_ns)
     }
 
-    /// The collection, for a command that reads it; `None` for a string. `seed` is the keyspace's hash seed.
+    /// The collection, for a command that reads it; `None` for other types. `seed` is the keyspace's hash seed.
     pub(crate) fn found(self, seed: u64) -> Option<Found<'a>> {
         match self.content() {
             Content::Small(_) | Content::Large(_) => None,
@@ -113,7 +113,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The collection; `None` for a string. `seed` is the keyspace's hash seed.
+    /// The collection; `None` for other types. `seed` is the keyspace's hash seed.
     pub fn collection(self, seed: u64) -> Option<Cow<'a, Collection>> {
         match self.content() {
             Content::Small(_) | Content::Large(_) => None,
@@ -143,7 +143,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The number of items of a collection; 0 for a string.
+    /// The number of items of a collection; 0 for other types.
     pub fn items(self) -> usize {
         match self.content() {
             Content::Small(_) | Content::Large(_) => 0,
@@ -223,10 +223,12 @@ impl<'a> Record<'a> {
     /// the value is stored.
     #[inline(always)]
     pub(crate) fn digest(self, hash: u64) -> u64 {
+        // A string and a JSON document can have equal bytes. The digest of a collection includes its type.
+        let kind = self.kind.map_or(0, |kind| kind as u64);
         let content = match self.content() {
-            Content::Small([]) => 0,
-            Content::Small(bytes) => chunk_digest(0, crc32c::crc32c(bytes)),
-            Content::Large(large) => large.digest(),
+            Content::Small([]) => kind,
+            Content::Small(bytes) => chunk_digest(0, crc32c::crc32c(bytes)) ^ kind,
+            Content::Large(large) => large.digest() ^ kind,
             Content::Packed(packed) => packed.digest(),
             Content::Collection(collection) => collection.digest(),
         };

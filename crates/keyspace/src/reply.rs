@@ -65,8 +65,21 @@ const DEPTH_MAX: usize = 102;
 
 /// The texts of [`Reply::Status`] and the names in [`Reply::Map`]. Their indexes in this list are part of the
 /// snapshot format.
-const WORDS: &[&str] =
-    &["string", "none", "QUEUED", "matches", "len", "PONG", "hash", "set", "zset", "list", "stream"];
+const WORDS: &[&str] = &[
+    "string",
+    "none",
+    "QUEUED",
+    "matches",
+    "len",
+    "PONG",
+    "hash",
+    "set",
+    "zset",
+    "list",
+    "stream",
+    "ReJSON-RL",
+    "MBbloom--",
+];
 
 const OK: u8 = 1;
 const NIL: u8 = 2;

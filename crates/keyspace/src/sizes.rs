@@ -91,7 +91,7 @@ fn of_string(bytes: usize) -> usize {
 fn of_collection(collection: &Collection, second_tree: usize) -> usize {
     let bytes = collection.bytes() + second_tree;
     let (trees, waste) = match collection.kind() {
-        Kind::List => (1, bytes / 16),
+        Kind::List | Kind::Json | Kind::Bloom => (1, bytes / 16),
         Kind::Stream => (2, bytes / 16),
         Kind::Hash | Kind::Set => (1, bytes * 3 / 16),
         Kind::SortedSet => (2, bytes * 3 / 16),

@@ -81,11 +81,12 @@ impl<'a> Slot<'a> {
         self.put(value.kind, Held::Shared(&value.body), meta);
     }
 
+    /// Sets the key to plain bytes. `kind` is `None` for a string, and must not be a collection.
     #[inline]
-    pub(crate) fn set_string(&mut self, bytes: &[u8], meta: Meta) {
+    pub(crate) fn set_bytes(&mut self, kind: Option<Kind>, bytes: &[u8], meta: Meta) {
         match bytes.len() {
-            ..=SMALL_BYTES_MAX => self.put(None, Held::Borrowed(bytes), meta),
-            _ => self.set(&Value::copy_from(bytes), meta),
+            ..=SMALL_BYTES_MAX => self.put(kind, Held::Borrowed(bytes), meta),
+            _ => self.set(&Value::of_bytes(kind, bytes), meta),
         }
     }
 
@@ -112,9 +113,9 @@ impl<'a> Slot<'a> {
         self.page.change_more(self.place?, change)
     }
 
-    /// Overwrites the bytes of a string from `offset` on, and extends it if necessary. Fills a gap with
-    /// zeros. A missing key counts as empty.
-    pub(crate) fn write(&mut self, offset: usize, bytes: &[u8], version: u64) {
+    /// Overwrites plain bytes from `offset` on, and extends them if necessary. Fills a gap with zeros. A
+    /// missing key counts as empty. An existing key must have the type `kind`, which is `None` for a string.
+    pub(crate) fn write(&mut self, kind: Option<Kind>, offset: usize, bytes: &[u8], version: u64) {
         let old = self.get();
         let meta = Meta { version, ..old.map(Record::meta).unwrap_or_default() };
         if let Some(old) = old.filter(|old| is_copied(old.key, old.len())) {
@@ -133,11 +134,11 @@ impl<'a> Slot<'a> {
             let mut changed = [0; SMALL_BYTES_MAX];
             changed[..old.len()].copy_from_slice(old);
             changed[offset..offset + bytes.len()].copy_from_slice(bytes);
-            return self.set_string(&changed[..length], meta);
+            return self.set_bytes(kind, &changed[..length], meta);
         }
         let mut large = Large::of(old);
         large.write(offset, bytes);
-        self.put(None, Held::Shared(&Body::of_more(More::Large(large))), meta);
+        self.put(kind, Held::Shared(&Body::of_more(More::Large(large))), meta);
     }
 
     /// Changes a collection that is not packed into one block of bytes, and packs it if it has become small.

@@ -15,7 +15,7 @@ use large::Large;
 /// The most bytes of a string that is stored in one allocation. A longer string is stored in chunks.
 pub(crate) const SMALL_BYTES_MAX: usize = 4 << 10;
 
-/// A string or a collection, without its key. Cloning shares the bytes.
+/// A value of any type, without its key. Cloning shares the bytes.
 #[derive(Clone)]
 pub struct Value {
     pub(crate) body: Body,
@@ -29,7 +29,7 @@ pub struct Value {
 /// value.
 #[derive(Clone)]
 pub(crate) enum Body {
-    /// A string, or a small collection that is packed into one block of bytes.
+    /// Plain bytes, or a small collection that is packed into one block of bytes.
     Block(Arc<[u8]>),
     More(Arc<More>),
 }
@@ -76,6 +76,11 @@ impl Value {
         Self { body, kind: None, is_of_key: false }
     }
 
+    /// A value with a copy of these bytes. `kind` is `None` for a string, and must not be a collection.
+    pub(crate) fn of_bytes(kind: Option<Kind>, bytes: &[u8]) -> Self {
+        Self { kind, ..Self::copy_from(bytes) }
+    }
+
     /// A value that holds this collection.
     pub(crate) fn of_collection(collection: Collection) -> Self {
         let kind = Some(collection.kind());
@@ -89,7 +94,9 @@ impl Value {
     /// A value from a snapshot; `kind` is `None` for a string, `seed` is that of the keyspace. `None` if the
     /// bytes are malformed.
     pub fn load(kind: Option<Kind>, seed: u64, bytes: &[u8]) -> Option<Self> {
-        let Some(kind) = kind else { return Some(Self::copy_from(bytes)) };
+        let Some(kind) = kind.filter(|kind| kind.is_collection()) else {
+            return Some(Self::of_bytes(kind, bytes));
+        };
         let collection = Collection::load(kind, seed, bytes)?;
         (!collection.is_empty()).then(|| Self::of_collection(collection))
     }

@@ -127,6 +127,9 @@ pub const LEVEL_OF_LARGE_COLLECTIONS: u16 = 12;
 /// every size.
 pub const LEVEL_OF_SHORT_SCANS: u16 = 12;
 
+/// From this format level on, keys can be JSON documents and Bloom filters, which Redis has as modules.
+pub const LEVEL_OF_MODULE_TYPES: u16 = 12;
+
 impl Context {
     /// A context for a command outside of the log. `seed` determines all random choices of the command.
     pub fn new(limits: Limits, clock_ms: u64, seed: u64) -> Self {
@@ -446,8 +449,18 @@ impl<'a> View<'a> {
         }
     }
 
+    /// All bytes of a JSON document or a Bloom filter in one piece. `None` if the key does not exist. The
+    /// command is charged for a copy; [`View::of_kind`] and [`Record::pieces`] read without one.
+    ///
+    /// # Errors
+    /// If the key has another type, or is longer than any command may copy.
+    pub fn bytes(&self, key: &[u8], kind: Kind) -> Result<Option<Cow<'a, [u8]>>, CommandError> {
+        debug_assert!(!kind.is_collection());
+        self.of_kind(key, kind)?.map(|value| self.context.whole(value)).transpose()
+    }
+
     /// A key that must have this type. `None` if it does not exist.
-    pub(crate) fn of_kind(&self, key: &[u8], kind: Kind) -> Result<Option<Record<'a>>, CommandError> {
+    pub fn of_kind(&self, key: &[u8], kind: Kind) -> Result<Option<Record<'a>>, CommandError> {
         Ok(self.hashed_of_kind(key, kind)?.1)
     }
 

@@ -96,6 +96,7 @@ impl CollectionBuilder {
             Kind::Hash | Kind::Set => key.len() >= HASH_BYTES,
             Kind::SortedSet => key.len() >= SCORE_BYTES && value.is_empty(),
             Kind::Stream => Id::decode(key).is_some(),
+            Kind::Json | Kind::Bloom => false,
         };
         self.items += 1;
         self.digest = self.digest.wrapping_add(digest_of(key, value).wrapping_mul(self.factor));
@@ -121,7 +122,7 @@ impl CollectionBuilder {
         match self.collection.kind {
             _ if !self.keeps_items => {}
             Kind::Hash => self.collection.load_deadline((key, value))?,
-            Kind::Stream | Kind::Set | Kind::SortedSet | Kind::List => {
+            Kind::Stream | Kind::Set | Kind::SortedSet | Kind::List | Kind::Json | Kind::Bloom => {
                 self.tree.add(|out| put(out, (key, value)));
             }
         }

@@ -105,7 +105,7 @@ impl<'a> Found<'a> {
             Self::Packed { packed, .. } => match packed.kind {
                 Kind::Hash => self.value(name).is_some(),
                 Kind::Set | Kind::SortedSet => self.score(name).is_some(),
-                Kind::List | Kind::Stream => false,
+                Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => false,
             },
         }
     }

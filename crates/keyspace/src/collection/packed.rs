@@ -51,7 +51,7 @@ pub(crate) struct Packed<'a> {
 fn has_pairs(kind: Kind, length: usize) -> bool {
     match kind {
         Kind::Hash => false,
-        Kind::List | Kind::Stream => true,
+        Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => true,
         Kind::Set | Kind::SortedSet => length > COMPACT_MAX,
     }
 }
@@ -269,7 +269,7 @@ mod tests {
                     Kind::Hash => drop(collection.set(text.as_bytes(), number.to_string().as_bytes())),
                     Kind::Set => drop(collection.set(text.as_bytes(), b"")),
                     Kind::SortedSet => drop(collection.set_score(text.as_bytes(), f64::from(number) / 4.0)),
-                    Kind::List | Kind::Stream => collection.insert_element(0, text.as_bytes()),
+                    Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => collection.insert_element(0, text.as_bytes()),
                 }
             }
             let Some(block) = collection.pack() else {
@@ -297,7 +297,7 @@ mod tests {
                 match kind {
                     Kind::Hash => prop_assert_eq!(found.value(text), collection.value(text)),
                     Kind::SortedSet => prop_assert_eq!(found.score(text), collection.score(text)),
-                    Kind::Set | Kind::List | Kind::Stream => {}
+                    Kind::Set | Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => {}
                 }
             }
         }

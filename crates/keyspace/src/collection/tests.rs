@@ -167,6 +167,7 @@ fn filled(kind: Kind, count: usize) -> Collection {
             Kind::Set => assert!(collection.set(&name, b"")),
             Kind::SortedSet => assert!(collection.set_score(&name, (number % 9) as f64).is_none()),
             Kind::Stream => collection.add_entry(Id { ms: number as u64, seq: 1 }, &[&name, &value]),
+            Kind::Json | Kind::Bloom => unreachable!("no collections"),
             Kind::Hash => {
                 collection.set(&name, &value);
                 collection.set_deadline(&name, Some(number as u64).filter(|ms| ms % 3 == 1));

@@ -83,7 +83,9 @@ pub(super) fn scan(
     let (mut next, mut items) = (0, Vec::new());
     let found = match kind {
         Kind::Hash => view.hash(args[0])?,
-        Kind::Set | Kind::SortedSet | Kind::List | Kind::Stream => view.collection(args[0], kind)?,
+        Kind::Set | Kind::SortedSet | Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => {
+            view.collection(args[0], kind)?
+        }
     };
     if let Some(collection) = found {
         let is_small =

@@ -159,7 +159,9 @@ fn score_of(set: &Collection, value: &[u8]) -> f64 {
 fn score(set: &Collection, member: &[u8]) -> Option<f64> {
     match set.kind() {
         Kind::SortedSet => set.score(member),
-        Kind::Set | Kind::Hash | Kind::List | Kind::Stream => set.contains(member).then_some(1.0),
+        Kind::Set | Kind::Hash | Kind::List | Kind::Stream | Kind::Json | Kind::Bloom => {
+            set.contains(member).then_some(1.0)
+        }
     }
 }
 

@@ -46,7 +46,7 @@ fn encoding(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         _ if let Some(collection) = value.collection(view.state()?.seed()) => {
             encoding_of(&collection, view.context.is_corrected())
         }
-        length if length > EMBEDDED_BYTES_MAX => "raw",
+        length if length > EMBEDDED_BYTES_MAX || value.kind().is_some() => "raw",
         _ if parse_integer(&value.to_bytes()).is_some() => "int",
         _ => "embstr",
     };
@@ -64,6 +64,7 @@ fn encoding_of(collection: &Collection, is_corrected: bool) -> &'static str {
         Kind::List if is_corrected && is_packed_list(collection) => "listpack",
         Kind::List => "quicklist",
         Kind::Stream => "stream",
+        Kind::Json | Kind::Bloom => "raw",
         Kind::Hash if are_short(512) && is_corrected && collection.next_deadline().is_some() => "listpackex",
         Kind::Hash if are_short(512) => "listpack",
         Kind::SortedSet if are_short(128) => "listpack",

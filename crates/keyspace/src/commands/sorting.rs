@@ -201,7 +201,9 @@ fn elements(collection: &Collection) -> Vec<&[u8]> {
     match collection.kind() {
         Kind::List => collection.elements(all).collect(),
         Kind::SortedSet => collection.scored(all).map(|(member, _)| member).collect(),
-        Kind::Set | Kind::Hash | Kind::Stream => collection.names(all).map(|(member, _)| member).collect(),
+        Kind::Set | Kind::Hash | Kind::Stream | Kind::Json | Kind::Bloom => {
+            collection.names(all).map(|(member, _)| member).collect()
+        }
     }
 }
 

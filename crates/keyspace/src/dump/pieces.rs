@@ -139,6 +139,7 @@ impl Pieces<'_> {
                     command.extend(fields.into_iter().map(Cow::into_owned));
                 }
             }
+            Kind::Json | Kind::Bloom => unreachable!("no collection has this type"),
         }
     }
 

@@ -47,11 +47,11 @@ fn content(key_table: &KeyTable) -> Model {
 fn apply(step: &Step, byte: u8, slot: &mut Slot<'_>, model: &mut Model, key: &[u8]) {
     match *step {
         Step::Set(length, meta) => {
-            slot.set_string(&vec![byte; length], meta);
+            slot.set_bytes(None, &vec![byte; length], meta);
             model.insert(key.to_vec(), (vec![byte; length], meta));
         }
         Step::Write(offset, length) => {
-            slot.write(offset, &vec![byte; length], 7);
+            slot.write(None, offset, &vec![byte; length], 7);
             let (bytes, meta) = model.entry(key.to_vec()).or_default();
             bytes.resize(bytes.len().max(offset + length), 0);
             bytes[offset..offset + length].fill(byte);
@@ -105,7 +105,8 @@ slot.remove();
 fn filled(hasher: Hasher, keys: u32) -> KeyTable {
     let mut key_table = KeyTable::default();
     for key in (0..keys).map(u32::to_be_bytes) {
-        key_table.change((hasher, hasher.hash(&key)), &key, |slot| slot.set_string(b"old", Meta::default()));
+        key_table
+            .change((hasher, hasher.hash(&key)), &key, |slot| slot.set_bytes(None, b"old", Meta::default()));
     }
     key_table
 }
@@ -116,10 +117,10 @@ fn a_change_under_a_snapshot_copies_one_page_and_the_next_one_none() {
     let mut key_table = filled(hasher, 1_000);
     let addresses = |key_table: &KeyTable| key_table.pages.iter().map(Page::address).collect::<Vec<_>>();
     let snapshot = key_table.clone();
-    key_table.change((hasher, hasher.hash(&key)), &key, |slot| slot.set_string(b"new", Meta::default()));
+    key_table.change((hasher, hasher.hash(&key)), &key, |slot| slot.set_bytes(None, b"new", Meta::default()));
     let after = addresses(&key_table);
     assert_eq!(addresses(&snapshot).iter().zip(&after).filter(|(old, new)| old != new).count(), 1);
-    key_table.change((hasher, hasher.hash(&key)), &key, |slot| slot.set_string(b"end", Meta::default()));
+    key_table.change((hasher, hasher.hash(&key)), &key, |slot| slot.set_bytes(None, b"end", Meta::default()));
     assert_eq!(addresses(&key_table), after);
 }
 
@@ -128,7 +129,7 @@ fn a_change_under_a_snapshot_copies_one_page_and_the_next_one_none() {
 fn any_number_of_keys_can_share_a_page() {
     let mut page = PageBuilder::default().finish();
     for key in (0..1_000u32).map(u32::to_be_bytes) {
-        Slot::new(&mut page, 1, &key).set_string(&[key[3]; 200], Meta::default());
+        Slot::new(&mut page, 1, &key).set_bytes(None, &[key[3]; 200], Meta::default());
     }
     for key in (0..1_000u32).map(u32::to_be_bytes) {
         assert!(Slot::new(&mut page, 1, &key).get().unwrap().is(&[key[3]; 200]));

@@ -156,7 +156,8 @@ impl<'a> Cursor<'a> {
         let (database, kind, meta) = self.key_head()?;
         let key = self.bytes(limits.key_bytes_max, KEY_TOO_LARGE)?;
         let string_bytes_max = string_bytes_max(limits.value_bytes_max);
-        let length = Some(self.number()?).filter(|length| kind.is_some() || *length <= string_bytes_max);
+        let is_collection = kind.is_some_and(Kind::is_collection);
+        let length = Some(self.number()?).filter(|length| is_collection || *length <= string_bytes_max);
         let value_bytes = length.and_then(|length| usize::try_from(length).ok());
         Ok(KeyHead {
             database,

@@ -33,7 +33,9 @@ impl OpenCollection {
         let mut cursor = Cursor { rest: record };
         match cursor.before_value(limits) {
             Ok(KeyHead { database, kind: Some(kind), meta, key, value_bytes })
-                if value_bytes > COPIED_BLOCKS_MAX * block_bytes && value_bytes > cursor.rest.len() =>
+                if kind.is_collection()
+                    && value_bytes > COPIED_BLOCKS_MAX * block_bytes
+                    && value_bytes > cursor.rest.len() =>
             {
                 let builder = CollectionBuilder::new(kind, seed, keeps_items);
                 let mut open = Self { name: (database, key.to_vec(), meta), builder, left: value_bytes };
