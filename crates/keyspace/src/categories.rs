@@ -1,6 +1,7 @@
 //! The ACL categories of commands, by which users get permissions. The categories are those of Redis.
 
 use crate::commands::is_word;
+use crate::view::LEVEL_OF_MODULE_TYPES;
 
 /// A set of categories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -8,7 +9,7 @@ pub struct Categories(u32);
 
 /// The names of the categories, in the order of their bits. Rules written for Redis may name categories that
 /// have no commands here.
-const NAMES: [&str; 21] = [
+const NAMES: [&str; 23] = [
     "keyspace",
     "read",
     "write",
@@ -30,6 +31,8 @@ const NAMES: [&str; 21] = [
     "connection",
     "transaction",
     "scripting",
+    "json",
+    "bloom",
 ];
 
 #[allow(missing_docs, reason = "the names say it")]
@@ -56,6 +59,8 @@ impl Categories {
     pub const CONNECTION: Self = Self(1 << 18);
     pub const TRANSACTION: Self = Self(1 << 19);
     pub const SCRIPTING: Self = Self(1 << 20);
+    pub const JSON: Self = Self(1 << 21);
+    pub const BLOOM: Self = Self(1 << 22);
     pub const FOR_ADMINS: Self = Self::ADMIN.and(Self::DANGEROUS);
 }
 
@@ -69,6 +74,11 @@ impl Categories {
     /// Whether the sets have a category in common.
     pub const fn overlaps(self, other: Self) -> bool {
         self.0 & other.0 != 0
+    }
+
+    /// The lowest format level at which the rules of a user can name these categories.
+    pub const fn level(self) -> u16 {
+        if self.overlaps(Self::JSON.and(Self::BLOOM)) { LEVEL_OF_MODULE_TYPES } else { 1 }
     }
 
     /// The category with this name in upper or lower case.
@@ -114,6 +124,8 @@ mod tests {
             (Categories::CONNECTION, "connection"),
             (Categories::TRANSACTION, "transaction"),
             (Categories::SCRIPTING, "scripting"),
+            (Categories::JSON, "json"),
+            (Categories::BLOOM, "bloom"),
         ];
         for (category, name) in all {
             assert_eq!(category.names().collect::<Vec<_>>(), [name]);

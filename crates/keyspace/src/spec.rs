@@ -324,6 +324,8 @@ impl Spec {
             "sorted set" => Categories::SORTED_SET.and(kind),
             "list" => Categories::LIST.and(kind),
             "stream" => Categories::STREAM.and(kind),
+            "json" => Categories::JSON.and(kind),
+            "bloom" => Categories::BLOOM.and(kind),
             // `SORT` works on elements, not on keys, so it is not in the keyspace category.
             "generic" if !self.also.overlaps(Categories::LIST) => Categories::KEYSPACE.and(kind),
             "transactions" => Categories::TRANSACTION,

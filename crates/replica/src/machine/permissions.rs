@@ -6,7 +6,7 @@ use quorate_keyspace::{Command, Permissions};
 
 use super::Machine;
 use super::entry::LoggedWrite;
-use super::users::{Caller, DEFAULT_USER, UserChange};
+use super::users::{Caller, DEFAULT_USER, RuleError, UserChange, level_of_categories};
 use crate::command::{Reply, ReplyError};
 
 impl Machine {
@@ -40,6 +40,10 @@ impl Machine {
     pub(super) fn change_users(&mut self, change: &UserChange) -> Reply {
         match change {
             UserChange::Set { is_first: true, .. } if self.users.changes() > 0 => Reply::NIL,
+            // A server of an older version does not know the category, and so does not change the user.
+            UserChange::Set { rules, .. } if level_of_categories(rules) > self.level => {
+                Reply::Error(ReplyError::WrongRule(RuleError::UnknownCommand))
+            }
             UserChange::Set { name, rules, is_first } => {
                 let users = Arc::make_mut(&mut self.users);
                 let changed = users.set(name, rules);
@@ -54,6 +58,28 @@ impl Machine {
                 self.sessions.close_of_users(&names.iter().map(|name| &name[..]).collect());
                 Reply::integer(deleted as i64)
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_keyspace::view::LEVEL_OF_MODULE_TYPES;
+    use quorate_storage::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_rule_names_a_category_only_when_all_servers_know_it() {
+        for rule in ["+@bloom", "-@JSON", "(~a +@bloom)"] {
+            let mut machine = Machine::new(ClusterId::new(7).unwrap());
+            let change =
+                UserChange::Set { name: "u".into(), rules: vec!["on".into(), rule.into()], is_first: false };
+            machine.level = LEVEL_OF_MODULE_TYPES - 1;
+            let unknown = Reply::Error(ReplyError::WrongRule(RuleError::UnknownCommand));
+            assert_eq!((machine.change_users(&change), machine.users.changes()), (unknown, 0));
+            machine.level = LEVEL_OF_MODULE_TYPES;
+            assert_eq!((machine.change_users(&change), machine.users.changes()), (Reply::OK, 1));
         }
     }
 }

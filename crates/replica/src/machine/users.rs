@@ -18,6 +18,7 @@ use quorate_keyspace::spec::Args;
 use quorate_keyspace::{Access, Call, Categories, Command, Permissions, Spec, mix};
 use siphasher::sip::SipHasher13;
 
+pub(crate) use rules::level_of_categories;
 pub use rules::{RuleError, inside, joined};
 pub(crate) use snapshot::USERS_BYTES_MAX;
 

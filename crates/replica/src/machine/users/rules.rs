@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use quorate_keyspace::Categories;
 use quorate_keyspace::commands::is_word;
 
 use super::User;
@@ -94,6 +95,17 @@ pub fn joined(rules: &[impl AsRef<[u8]>]) -> Option<Vec<Vec<u8>>> {
 pub fn inside(rule: &[u8]) -> Option<impl Iterator<Item = &[u8]>> {
     let rules = rule.strip_prefix(b"(")?.strip_suffix(b")")?;
     Some(rules.split(|byte| *byte == b' ').filter(|rule| !rule.is_empty()))
+}
+
+/// The lowest format level at which all servers know the categories in these rules.
+pub(crate) fn level_of_categories(rules: &[impl AsRef<[u8]>]) -> u16 {
+    let level = |rule: &[u8]| match rule {
+        [b'+' | b'-', b'@', name @ ..] => Categories::named(name).map(Categories::level),
+        _ => None,
+    };
+    let with_selectors =
+        |rule| inside(rule).map_or_else(|| level(rule), |inside| inside.filter_map(level).max());
+    rules.iter().map(AsRef::as_ref).filter_map(with_selectors).max().unwrap_or(0)
 }
 
 impl User {
