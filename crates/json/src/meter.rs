@@ -1,0 +1,38 @@
+//! How this crate charges for work and memory.
+
+use crate::error::JsonError;
+
+/// The budget of the caller. Each function takes a charge, and returns whether the budget sufficed.
+#[derive(Clone, Copy, Debug)]
+pub struct Meter {
+    /// Charges for work, in nanoseconds.
+    pub work: fn(u64) -> bool,
+    /// Charges for memory, in bytes.
+    pub memory: fn(usize) -> bool,
+}
+
+/// Bytes that are copied in one nanosecond, into memory that the process may not have used yet.
+const COPIED_BYTES_PER_NS: usize = 2;
+
+impl Meter {
+    /// No limit.
+    pub const FREE: Self = Self { work: |_| true, memory: |_| true };
+
+    #[inline]
+    pub(crate) fn charge(self, work_ns: u64) -> Result<(), JsonError> {
+        if (self.work)(work_ns) { Ok(()) } else { Err(JsonError::OverBudget) }
+    }
+
+    /// Charges for new memory, and for filling it.
+    pub(crate) fn allocate(self, bytes: usize) -> Result<(), JsonError> {
+        self.charge((bytes / COPIED_BYTES_PER_NS) as u64)?;
+        if (self.memory)(bytes) { Ok(()) } else { Err(JsonError::OverBudget) }
+    }
+
+    /// Charges for sorting this many items, whose comparisons read up to `bytes` bytes in each round.
+    pub(crate) fn sort(self, items: usize, bytes: usize) -> Result<(), JsonError> {
+        const COMPARISON_NS: u64 = 15;
+        let rounds = u64::from(items.max(1).ilog2()) + 1;
+        self.charge(rounds * (items as u64 * COMPARISON_NS + bytes as u64 / 8))
+    }
+}
