@@ -219,6 +219,10 @@ impl Page {
             Data::OtherStatus(text) => encoder.simple_bytes(&text),
             Data::OtherError(text) => encoder.error_bytes(&text),
             Data::Bool(bit) => encoder.boolean(bit),
+            Data::ByProtocol(both) => {
+                let [in_resp2, in_resp3] = *both;
+                self.put_data(if self.protocol == Protocol::Resp3 { in_resp3 } else { in_resp2 });
+            }
             Data::Value(value) if value.len() > VALUE_COPIED_BYTES_MAX => {
                 self.encoded.put_slice(format!("${}\r\n", value.len()).as_bytes());
                 self.put_text(value);

@@ -10,6 +10,7 @@
 
 mod bitfield;
 mod bits;
+mod bloom_filters;
 mod claims;
 mod collection_commands;
 mod combined_sets;
@@ -64,6 +65,7 @@ const FAMILIES: &[&[Spec]] = &[
     bits::COMMANDS,
     bitfield::COMMANDS,
     hyperloglogs::COMMANDS,
+    bloom_filters::COMMANDS,
     object::COMMANDS,
     hashes::COMMANDS,
     field_expiry::COMMANDS,

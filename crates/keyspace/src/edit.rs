@@ -37,6 +37,7 @@ use crate::value::large::CHUNK_BYTES;
 use crate::value::{Meta, Value};
 use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, View};
 pub(crate) use collections::ITEM_WORK;
+pub(crate) use plain_bytes::Flips;
 
 /// The deadline that a key gets when it is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

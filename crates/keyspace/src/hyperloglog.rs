@@ -34,11 +34,10 @@ const SPARSE: u8 = 1;
 /// The registers with their values.
 pub(crate) struct Registers(Box<[u8; REGISTERS]>);
 
-/// The hash of Redis: `MurmurHash64A` with a fixed seed.
-fn hash(element: &[u8]) -> u64 {
+/// `MurmurHash64A`, the hash function of Redis for `HyperLogLog`s and Bloom filters.
+pub(crate) fn murmur(element: &[u8], seed: u64) -> u64 {
     const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
-    const SEED: u64 = 0xadc8_3b19;
-    let mut hash = SEED ^ (element.len() as u64).wrapping_mul(FACTOR);
+    let mut hash = seed ^ (element.len() as u64).wrapping_mul(FACTOR);
     let (words, rest) = element.as_chunks::<8>();
     for word in words {
         let mixed = u64::from_le_bytes(*word).wrapping_mul(FACTOR);
@@ -54,7 +53,8 @@ fn hash(element: &[u8]) -> u64 {
 
 /// The register of an element, and the value to which the element raises it.
 pub(crate) fn place_of(element: &[u8]) -> (usize, u8) {
-    let hash = hash(element);
+    const SEED: u64 = 0xadc8_3b19;
+    let hash = murmur(element, SEED);
     let counted = hash >> REGISTER_BITS | 1 << COUNTED_BITS;
     (hash as usize % REGISTERS, counted.trailing_zeros() as u8 + 1)
 }

@@ -38,13 +38,15 @@ pub enum Reply {
     Double(u64),
     /// An error. The command changed nothing.
     Error(CommandError),
-    /// A status with any text. Only scripts return this.
+    /// A status with any text.
     OtherStatus(Box<[u8]>),
     /// An error with any text, which begins with its class. A script that returns such an error may have
     /// changed data.
     OtherError(Box<[u8]>),
-    /// A boolean, which is a number in RESP2. Only scripts return this.
+    /// A boolean, which is a number in RESP2.
     Bool(bool),
+    /// The reply in RESP2, and the reply in RESP3. A command does not know the protocol of its client.
+    ByProtocol(Box<[Reply; 2]>),
 }
 
 /// The accounted size of an item of an array besides its bytes. Part of the replicated state, so it must
@@ -98,6 +100,7 @@ const OTHER_STATUS: u8 = 14;
 const OTHER_ERROR: u8 = 15;
 const BOOL: u8 = 16;
 const KEYED: u8 = 17;
+const BY_PROTOCOL: u8 = 18;
 
 impl Reply {
     /// A copy of these bytes.
@@ -115,6 +118,11 @@ impl Reply {
     /// An error with this text, which must begin with the class of the error.
     pub fn other_error(text: impl Into<Vec<u8>>) -> Self {
         Self::OtherError(text.into().into())
+    }
+
+    /// A reply whose forms in the two protocols have too little in common for any other variant.
+    pub(crate) fn by_protocol(in_resp2: Self, in_resp3: Self) -> Self {
+        Self::ByProtocol(Box::new([in_resp2, in_resp3]))
     }
 
     /// A length or a count. Both are far below 2^63, because the data fits into memory.
@@ -146,6 +154,7 @@ impl Reply {
             | Self::Keyed(items)
             | Self::Set(items) => items.iter().map(|item| ITEM_BYTES + item.value_bytes()).sum(),
             Self::Map(pairs) => pairs.iter().map(|(_, item)| PAIR_BYTES + item.value_bytes()).sum(),
+            Self::ByProtocol(both) => both.iter().map(Self::value_bytes).sum(),
         }
     }
 
@@ -193,6 +202,7 @@ impl Reply {
             | Self::OtherStatus(_)
             | Self::OtherError(_)
             | Self::Bool(_)
+            | Self::ByProtocol(_)
             | Self::Error(_) => {
                 let mut bytes = BytesMut::new();
                 self.encode(&mut bytes);
@@ -216,6 +226,7 @@ impl Reply {
     /// | 12 floating-point number | its bits (8) |
     /// | 14 status, 15 error with any text | length (4), text |
     /// | 16 truth value | 0 or 1 (1) |
+    /// | 18 by protocol | the reply in RESP2, the reply in RESP3 |
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
             Self::Ok => out.put_u8(OK),
@@ -246,6 +257,10 @@ impl Reply {
             Self::OtherStatus(text) => put_text(out, OTHER_STATUS, text),
             Self::OtherError(text) => put_text(out, OTHER_ERROR, text),
             Self::Bool(bit) => out.put_slice(&[BOOL, u8::from(*bit)]),
+            Self::ByProtocol(both) => {
+                out.put_u8(BY_PROTOCOL);
+                both.iter().for_each(|reply| reply.encode(out));
+            }
             Self::Map(pairs) => {
                 out.put_u8(MAP);
                 put_count(out, pairs.len());
@@ -291,6 +306,10 @@ impl Reply {
                     KEYED => Self::Keyed(items),
                     _ => Self::Set(items),
                 }
+            }
+            BY_PROTOCOL => {
+                let depth = depth.checked_sub(1)?;
+                Self::by_protocol(Self::decode_from(bytes, depth)?, Self::decode_from(bytes, depth)?)
             }
             DOUBLE => Self::Double(bytes.try_get_u64_le().ok()?),
             MAP => {

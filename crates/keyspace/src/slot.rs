@@ -1,5 +1,7 @@
 //! One key while it is changed. This kind of slot is unrelated to the hash slots in `slots.rs`.
 
+use std::collections::BTreeMap;
+
 use crate::collection::{Collection, Kind};
 use crate::costs::charge_for;
 use crate::page::{Page, Place};
@@ -139,6 +141,26 @@ impl<'a> Slot<'a> {
         let mut large = Large::of(old);
         large.write(offset, bytes);
         self.put(kind, Held::Shared(&Body::of_more(More::Large(large))), meta);
+    }
+
+    /// Extends plain bytes to `length` with zeros, and flips the bits of `masks` in the bytes at their
+    /// offsets. A missing key counts as empty.
+    pub(crate) fn flip(&mut self, kind: Kind, length: usize, masks: &BTreeMap<usize, u8>, version: u64) {
+        if self.get().map_or(0, Record::len) < length {
+            self.write(Some(kind), length, &[], version);
+        }
+        let Some(old) = self.get() else { return };
+        let meta = Meta { version, ..old.meta };
+        if let Ok(block) = old.held.block() {
+            let mut bytes = block.to_vec();
+            masks.iter().for_each(|(at, mask)| bytes[*at] ^= mask);
+            return self.set_bytes(Some(kind), &bytes, meta);
+        }
+        self.change_more(meta, |more| {
+            if let More::Large(large) = more {
+                masks.iter().for_each(|(at, mask)| large.flip(*at, *mask));
+            }
+        });
     }
 
     /// Changes a collection that is not packed into one block of bytes, and packs it if it has become small.

@@ -67,7 +67,7 @@ fn put_filter(out: &mut Vec<u8>, filter: &Filter, value: Record<'_>, spill: &mut
         put_number(out, layer.hashes.into());
         put_float(out, layer.bits_per_item);
         put_number(out, layer.bits);
-        put_number(out, layer.exponent.into());
+        put_number(out, 0);
         out.push(TEXT);
         put_range(out, value, range, spill);
         put_number(out, layer.items);

@@ -3,12 +3,29 @@
 //! The values of these types are *plain bytes*. They are stored like strings, and have the size limit of a
 //! string that is changed in place. Only the commands of a type know what its bytes mean.
 
+use std::collections::BTreeMap;
+
 use super::Edit;
 use crate::collection::Kind;
 use crate::costs::{CHUNK_NS, charge_for, paid};
+use crate::data_budget::{charge_bytes, charge_ns, seal};
 use crate::error::CommandError;
 use crate::record::Record;
 use crate::value::Meta;
+use crate::value::large::CHUNK_BYTES;
+
+/// The cost of changing one byte, and the checksum of its chunk.
+const FLIP_NS: u64 = 150;
+/// Bytes of a chunk that are copied in one nanosecond. A change copies a chunk that something else shares.
+const COPIED_BYTES_PER_NS: usize = 4;
+
+/// A change of single bits all over a value.
+pub(crate) struct Flips {
+    /// The value is first extended to this length with zeros. It must not be longer already.
+    pub(crate) length: usize,
+    /// For each byte that changes, by its offset: the bits that change.
+    pub(crate) masks: BTreeMap<usize, u8>,
+}
 
 impl Edit<'_> {
     /// Replaces all bytes of a key of this type, or creates the key. The key keeps its deadline.
@@ -48,6 +65,30 @@ impl Edit<'_> {
         paid(charge_for(CHUNK_NS, bytes.len()))?;
         self.charge_gap(offset.saturating_sub(old))?;
         self.change_for(0, key, |slot, version| slot.write(Some(kind), offset, bytes, version))
+    }
+
+    /// Flips bits in a key of this type. A missing key counts as empty, and the key keeps its deadline. This
+    /// must be the last step of its command, because the command is sealed afterwards.
+    pub(crate) fn flip(&mut self, key: &[u8], kind: Kind, flips: &Flips) -> Result<(), CommandError> {
+        self.check_string(flips.length)?;
+        let (key, old) = {
+            let (key, old) = self.view().hashed_of_kind(key, kind)?;
+            (key, old.map_or(0, Record::len))
+        };
+        self.charge_change(key.bytes)?;
+        self.charge_gap(flips.length - old)?;
+        let mut last = None;
+        let chunks =
+            flips.masks.keys().filter(|at| last.replace(*at / CHUNK_BYTES) != Some(*at / CHUNK_BYTES));
+        let copied = chunks.count() * flips.length.min(CHUNK_BYTES);
+        paid(charge_ns(flips.masks.len() as u64 * FLIP_NS + (copied / COPIED_BYTES_PER_NS) as u64))?;
+        paid(!self.context.is_long(flips.length) || charge_bytes(copied))?;
+        if self.undo.is_none() {
+            // Everything is paid for, so nothing can fail. With an undo record, each chunk would be copied.
+            self.has_changed = true;
+            seal();
+        }
+        self.change_for(0, key, |slot, version| slot.flip(kind, flips.length, &flips.masks, version))
     }
 }
 

@@ -12,6 +12,21 @@ pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 /// A chunk of zeros, shared by all values that `SETRANGE` or `SETBIT` has extended.
 static ZEROS: LazyLock<Chunk> = LazyLock::new(|| Chunk::new(vec![0; CHUNK_BYTES]));
 
+/// For each number of bytes that follow a byte in its chunk: how the checksum changes if the highest bit of
+/// that byte flips. A CRC is linear, so the change does not depend on the content of the chunk.
+static CHECKSUM_CHANGES: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let after_byte = |change: u32| (0..8).fold(change, |change, _| after_bit(change));
+    std::iter::successors(Some(after_byte(0x80)), |change| Some(after_byte(*change)))
+        .take(CHUNK_BYTES)
+        .collect()
+});
+
+/// The state of CRC-32C after one more zero bit.
+fn after_bit(state: u32) -> u32 {
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    state >> 1 ^ if state & 1 == 1 { POLYNOMIAL } else { 0 }
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Large {
     chunks: Vec<Chunk>,
@@ -68,6 +83,11 @@ impl Large {
         self.length = self.length.max(at);
     }
 
+    /// Flips the bits of `mask` in an existing byte. Unlike [`Large::write`], this reads no other byte.
+    pub(crate) fn flip(&mut self, offset: usize, mask: u8) {
+        self.change_chunk(offset / CHUNK_BYTES, |chunk| chunk.flip(offset % CHUNK_BYTES, mask));
+    }
+
     /// Adds zeros up to `end` or to the end of the next chunk.
     fn extend_with_zeros(&mut self, end: usize) {
         let place = self.length % CHUNK_BYTES;
@@ -101,6 +121,15 @@ impl Chunk {
         Self { bytes: Arc::new(bytes), checksum }
     }
 
+    fn flip(&mut self, place: usize, mask: u8) {
+        Arc::make_mut(&mut self.bytes)[place] ^= mask;
+        let mut change = CHECKSUM_CHANGES[self.bytes.len() - 1 - place];
+        for bit in (0..8).rev() {
+            self.checksum ^= if mask >> bit & 1 == 1 { change } else { 0 };
+            change = after_bit(change);
+        }
+    }
+
     fn write(&mut self, place: usize, new: &[u8]) {
         let bytes = Arc::make_mut(&mut self.bytes);
         // Doubling the capacity would waste a third of the memory of strings that grow.
@@ -120,6 +149,22 @@ impl Chunk {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flipped_bits_give_the_digest_of_the_same_bytes() {
+        let mut bytes: Vec<u8> = (0..2 * CHUNK_BYTES as u64 + 77).map(|number| mix(number) as u8).collect();
+        let mut large = Large::of(&bytes);
+        let edges = [0, CHUNK_BYTES - 1, CHUNK_BYTES, bytes.len() - 1];
+        for at in edges.into_iter().chain((0..50).map(|number| mix(number) as usize % edges[3])) {
+            let mask = mix(at as u64) as u8;
+            bytes[at] ^= mask;
+            large.flip(at, mask);
+            assert_eq!(
+                (large.digest(), large.piece_at(at).unwrap()[0]),
+                (Large::of(&bytes).digest(), bytes[at])
+            );
+        }
+    }
 
     /// If a change copied the whole value, a thousand readers of a growing value would hold a thousand
     /// copies.

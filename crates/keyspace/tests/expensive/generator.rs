@@ -98,6 +98,9 @@ pub(crate) fn store() -> Store {
     store.run(&words(&["rpush", "list"], numbers()));
     store.run(&words(&["sadd", "set"], numbers()));
     store.run(&words(&["pfadd", "hyperloglog"], numbers()));
+    store.run(&["bf.reserve", "long bloom", "0.0001", "10000000"]);
+    store.run(&["bf.add", "small bloom", "a"]);
+    store.run(&words(&["bf.madd", "bloom"], numbers().take(20_000)));
     store.run(&words(&["hset", "hash"], pairs()));
     store.run(&words(&["zadd", "sorted set"], pairs()));
     store.run(&words(&["xadd", "stream", "1-1"], pairs()));
@@ -358,6 +361,8 @@ impl<'a> Arguments<'a> {
             "serialized-value" => {
                 [compressed, compressed_list][self.choice.below(2)]([1_000, 300_000][self.choice.below(2)])
             }
+            "error-rate" => self.choice.of(&["0.5", "0.01", "1e-9", "1e-300"]).as_bytes().to_vec(),
+            "capacity" | "expansion" | "iterator" => self.choice.of(&numbers).as_bytes().to_vec(),
             "script" => b"return 7".to_vec(),
             "function-code" => library([1, 20_000, 40_000][self.choice.below(3)]),
             _ if [

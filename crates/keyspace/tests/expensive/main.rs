@@ -9,6 +9,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 #![allow(clippy::print_stdout, reason = "the figures are for people")]
 
+mod bloom_filters;
 mod commands;
 mod generator;
 mod issue;
@@ -39,7 +40,12 @@ const SCRIPT_MEMORY_MAX: u64 = (64 + 24) * MIB;
 const HAS_OPTIMISATIONS: bool = !cfg!(debug_assertions);
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    issue::CASES.iter().chain(scripts::CASES).chain(commands::CASES).chain(largest::CASES)
+    issue::CASES
+        .iter()
+        .chain(scripts::CASES)
+        .chain(commands::CASES)
+        .chain(bloom_filters::CASES)
+        .chain(largest::CASES)
 }
 
 /// Why the cost of a case is not acceptable.

@@ -12,7 +12,7 @@ use super::unsupported::MISSING;
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
 /// The subjects of commands (`Spec::group`), in the order of the page.
-const GROUPS: [&str; 16] = [
+const GROUPS: [&str; 17] = [
     "string",
     "hash",
     "set",
@@ -22,6 +22,7 @@ const GROUPS: [&str; 16] = [
     "geo",
     "bitmap",
     "hyperloglog",
+    "bloom",
     "generic",
     "pubsub",
     "transactions",

@@ -128,6 +128,7 @@ impl Outcome {
                 | Data::OtherStatus(_)
                 | Data::OtherError(_)
                 | Data::Bool(_)
+                | Data::ByProtocol(_)
                 | Data::Map(_),
             )
             | Reply::Session(_)
