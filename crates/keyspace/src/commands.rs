@@ -14,6 +14,7 @@ mod bloom_filters;
 mod claims;
 mod collection_commands;
 mod combined_sets;
+mod comparisons;
 mod consumer_groups;
 mod counters;
 mod databases;
@@ -55,6 +56,7 @@ pub(crate) use waiting::timeout_ms;
 
 const FAMILIES: &[&[Spec]] = &[
     strings::COMMANDS,
+    comparisons::COMMANDS,
     counters::COMMANDS,
     lcs::COMMANDS,
     expiry::COMMANDS,

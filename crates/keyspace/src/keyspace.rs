@@ -163,7 +163,8 @@ impl Keyspace {
         self.placement = placement;
     }
 
-    pub(crate) fn level(&self) -> u16 {
+    /// The format level of the group.
+    pub fn level(&self) -> u16 {
         self.level
     }
 

@@ -29,6 +29,7 @@
 //! | `spec`, `flags`, `categories` | One row of the command table |
 //! | `commands` | The command table, with one file for each family of commands |
 //! | `view` | The interface for reading, the limits and the format levels |
+//! | `extensions` | The format level of the commands and options that come from Redis 8 and Valkey |
 //! | `edit` | The interface for writing, with undo |
 //! | `reply`, `error` | Replies and errors, and their stored encoding |
 //! | `data_budget`, `costs` | The budget of a command, and what access to data costs |
@@ -66,6 +67,7 @@ mod discarded;
 pub mod dump;
 pub mod edit;
 pub mod error;
+mod extensions;
 pub mod feed;
 mod flags;
 mod followers;
@@ -99,6 +101,7 @@ pub use categories::Categories;
 pub use collection::{Collection, Kind};
 pub use command::{Call, Command, Malformed, Transaction, WatchedKey};
 pub use error::{CommandError, ErrorText};
+pub use extensions::LEVEL_OF_EXTENSIONS;
 pub use flags::Flags;
 pub use followers::Followers;
 pub use glob::{beginning, matches, steps_max, steps_per_byte};

@@ -8,6 +8,7 @@ use crate::collection::Kind;
 use crate::commands::{is_word, read_options, timeout_ms};
 use crate::edit::Edit;
 use crate::error::CommandError;
+use crate::extensions::LEVEL_OF_EXTENSIONS;
 use crate::feed::Feed;
 use crate::flags::Flags;
 use crate::keyspace::Keyspace;
@@ -157,6 +158,8 @@ pub struct Spec {
     pub waits_for: Option<Kind>,
     /// The access that the command needs to its keys.
     access: AccessOf,
+    /// The access to the first key below [`LEVEL_OF_EXTENSIONS`], if an extension needs more.
+    old_access: Option<AccessOf>,
     /// Further keys that the command accesses.
     pub other_keys: OtherKeys,
     /// The read-only form of the command, see [`Keyspace::as_read`].
@@ -213,6 +216,7 @@ impl Spec {
             event: name,
             waits_for: None,
             access: |_| [Access::BOTH; 2],
+            old_access: None,
             other_keys: |_| Vec::new(),
             read_form: None,
             first_arguments_max: usize::MAX,
@@ -276,6 +280,10 @@ impl Spec {
     /// Sets the access to the keys. By default, a read only reads, and a write both reads and writes.
     pub(crate) const fn access(self, access: AccessOf) -> Self {
         Self { access, ..self }
+    }
+
+    pub(crate) const fn old_access(self, access: AccessOf) -> Self {
+        Self { old_access: Some(access), ..self }
     }
 
     pub(crate) const fn other_keys(self, other_keys: OtherKeys) -> Self {
@@ -380,6 +388,18 @@ impl Spec {
             needs.iter_mut().for_each(|need| *need = Feed::of(need.0).map_or(*need, Feed::access));
         }
         needs.extend((self.other_keys)(arguments));
+        needs
+    }
+
+    /// Like [`Spec::needs`], for a command in a log of this format level. An option that the level does not
+    /// have must need no permission, because servers of an older version would decide differently.
+    pub fn needs_at<'a>(&self, arguments: &'a Args<'a>, level: u16) -> Vec<(&'a [u8], Access)> {
+        let mut needs = self.needs(arguments);
+        if let (Some(old_access), Some((_, access))) = (self.old_access, needs.first_mut())
+            && level < LEVEL_OF_EXTENSIONS
+        {
+            [*access, _] = old_access(arguments);
+        }
         needs
     }
 

@@ -24,6 +24,7 @@ use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, paid};
 use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
+use crate::extensions::{Extensions, LEVEL_OF_EXTENSIONS};
 use crate::keyspace::Keyspace;
 use crate::long_strings::LEVEL_OF_LARGE_VALUES;
 use crate::record::Record;
@@ -67,8 +68,8 @@ pub(crate) const EXPIRED_WORK: u64 = 2;
 /// Decides which commands the user of a script may run inside it.
 pub trait Permissions: std::fmt::Debug + Send + Sync {
     /// Returns the missing permission as the end of a sentence that begins with "The user"; `None` if the
-    /// command is allowed.
-    fn missing(&self, spec: &Spec, arguments: &Args<'_>) -> Option<&'static str>;
+    /// command is allowed. `level` is the format level, see [`Spec::needs_at`].
+    fn missing(&self, spec: &Spec, arguments: &Args<'_>, level: u16) -> Option<&'static str>;
 
     /// The cost of calling [`Permissions::missing`], in nanoseconds. It must be a formula over the replicated
     /// state and these arguments.
@@ -86,6 +87,7 @@ pub struct Context {
     /// The format level of the log; `u16::MAX` outside of the log. A correction changes the result of a
     /// command in the log only from the format level that introduces it.
     level: u16,
+    pub(crate) extensions: Extensions,
     random: Cell<u64>,
     work: Cell<u64>,
     work_max: u64,
@@ -137,6 +139,7 @@ impl Context {
             limits,
             clock_ms,
             level: u16::MAX,
+            extensions: Extensions::at_level(u16::MAX),
             random: Cell::new(seed),
             work: Cell::new(0),
             work_max: ANY_WORK,
@@ -157,7 +160,7 @@ impl Context {
             LEVEL_OF_DATA_BUDGETS.. => (WORK_MAX, DataBudget::of_old_write()),
             _ => (WORK_MAX, DataBudget::endless()),
         };
-        Self { level, work_max, data_budget, ..self }
+        Self { level, work_max, data_budget, ..self }.in_group_at(level)
     }
 
     /// Sets whether an import sends the command, see [`Imported`](crate::keyspace::Imported).
@@ -200,7 +203,7 @@ impl Context {
     /// Whether a log of this context's format level can contain the command `spec`. If not, scripts must not
     /// know the command either, because a server of an older version would run such a script differently.
     pub(crate) fn knows(&self, spec: &Spec) -> bool {
-        spec.level <= self.level
+        spec.level <= self.level && (spec.level < LEVEL_OF_EXTENSIONS || self.has_extensions())
     }
 
     /// Whether the command comes from the log, so that all servers must have the same reply.
@@ -260,7 +263,7 @@ impl Context {
         if self.has_level(LEVEL_OF_REAL_WORK) {
             self.charge_ns(permissions.cost_ns(spec, arguments))?;
         }
-        Ok(permissions.missing(spec, arguments))
+        Ok(permissions.missing(spec, arguments, self.level))
     }
 
     /// The work that the command may still estimate.

@@ -26,7 +26,9 @@ impl LongRead {
     /// Runs the read. Pass the result to [`Event::Read`](crate::Event::Read).
     #[must_use]
     pub fn run(self) -> Answer {
-        let context = Context::new(self.limits, self.clock_ms, self.seed).permitted(self.permissions);
+        let context = Context::new(self.limits, self.clock_ms, self.seed)
+            .in_group_at(self.keyspace.level())
+            .permitted(self.permissions);
         let (connection, tag) = self.to;
         Answer { connection, tag, reply: self.keyspace.read(&self.command, &context).into() }
     }

@@ -7,6 +7,7 @@ pub(crate) mod batch;
 pub(crate) mod clients;
 pub mod disk_shortage;
 pub mod entry;
+mod extensions;
 pub(crate) mod import;
 pub mod memory;
 pub mod migrations;
@@ -301,10 +302,11 @@ impl Machine {
         let clock_ms = clock_ms.max(self.now_ms());
         let context = Context::new(self.read_limits(), clock_ms, seed)
             .within(work_max)
+            .in_group_at(self.level)
             .permitted(self.script_permissions(caller, command));
         let reply = self.keyspace.read(command, &context);
         sabotage!(note_read(&context));
-        (!context.is_exhausted()).then(|| reply.into())
+        self.missing_extension(command, &context).or_else(|| (!context.is_exhausted()).then(|| reply.into()))
     }
 
     /// The limits for commands that change nothing.

@@ -1,5 +1,6 @@
 //! Strings: reading, setting and changing them.
 
+use super::comparisons::Comparison;
 use super::expiry::{Ttl, Unit, deadline, persist};
 use super::{integer, is_word, range, syntax};
 use crate::edit::{Deadline, Edit};
@@ -28,9 +29,10 @@ pub(super) static COMMANDS: &[Spec] = &[
         .grows()
         .with(Flags::SHORT)
         .group("string")
-        .access(access_of_set)
+        .access(|args| access_of_set(args, &["get", "ifeq", "ifne", "ifdeq", "ifdne"]))
+        .old_access(|args| access_of_set(args, &["get", "ifeq"]))
         .about(
-            "key value [NX | XX | IFEQ comparison-value] [GET] \
+            "key value [NX | XX | IFEQ comparison-value | IFNE comparison-value | IFDEQ digest | IFDNE digest] [GET] \
          [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
             "Sets the value of a key.",
         ),
@@ -143,10 +145,10 @@ fn value(value: Option<Record<'_>>) -> Reply {
     value.map_or(Reply::Nil, |value| Reply::Value(value.value()))
 }
 
-/// With the option `GET` or `IFEQ`, `SET` also needs the permission to read the key, because the reply then
-/// depends on the old value.
-fn access_of_set(args: &Args<'_>) -> [Access; 2] {
-    let reads = args.iter().skip(2).any(|option| is_word(option, "get") || is_word(option, "ifeq"));
+/// With one of the options `reading`, such as `GET`, `SET` also needs the permission to read the key, because
+/// the reply then depends on the old value.
+fn access_of_set(args: &Args<'_>, reading: &[&str]) -> [Access; 2] {
+    let reads = args.iter().skip(2).any(|option| reading.iter().any(|word| is_word(option, word)));
     [if reads { Access::BOTH } else { Access::WRITE }; 2]
 }
 
@@ -170,7 +172,7 @@ enum Condition<'a> {
     Always,
     IfMissing,
     IfPresent,
-    IfEqual(&'a [u8]),
+    If(Comparison<'a>),
 }
 
 impl Condition<'_> {
@@ -213,23 +215,23 @@ fn set(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         rest = after;
         if is_word(option, "get") {
             returns_old = true;
-        } else if let ([wanted, after @ ..], Condition::Always) = (after, condition)
-            && is_word(option, "ifeq")
+        } else if let ([given, after @ ..], Condition::Always) = (after, condition)
+            && let Some(comparison) = Comparison::parse(edit.context, option, given)
         {
-            condition = Condition::IfEqual(wanted);
+            condition = Condition::If(comparison);
             rest = after;
         } else if !condition.take(option) && !lifetime.take(option, "keepttl", &mut rest) {
             return syntax();
         }
     }
     let new_deadline = new_deadline(edit, SET, &lifetime)?;
-    let needs_string = returns_old || matches!(condition, Condition::IfEqual(_));
+    let needs_string = returns_old || matches!(condition, Condition::If(_));
     let old = if needs_string { edit.string(key)? } else { edit.view().get(key)? };
     let is_met = match condition {
         Condition::Always => true,
         Condition::IfMissing => old.is_none(),
         Condition::IfPresent => old.is_some(),
-        Condition::IfEqual(wanted) => old.is_some_and(|old| old.is(wanted)),
+        Condition::If(comparison) => comparison.holds(edit.context, old)?,
     };
     let reply = match (returns_old, is_met) {
         (true, _) => edit.checked_old(old)?,

@@ -113,8 +113,13 @@ impl Group {
             }));
         }
         if let Command::Single(call) = command {
-            let context = Context::new(self.limits().of_commands(), self.clock.stamp_ms, 0);
-            Keyspace::check(call, &context).map_err(|error| self.refusal(command, error))?;
+            let context = Context::new(self.limits().of_commands(), self.clock.stamp_ms, 0)
+                .in_group_at(self.machine.level());
+            let checked = Keyspace::check(call, &context);
+            if let Some(refusal) = self.machine.missing_extension(command, &context) {
+                return Err(refusal);
+            }
+            checked.map_err(|error| self.refusal(command, error))?;
         }
         let limit = if self.has_large_values() { WRITE_BYTES_MAX } else { OLD_WRITE_BYTES_MAX };
         let bytes = command.bytes();

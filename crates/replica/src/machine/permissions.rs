@@ -34,7 +34,7 @@ impl Machine {
     /// but perhaps with outdated permissions.
     pub(super) fn is_allowed(&self, caller: &Caller, write: &LoggedWrite) -> bool {
         sabotage!(is_allowed());
-        self.users.still_allow(caller, |user| user.allows_write(write))
+        self.users.still_allow(caller, |user| user.allows_write(write, self.level))
     }
 
     pub(super) fn change_users(&mut self, change: &UserChange) -> Reply {

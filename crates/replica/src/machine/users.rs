@@ -22,6 +22,7 @@ pub(crate) use rules::level_of_categories;
 pub use rules::{RuleError, inside, joined};
 pub(crate) use snapshot::USERS_BYTES_MAX;
 
+use crate::cluster::versions::LEVEL_MAX;
 use crate::machine::entry::LoggedWrite;
 use crate::machine::migrations::MigrationStep;
 use selector::Selector;
@@ -369,9 +370,12 @@ impl User {
         command.calls().iter().all(|call| self.check_call(call).is_ok())
     }
 
-    pub(crate) fn allows_write(&self, write: &LoggedWrite) -> bool {
+    /// Whether the user may run a write in a log of this format level.
+    pub(crate) fn allows_write(&self, write: &LoggedWrite, level: u16) -> bool {
         let action = match write {
-            LoggedWrite::Plain(command) | LoggedWrite::Once { command, .. } => return self.allows(command),
+            LoggedWrite::Plain(command) | LoggedWrite::Once { command, .. } => {
+                return command.calls().iter().all(|call| self.check_call_at(call, level).is_ok());
+            }
             LoggedWrite::KeepAlive
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ExtendSession { .. }
@@ -399,11 +403,18 @@ impl User {
     /// # Errors
     /// The permission that the user lacks.
     pub fn check_call(&self, call: &Call) -> Result<(), Lacks> {
-        if self.may_do_everything() { Ok(()) } else { self.check_command(call.spec, &call.arguments()) }
+        self.check_call_at(call, LEVEL_MAX)
     }
 
-    fn check_command(&self, spec: &Spec, arguments: &Args<'_>) -> Result<(), Lacks> {
-        self.check(&action_of(spec, arguments), &spec.needs(arguments))
+    fn check_call_at(&self, call: &Call, level: u16) -> Result<(), Lacks> {
+        if self.may_do_everything() {
+            return Ok(());
+        }
+        self.check_command(call.spec, &call.arguments(), level)
+    }
+
+    fn check_command(&self, spec: &Spec, arguments: &Args<'_>, level: u16) -> Result<(), Lacks> {
+        self.check(&action_of(spec, arguments), &spec.needs_at(arguments, level))
     }
 }
 
@@ -418,8 +429,8 @@ fn action_of<'a>(spec: &'a Spec, arguments: &'a Args<'a>) -> Action<'a> {
 }
 
 impl Permissions for User {
-    fn missing(&self, spec: &Spec, arguments: &Args<'_>) -> Option<&'static str> {
-        Some(match self.check_command(spec, arguments).err()? {
+    fn missing(&self, spec: &Spec, arguments: &Args<'_>, level: u16) -> Option<&'static str> {
+        Some(match self.check_command(spec, arguments, level).err()? {
             Lacks::Command => "can't run this command or subcommand",
             Lacks::Key(_) => "can't access at least one of the keys mentioned in the command arguments",
             Lacks::Channel(_) => "can't publish to the channel mentioned in the command",

@@ -31,7 +31,7 @@ const REDIS_FLAGS: &[(&str, &str)] = &[
     ("RW access update variable_flags", "bitfield set"),
     (
         "RW delete",
-        "hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem \
+        "delex hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem \
          zremrangebylex zremrangebyrank zremrangebyscore",
     ),
     (

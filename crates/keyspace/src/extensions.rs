@@ -1,0 +1,61 @@
+//! *Extensions*: the commands and options that come from Redis 8 and Valkey, and begin at
+//! [`LEVEL_OF_EXTENSIONS`].
+//!
+//! A command has its format level in its row of the command table. An option of an older command cannot, so
+//! the command's parser asks [`Context::is_extension`]. Below the format level, the parser then treats the
+//! option as an unknown word, with the error and the cost that a server of an older version has.
+
+use std::cell::Cell;
+
+use crate::commands::is_word;
+use crate::view::Context;
+
+/// From this format level on, there are the extensions, such as `DELEX`, `SET … IFNE`, the name `server` in
+/// Lua, and the ACL rule `db=`.
+pub const LEVEL_OF_EXTENSIONS: u16 = 12;
+
+/// Whether a command may use extensions.
+#[derive(Debug)]
+pub(crate) struct Extensions {
+    are_allowed: bool,
+    refused: Cell<Option<&'static str>>,
+}
+
+impl Extensions {
+    pub(crate) fn at_level(level: u16) -> Self {
+        Self { are_allowed: level >= LEVEL_OF_EXTENSIONS, refused: Cell::new(None) }
+    }
+}
+
+impl Context {
+    /// This context for a command outside of the log, in a group of this format level. Extensions then begin
+    /// at the same time for reads as for writes, and on all servers.
+    #[must_use]
+    #[inline]
+    pub fn in_group_at(mut self, level: u16) -> Self {
+        self.extensions.are_allowed = level >= LEVEL_OF_EXTENSIONS;
+        self
+    }
+
+    /// The last option that the command could not use because of the format level.
+    pub fn refused_extension(&self) -> Option<&'static str> {
+        self.extensions.refused.get()
+    }
+
+    pub(crate) fn has_extensions(&self) -> bool {
+        self.extensions.are_allowed
+    }
+
+    /// Whether the command may use the extension that the client has asked for. `name` is for the error.
+    pub(crate) fn allows_extension(&self, name: &'static str) -> bool {
+        if !self.has_extensions() {
+            self.extensions.refused.set(Some(name));
+        }
+        self.has_extensions()
+    }
+
+    /// Whether the argument is the option `word` (in lower case), and the format level has that option.
+    pub(crate) fn is_extension(&self, argument: &[u8], word: &'static str) -> bool {
+        is_word(argument, word) && self.allows_extension(word)
+    }
+}
