@@ -39,6 +39,7 @@ mod sorting;
 mod stream_info;
 mod streams;
 mod strings;
+mod trimming;
 mod waiting;
 mod zadd;
 

@@ -1,0 +1,130 @@
+//! The options of `XADD` and `XTRIM`, and how these commands remove the oldest entries of a stream.
+
+use super::streams::{find, id};
+use super::{integer, is_word};
+use crate::collection::{Collection, Id, Kind};
+use crate::edit::Edit;
+use crate::error::{CommandError, ErrorText};
+use crate::spec::Args;
+
+/// Removing this many entries is one unit of estimated work. Rebuilding the stream is estimated separately.
+const REMOVED_PER_WORK: u64 = 5;
+
+/// Which entries stay.
+#[derive(Clone, Copy)]
+pub(super) enum Kept {
+    Length(usize),
+    From(Id),
+}
+
+/// The options of `XADD` and `XTRIM`. Approximate trimming (`~`) is exact here, but respects `LIMIT`.
+#[derive(Default)]
+pub(super) struct TrimOptions<'a> {
+    pub(super) kept: Option<Kept>,
+    is_approximate: bool,
+    limit: Option<usize>,
+    pub(super) creates_nothing: bool,
+    pub(super) sent: Option<Sent<'a>>,
+}
+
+/// For an idempotent `XADD`: the entry's producer, and the id that the producer has given with `IDMP`. The id
+/// is `None` for `IDMPAUTO`.
+type Sent<'a> = (&'a [u8], Option<&'a [u8]>);
+
+impl<'a> TrimOptions<'a> {
+    /// Parses the options. Also returns the remaining arguments.
+    pub(super) fn parse(mut rest: &'a Args<'a>, is_xadd: bool) -> Result<(Self, &'a Args<'a>), CommandError> {
+        let mut options = Self::default();
+        while let [option, more @ ..] = rest {
+            let is_length = is_word(option, "maxlen");
+            if (is_length || is_word(option, "minid")) && !more.is_empty() {
+                let (is_marked, is_approximate) = (matches!(more[0], b"~" | b"="), more[0] == b"~");
+                let more = if is_marked && more.len() > 1 { &more[1..] } else { more };
+                let kept = if is_length {
+                    let length = usize::try_from(integer(more[0])?).map_err(|_| ErrorText::MaxLenArgument)?;
+                    Kept::Length(length)
+                } else {
+                    Kept::From(id(more[0], 0)?)
+                };
+                if options.kept.is_some_and(|old| matches!(old, Kept::Length(_)) != is_length) {
+                    return Err(ErrorText::TrimOptions.into());
+                }
+                (options.kept, options.is_approximate, rest) = (Some(kept), is_approximate, &more[1..]);
+            } else if is_word(option, "limit") && !more.is_empty() {
+                let limit = usize::try_from(integer(more[0])?).map_err(|_| ErrorText::LimitArgument)?;
+                (options.limit, rest) = (Some(limit), &more[1..]);
+            } else if is_xadd && is_word(option, "nomkstream") {
+                (options.creates_nothing, rest) = (true, more);
+            } else if let ([producer, more @ ..], true) = (more, is_xadd && is_word(option, "idmpauto")) {
+                options.send(producer, None)?;
+                rest = more;
+            } else if let ([producer, given, more @ ..], true) = (more, is_xadd && is_word(option, "idmp")) {
+                options.send(producer, Some(given))?;
+                rest = more;
+            } else {
+                break;
+            }
+        }
+        if options.limit.is_some() && options.kept.is_none() {
+            return Err(ErrorText::LimitWithoutTrim.into());
+        }
+        if options.limit.is_some() && !options.is_approximate {
+            return Err(ErrorText::LimitWithoutTilde.into());
+        }
+        Ok((options, rest))
+    }
+
+    fn send(&mut self, producer: &'a [u8], given: Option<&'a [u8]>) -> Result<(), CommandError> {
+        if self.sent.replace((producer, given)).is_some() {
+            return Err(ErrorText::SentTwice.into());
+        }
+        if producer.is_empty() || given.is_some_and(<[u8]>::is_empty) {
+            return Err(ErrorText::SentWithoutId.into());
+        }
+        Ok(())
+    }
+
+    /// How many entries the trimming removes.
+    fn removed(&self, stream: &Collection) -> usize {
+        let removed = match self.kept {
+            None => 0,
+            Some(Kept::Length(length)) => stream.len().saturating_sub(length),
+            Some(Kept::From(id)) => stream.place_from(id),
+        };
+        match self.limit {
+            Some(limit) if limit > 0 => removed.min(limit),
+            _ => removed,
+        }
+    }
+
+    /// Estimates the work of trimming. The estimate ignores the entry that `XADD` adds afterwards.
+    pub(super) fn charge(&self, edit: &Edit<'_>, stream: &Collection) -> Result<(), CommandError> {
+        let removed = self.removed(stream);
+        if removed > 0 && edit.trims_as_large(stream) {
+            return edit.admit_trim(stream, &(removed..stream.len()));
+        }
+        let work = stream.work_to_keep(&(removed..stream.len())) + removed as u64 / REMOVED_PER_WORK;
+        if removed > 0 { edit.context.charge(work) } else { Ok(()) }
+    }
+}
+
+/// Removes the entries that the options trim off, and returns their number.
+pub(super) fn trim(
+    edit: &mut Edit<'_>,
+    key: &[u8],
+    options: &TrimOptions<'_>,
+) -> Result<usize, CommandError> {
+    if options.kept.is_none() {
+        return Ok(0);
+    }
+    let Some(stream) = find(&edit.view(), key)? else { return Ok(0) };
+    let (removed, is_large) = (options.removed(stream), edit.trims_as_large(stream));
+    edit.event = "xtrim";
+    if removed > 0 && is_large {
+        let old = edit.collection(key, Kind::Stream, |stream| stream.trim_large(removed..stream.len()))?;
+        edit.discard(old)?;
+    } else if removed > 0 {
+        edit.collection(key, Kind::Stream, |stream| stream.trim(removed))?;
+    }
+    Ok(removed)
+}
