@@ -5,6 +5,7 @@
 //! entries. When this server sees an element, it sends the command to the replica like any other command. If
 //! a client of another server was faster, the answer is nil, and the client keeps its place in the queue.
 
+mod idle_entries;
 mod queues;
 mod sessions;
 
@@ -27,6 +28,7 @@ use quorate_replica::replica::{ConnectionId, Request};
 use crate::Key;
 use crate::messages::{Closed, Output};
 use crate::numbering::Numbering;
+use idle_entries::IdleTimers;
 use queues::Queue;
 use sessions::Extended;
 
@@ -155,6 +157,7 @@ pub(crate) struct Waiting {
     /// The clients that wait for a change feed.
     followers: Followers,
     deadlines: BTreeSet<(Duration, u64)>,
+    idle_timers: IdleTimers,
     /// Commands that have arrived since the last look.
     fresh: Vec<u64>,
     /// Commands that have begun or resumed waiting since the last look.
@@ -368,6 +371,8 @@ impl Waiting {
         }
         self.check_connections(look, out);
         let mut ready = std::mem::take(&mut self.doubtful);
+        self.idle_timers.note_time(keyspace.now_ms(), look.now);
+        ready.extend(std::iter::from_fn(|| self.idle_timers.take_due(look.now)));
         for number in std::mem::take(&mut self.idle) {
             self.enter_queues(number, keyspace, &mut ready);
             self.extend_session(number, look, out);

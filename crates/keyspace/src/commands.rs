@@ -31,6 +31,8 @@ mod lcs;
 mod lists;
 pub mod messages;
 mod object;
+mod redelivery;
+mod references;
 mod scans;
 mod scripting;
 mod sets;
@@ -52,6 +54,7 @@ use quorate_resp::parse_integer;
 
 use crate::error::{CommandError, ErrorText};
 use crate::spec::{Spec, WRITES};
+pub(crate) use redelivery::time_to_claim_ms;
 pub(crate) use streams::{id_reply, known_id as stream_id, read_options};
 pub(crate) use waiting::timeout_ms;
 
@@ -81,6 +84,8 @@ const FAMILIES: &[&[Spec]] = &[
     streams::COMMANDS,
     consumer_groups::COMMANDS,
     claims::COMMANDS,
+    redelivery::COMMANDS,
+    references::COMMANDS,
     stream_info::COMMANDS,
     waiting::COMMANDS,
     messages::COMMANDS,

@@ -413,7 +413,7 @@ impl Spec {
     /// does not wait.
     pub fn wait_ms(&self, arguments: &Args<'_>) -> Option<u64> {
         if self.waits_for? == Kind::Stream {
-            let (options, wait_ms) = read_options(arguments, self.is_write()).ok()?;
+            let (options, wait_ms) = read_options(None, arguments, self.is_write()).ok()?;
             // A consumer that asks for its pending entries never waits.
             let is_new = |id: &&[u8]| **id == *b">";
             return wait_ms.filter(|_| options.group.is_none() || options.ids.iter().all(is_new));

@@ -3,7 +3,7 @@
 
 use crate::collection::{Collection, Id, Kind};
 use crate::command::Call;
-use crate::commands::read_options;
+use crate::commands::{read_options, time_to_claim_ms};
 use crate::feed::Feed;
 use crate::keyspace::Keyspace;
 use crate::record::Record;
@@ -12,6 +12,8 @@ use crate::record::Record;
 #[derive(Clone, Debug)]
 pub struct WantedEntries {
     group: Option<Box<[u8]>>,
+    /// The value of `CLAIM`.
+    least_idle_ms: Option<u64>,
     streams: Vec<Wanted>,
     /// The indexes into `streams`, in the order of their keys.
     sorted: Box<[u32]>,
@@ -34,7 +36,7 @@ impl WantedEntries {
         if call.spec.waits_for != Some(Kind::Stream) || call.spec.wait_ms(&arguments).is_none() {
             return None;
         }
-        let (options, _) = read_options(&arguments, call.spec.is_write()).ok()?;
+        let (options, _) = read_options(None, &arguments, call.spec.is_write()).ok()?;
         let wanted = options.keys.iter().zip(options.ids);
         let wanted =
             wanted.map(|(key, id)| Wanted { key: (*key).into(), after: crate::commands::stream_id(id) });
@@ -43,6 +45,7 @@ impl WantedEntries {
         sorted.sort_by_key(|place| &streams[*place as usize].key);
         Some(Self {
             group: options.group.map(|[group, _]| group.into()),
+            least_idle_ms: options.least_idle_ms,
             streams,
             sorted,
             asked: Id::default(),
@@ -52,6 +55,11 @@ impl WantedEntries {
     /// The consumer group whose consumers share the entries.
     pub fn group(&self) -> Option<&[u8]> {
         self.group.as_deref()
+    }
+
+    /// If the client also waits for pending entries (`CLAIM`): for how long they must have been idle.
+    pub fn least_idle_ms(&self) -> Option<u64> {
+        self.least_idle_ms
     }
 
     /// Whether this key is the name of a feed.
@@ -132,6 +140,18 @@ impl WantedEntries {
         let stream = stream_of(keyspace, database, key);
         let group = stream.and_then(|stream| stream.group(group));
         group.is_none_or(|group| Self::last(keyspace, (database, key)).is_some_and(|last| last > group.last))
+    }
+
+    /// How long it takes at least, from the replicated time `now_ms`, until a pending entry of this group has
+    /// been idle for `least_idle_ms`. `None` if no entry is pending.
+    pub fn time_to_claim_ms(
+        keyspace: &Keyspace,
+        (database, key): (u8, &[u8]),
+        group: &[u8],
+        [now_ms, least_idle_ms]: [u64; 2],
+    ) -> Option<u64> {
+        let group = stream_of(keyspace, database, key)?.group(group).filter(|group| group.pending > 0)?;
+        Some(time_to_claim_ms(&group, now_ms, least_idle_ms))
     }
 
     /// The id of the last entry of a stream, if it has any.

@@ -2,6 +2,7 @@
 //! blocking command; numbers are assigned in the order of arrival.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_keyspace::collection::Id;
@@ -23,6 +24,9 @@ pub(super) struct Queue {
     readers: BTreeSet<(Id, u64)>,
     /// The `XREADGROUP` commands, by consumer group. One consumer of each group gets a new entry.
     consumers: BTreeMap<Box<[u8]>, BTreeSet<u64>>,
+    /// Those of the `XREADGROUP` commands that have the option `CLAIM`, by consumer group, and ordered by the
+    /// idle time in milliseconds that they ask for.
+    claimers: BTreeMap<Box<[u8]>, BTreeSet<(u64, u64)>>,
     /// The number of commands that the replica is running because of this key.
     taking: usize,
     /// The consumer groups for which the replica is running an `XREADGROUP` on this key. The next consumer of
@@ -48,7 +52,12 @@ impl Queue {
         match &block.entries {
             None => drop(self.of_kind_mut(block.kind).insert(number)),
             Some(entries) => match entries.group() {
-                Some(group) => drop(self.consumers.entry(group.into()).or_default().insert(number)),
+                Some(group) => {
+                    self.consumers.entry(group.into()).or_default().insert(number);
+                    if let Some(least_idle_ms) = entries.least_idle_ms() {
+                        self.claimers.entry(group.into()).or_default().insert((least_idle_ms, number));
+                    }
+                }
                 None => drop(self.readers.insert((entries.after(key), number))),
             },
         }
@@ -63,11 +72,18 @@ impl Queue {
             self.readers.remove(&(entries.after(key), number));
             return;
         };
-        if let Some(numbers) = self.consumers.get_mut(group) {
-            numbers.remove(&number);
-            if numbers.is_empty() {
-                self.consumers.remove(group);
-            }
+        remove_of_group(&mut self.consumers, group, &number);
+        if let Some(least_idle_ms) = entries.least_idle_ms() {
+            remove_of_group(&mut self.claimers, group, &(least_idle_ms, number));
+        }
+    }
+}
+
+fn remove_of_group<T: Ord>(by_group: &mut BTreeMap<Box<[u8]>, BTreeSet<T>>, group: &[u8], command: &T) {
+    if let Some(commands) = by_group.get_mut(group) {
+        commands.remove(command);
+        if commands.is_empty() {
+            by_group.remove(group);
         }
     }
 }
@@ -105,6 +121,7 @@ impl Waiting {
                 queue.remove(number, &key.1, block);
                 if queue.is_unused() {
                     self.queues.remove(key);
+                    self.idle_timers.cancel(key);
                 }
             }
         }
@@ -124,6 +141,7 @@ impl Waiting {
             queue.remove(number, &key.1, block);
             if queue.is_unused() {
                 self.queues.remove(key);
+                self.idle_timers.cancel(key);
             }
         }
         block.absent.push(key.clone());
@@ -139,6 +157,7 @@ impl Waiting {
         }
         if queue.is_unused() {
             self.queues.remove(key);
+            self.idle_timers.cancel(key);
         }
         // The next client may get what is left.
         self.doubtful.insert(key.clone());
@@ -230,6 +249,7 @@ impl Waiting {
         }
         for group in groups {
             if !WantedEntries::are_for_group(keyspace, (key.0, &key.1), &group) {
+                self.offer_idle((key, &group), keyspace, look, out);
                 continue;
             }
             let first = |waiting: &Self| waiting.queues.get(key)?.consumers.get(&group)?.first().copied();
@@ -238,6 +258,30 @@ impl Waiting {
                     self.take(number, key, out);
                     break;
                 }
+            }
+        }
+    }
+
+    /// Wakes one consumer of this group that may find an idle entry, or sets a timer for it.
+    fn offer_idle(
+        &mut self,
+        (key, group): (&Key, &[u8]),
+        keyspace: &Keyspace,
+        look: &Look<'_>,
+        out: &mut Output,
+    ) {
+        let first = |waiting: &Self| waiting.queues.get(key)?.claimers.get(group)?.first().copied();
+        while let Some((least_idle_ms, number)) = first(self) {
+            let times = [self.idle_timers.replicated_ms(look.now), least_idle_ms];
+            let Some(left_ms) = WantedEntries::time_to_claim_ms(keyspace, (key.0, &key.1), group, times)
+            else {
+                return;
+            };
+            if left_ms > 0 {
+                return self.idle_timers.set(key, look.now.saturating_add(Duration::from_millis(left_ms)));
+            }
+            if self.is_free(number, key, look, out) {
+                return self.take(number, key, out);
             }
         }
     }

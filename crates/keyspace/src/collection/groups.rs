@@ -18,6 +18,9 @@ const GROUP: u8 = b'g';
 const NUMBER: u8 = b'n';
 const PENDING: u8 = b'p';
 
+/// In place of the number of a consumer: `XNACK` has released the entry, so it belongs to no consumer.
+const NO_CONSUMER: u32 = u32::MAX;
+
 /// A consumer group. Each entry of the stream is delivered to one of its consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
@@ -30,6 +33,9 @@ pub struct Group {
     created: u32,
     /// How many entries were delivered, but not acknowledged.
     pub pending: u64,
+    /// No entry that `XREADGROUP … CLAIM` can take was delivered before this time; 0 = unknown. With this
+    /// bound, most calls need not look at the pending entries, and a waiting client knows when to try again.
+    pub oldest_ms: u64,
 }
 
 /// A consumer of a group.
@@ -78,9 +84,11 @@ impl Collection {
     }
 
     pub(crate) fn set_group(&mut self, name: &[u8], group: &Group) {
-        let Group { number, last, read, created, pending } = *group;
-        let numbers = [number.into(), last.ms, last.seq, plus_one(read), created.into(), pending];
-        self.put(&[&[GROUP], name].concat(), &encode_numbers(&numbers));
+        let Group { number, last, read, created, pending, oldest_ms } = *group;
+        let numbers = [number.into(), last.ms, last.seq, plus_one(read), created.into(), pending, oldest_ms];
+        // Missing numbers count as 0. Format levels without `CLAIM` do not have the last number.
+        let known = if oldest_ms == 0 { &numbers[..6] } else { &numbers };
+        self.put(&[&[GROUP], name].concat(), &encode_numbers(known));
     }
 
     pub(crate) fn create_group(&mut self, name: &[u8], last: Id, read: Option<u64>) {
@@ -88,7 +96,7 @@ impl Collection {
         self.set_state(State { groups: state.groups + 1, ..state });
         // Memory limits the groups to fewer than 2^32.
         let number = state.groups as u32;
-        self.set_group(name, &Group { number, last, read, created: 0, pending: 0 });
+        self.set_group(name, &Group { number, last, read, created: 0, pending: 0, oldest_ms: 0 });
     }
 
     pub(crate) fn remove_group(&mut self, name: &[u8]) {
@@ -151,7 +159,7 @@ impl Collection {
         Some((value, Consumer { number, seen_ms, active_ms: active_ms.checked_sub(1), pending }))
     }
 
-    /// The consumer to which this entry was delivered, with its name.
+    /// The consumer to which this entry was delivered, with its name. `None` for a released entry.
     pub(crate) fn owner(&self, group: &Group, pending: &Pending) -> Option<(&[u8], Consumer)> {
         self.numbered(group, pending.consumer)
     }
@@ -192,10 +200,14 @@ impl Collection {
         let pending = self.pending(group, Id::default());
         let own: Vec<Id> = pending.filter(|(_, it)| consumer.has(it)).map(|(id, _)| id).collect();
         own.iter().for_each(|id| self.remove_pending(group, *id));
-        self.take(&of_group(CONSUMER, group, name));
-        self.take(&of_group(NUMBER, group, &consumer.number.to_be_bytes()));
+        self.forget_consumer(group, name, &consumer);
         group.pending = group.pending.saturating_sub(own.len() as u64);
         own.len() as u64
+    }
+
+    fn forget_consumer(&mut self, group: &Group, name: &[u8], consumer: &Consumer) {
+        self.take(&of_group(CONSUMER, group, name));
+        self.take(&of_group(NUMBER, group, &consumer.number.to_be_bytes()));
     }
 
     // --- pending entries ---
@@ -237,6 +249,37 @@ impl Collection {
     pub(crate) fn remove_pending(&mut self, group: &Group, id: Id) {
         self.take(&of_group(PENDING, group, &id.encode()));
     }
+
+    /// Releases the entries of the placeholder that stands for "no consumer" in the payload of `DUMP`: a
+    /// consumer with an empty name that has never asked for entries.
+    pub(crate) fn release_placeholders(&mut self) {
+        let groups: Vec<Group> = self.groups().map(|(_, group)| group).collect();
+        for group in groups {
+            let Some(placeholder) = self.consumer(&group, b"").filter(|it| it.seen_ms == 0) else { continue };
+            let own: Vec<_> =
+                self.pending(&group, Id::default()).filter(|(_, it)| placeholder.has(it)).collect();
+            for (id, pending) in own {
+                self.set_pending(&group, id, &Pending::released(pending.times));
+            }
+            self.forget_consumer(&group, b"", &placeholder);
+        }
+    }
+}
+
+impl Pending {
+    /// The record of an entry that a consumer has given back, and that was delivered `times` times.
+    pub(crate) fn released(times: u64) -> Self {
+        Self { consumer: NO_CONSUMER, delivered_ms: 0, times }
+    }
+
+    pub(crate) fn is_released(&self) -> bool {
+        self.consumer == NO_CONSUMER
+    }
+
+    /// Whether another consumer may take the entry if it asks for entries that were idle for `least_ms`.
+    pub(crate) fn is_idle(&self, now_ms: u64, least_ms: u64) -> bool {
+        self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= least_ms
+    }
 }
 
 impl Consumer {
@@ -252,9 +295,9 @@ impl Consumer {
 }
 
 fn group_from(value: &[u8]) -> Group {
-    let [number, ms, seq, read, created, pending] = decode_numbers(value);
+    let [number, ms, seq, read, created, pending, oldest_ms] = decode_numbers(value);
     let (last, read) = (Id { ms, seq }, read.checked_sub(1));
-    Group { number: number as u32, last, read, created: created as u32, pending }
+    Group { number: number as u32, last, read, created: created as u32, pending, oldest_ms }
 }
 
 fn pending_from(value: &[u8]) -> Pending {

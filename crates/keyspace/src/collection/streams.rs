@@ -269,6 +269,12 @@ impl Collection {
         self.pairs.get(place).map(|(key, _)| id_from(key, self.state().origin_ms))
     }
 
+    /// The ids of the entries at these places.
+    pub(crate) fn ids(&self, places: Range<usize>) -> impl Iterator<Item = Id> {
+        let origin_ms = self.state().origin_ms;
+        self.between(places).map(move |(key, _)| id_from(key, origin_ms))
+    }
+
     /// The entries at these places, each with its fields and values alternating.
     pub(crate) fn entries(&self, places: Range<usize>) -> impl Iterator<Item = (Id, Vec<Cow<'_, [u8]>>)> {
         let (entries, origin_ms) = (self.between(places), self.state().origin_ms);

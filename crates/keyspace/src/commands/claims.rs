@@ -2,7 +2,9 @@
 //!
 //! A *pending* entry of a stream was delivered to a consumer, but is not acknowledged yet.
 
-use super::consumer_groups::{admit_delivery, announce, assign, find_group, idle, no_group, release, seen};
+use super::consumer_groups::{
+    admit_delivery, announce, assign, find_group, no_group, release, seen, times_max,
+};
 use super::streams::{id, id_reply, interval, write};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Consumer, Group, Id, Kind};
@@ -33,9 +35,10 @@ pub(super) static COMMANDS: &[Spec] = &[
 
 /// How `XCLAIM` and `XAUTOCLAIM` change an entry.
 struct Claim {
-    least_idle_ms: i64,
+    least_idle_ms: u64,
     delivered_ms: u64,
     times: Option<u64>,
+    times_max: u64,
     creates: bool,
     only_ids: bool,
 }
@@ -49,6 +52,11 @@ enum Claimed {
 }
 
 impl Claim {
+    fn new(edit: &Edit<'_>, least_idle_ms: u64) -> Self {
+        let (delivered_ms, times_max) = (edit.now_ms(), times_max(edit.context));
+        Self { least_idle_ms, delivered_ms, times: None, times_max, creates: false, only_ids: false }
+    }
+
     fn run(
         &self,
         stream: &mut Collection,
@@ -62,13 +70,13 @@ impl Claim {
             release(stream, group, Some(consumer), id);
             return if old.is_some() { Claimed::Gone } else { Claimed::No };
         };
-        if old.is_some_and(|old| idle(now_ms, old.delivered_ms) < self.least_idle_ms) {
+        if old.is_some_and(|old| !old.is_idle(now_ms, self.least_idle_ms)) {
             return Claimed::No;
         }
         let Some(old) = old.or_else(|| self.creates.then(|| consumer.gets(now_ms, 1))) else {
             return Claimed::No;
         };
-        let times = self.times.unwrap_or(old.times + u64::from(!self.only_ids));
+        let times = self.times.unwrap_or(self.times_max.min(old.times + u64::from(!self.only_ids)));
         release(stream, group, Some(consumer), id);
         assign(stream, group, consumer, id, (self.delivered_ms, times));
         consumer.active_ms = Some(now_ms);
@@ -83,10 +91,9 @@ impl Claim {
 
 fn xclaim(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let now_ms = edit.now_ms();
-    let least_idle_ms = integer(args[3]).map_err(|_| ErrorText::IdleOfXclaim)?.max(0);
+    let least_idle_ms = integer(args[3]).map_err(|_| ErrorText::IdleOfXclaim)?.max(0).cast_unsigned();
     let ids: Vec<Id> = args[4..].iter().map_while(|argument| id(argument, 0).ok()).collect();
-    let mut claim =
-        Claim { least_idle_ms, delivered_ms: now_ms, times: None, creates: false, only_ids: false };
+    let mut claim = Claim::new(edit, least_idle_ms);
     let (mut last, mut rest) = (Id::default(), &args[4 + ids.len()..]);
     while let [option, more @ ..] = rest {
         if is_word(option, "force") {
@@ -161,10 +168,9 @@ fn claimed(
 
 fn xautoclaim(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let now_ms = edit.now_ms();
-    let least_idle_ms = integer(args[3]).map_err(|_| ErrorText::IdleOfXautoclaim)?.max(0);
+    let least_idle_ms = integer(args[3]).map_err(|_| ErrorText::IdleOfXautoclaim)?.max(0).cast_unsigned();
     let (start, _) = interval(args[4], b"+")?;
-    let mut claim =
-        Claim { least_idle_ms, delivered_ms: now_ms, times: None, creates: false, only_ids: false };
+    let mut claim = Claim::new(edit, least_idle_ms);
     let (mut wanted, mut rest) = (CLAIMED, &args[5..]);
     while let [option, more @ ..] = rest {
         if let [number, more @ ..] = more
@@ -192,7 +198,7 @@ fn xautoclaim(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         }
         edit.context.charge(1)?;
         let exists = stream.entry_place(id).is_some();
-        taken += usize::from(!exists || idle(now_ms, pending.delivered_ms) >= least_idle_ms);
+        taken += usize::from(!exists || pending.is_idle(now_ms, least_idle_ms));
         ids.push(id);
     }
     let result = claimed(edit, args, ids, &claim, Id::default())?;

@@ -2,7 +2,10 @@
 //!
 //! A *pending* entry was delivered to a consumer, but is not acknowledged yet.
 
-use super::streams::{Room, count, entries, find, id, id_reply, interval, read, read_options, write};
+use super::redelivery::{add_history, deliver_idle};
+use super::streams::{
+    ReadOptions, Room, count, entries, find, id, id_reply, interval, read, read_options, write,
+};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Kind, Portion};
 use crate::costs::{CHANGED_SCORE_NS, require};
@@ -28,9 +31,10 @@ pub(super) static COMMANDS: &[Spec] = &[
         "key group id | $ [MKSTREAM] [ENTRIESREAD entries-read]",
         "Creates a group that gets the entries after an id.",
     ),
-    group(255, "xgroup|setid", -5, set_id)
-        .event("xgroup-setid")
-        .about("key group id | $ [ENTRIESREAD entries-read]", "Sets the last entry that a group has received."),
+    group(255, "xgroup|setid", -5, set_id).event("xgroup-setid").about(
+        "key group id | $ [ENTRIESREAD entries-read]",
+        "Sets the last entry that a group has received.",
+    ),
     group(256, "xgroup|destroy", 4, destroy)
         .event("xgroup-destroy")
         .about("key group", "Removes a group with its consumers."),
@@ -42,10 +46,15 @@ pub(super) static COMMANDS: &[Spec] = &[
     group(258, "xgroup|delconsumer", 5, remove_consumer)
         .event("xgroup-delconsumer")
         .about("key group consumer", "Removes a consumer and forgets the entries that it has not confirmed."),
-    write(259, "xreadgroup", -7, xreadgroup).keys(Keys::after_streams(4)).waits(Kind::Stream).event("").about(
-        "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]",
-        "Returns entries that no other consumer of the group gets, or waits for some.",
-    ),
+    write(259, "xreadgroup", -7, xreadgroup)
+        .keys(Keys::after_streams(4))
+        .waits(Kind::Stream)
+        .event("")
+        .about(
+            "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] \
+         STREAMS key [key ...] id [id ...]",
+            "Returns entries that no other consumer of the group gets, or waits for some.",
+        ),
     write(260, "xack", -4, xack)
         .fast()
         .access(WRITES)
@@ -221,7 +230,7 @@ fn missing(id: Id) -> Reply {
 }
 
 fn xreadgroup(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let (options, _) = read_options(args, true)?;
+    let (options, _) = read_options(Some(edit.context), args, true)?;
     let [group, consumer] = options.group.ok_or(ErrorText::XreadgroupWithoutGroup)?;
     let starts = options.ids.iter().map(|argument| match *argument {
         b">" => Ok(None),
@@ -237,10 +246,7 @@ fn xreadgroup(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let (mut found, mut room) = (Vec::new(), Room::new());
     for (key, start) in options.keys.iter().zip(starts) {
         let delivered = match start {
-            None => {
-                let is_confirmed = !options.needs_no_confirmation;
-                deliver(edit, key, [group, consumer], (options.count, &mut room), is_confirmed)?
-            }
+            None => deliver_next(edit, key, [group, consumer], &options, &mut room)?,
             Some(after) => {
                 Some(deliver_again(edit, key, [group, consumer], after, (options.count, &mut room))?)
             }
@@ -253,35 +259,66 @@ fn xreadgroup(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 impl Room {
-    /// Drops entries from the end, so that a session can store the reply, but keeps at least one. Otherwise,
-    /// a consumer with a backlog would be refused again and again. Returns the number of dropped entries.
-    fn fit_for_session(&mut self, context: &Context, found: &mut Vec<Reply>) -> usize {
+    /// Drops entries from the end, so that a session can store the reply, but keeps `least` entries.
+    /// Otherwise, a consumer with a backlog would be refused again and again. Returns the number of dropped
+    /// entries.
+    pub(super) fn fit_for_session(
+        &mut self,
+        context: &Context,
+        found: &mut Vec<Reply>,
+        least: usize,
+    ) -> usize {
         let Some(bytes_max) = context.reply_bytes_max else { return 0 };
         // The other half is for the overhead of the reply, and for the first entries of further streams.
         let fits = |entry: &&Reply| {
             self.stored_bytes += entry.value_bytes() as u64;
             self.stored_bytes <= bytes_max / 2
         };
-        let kept = found.iter().take_while(fits).count().max(1).min(found.len());
+        let kept = found.iter().take_while(fits).count().max(least).min(found.len());
         found.drain(kept..).count()
     }
 }
 
-/// Delivers entries that the group has not received yet. `None` if there are none.
+/// Delivers the entries for the id `>`: with `CLAIM` first idle entries, and then new ones. `None` if there are
+/// none.
+fn deliver_next(
+    edit: &mut Edit<'_>,
+    key: &[u8],
+    names: [&[u8]; 2],
+    options: &ReadOptions<'_>,
+    room: &mut Room,
+) -> Result<Option<Vec<Reply>>, CommandError> {
+    let mut found = match options.least_idle_ms {
+        Some(least_idle_ms) => deliver_idle(edit, key, names, (options.count, room), least_idle_ms)?,
+        None => Vec::new(),
+    };
+    if found.is_empty() {
+        found = deliver(edit, key, names, (options, room), 0)?;
+    } else if found.len() < options.count && !room.is_used_up() {
+        found.append(&mut deliver(edit, key, names, (options, room), found.len())?);
+    }
+    Ok(Some(found).filter(|found| !found.is_empty()))
+}
+
+/// Delivers entries that the group has not received yet. The reply already has `claimed` entries of this
+/// stream.
 fn deliver(
     edit: &mut Edit<'_>,
     key: &[u8],
     [group_name, name]: [&[u8]; 2],
-    (count, room): (usize, &mut Room),
-    is_confirmed: bool,
-) -> Result<Option<Vec<Reply>>, CommandError> {
-    let view = edit.view();
-    let Some((stream, mut group)) = find_group(&view, key, group_name)? else { return Ok(None) };
+    (options, room): (&ReadOptions<'_>, &mut Room),
+    claimed: usize,
+) -> Result<Vec<Reply>, CommandError> {
+    let (view, count) = (edit.view(), options.count - claimed);
+    let Some((stream, mut group)) = find_group(&view, key, group_name)? else { return Ok(Vec::new()) };
     let start = group.last.next().map_or(stream.len(), |next| stream.place_from(next));
     let mut places = room.take(stream, start..stream.len().min(start.saturating_add(count)));
     admit_delivery(edit, stream, name, places.len())?;
     let mut found = entries(edit.context, stream, places.clone())?;
-    places.end -= room.fit_for_session(edit.context, &mut found);
+    if options.least_idle_ms.is_some() {
+        found.iter_mut().for_each(|entry| add_history(entry, 0, 0));
+    }
+    places.end -= room.fit_for_session(edit.context, &mut found, usize::from(claimed == 0));
     edit.context.charge(places.len() as u64 * ITEM_WORK)?;
     let is_new = stream.consumer(&group, name).is_none();
     announce(edit, key, is_new)?;
@@ -294,7 +331,7 @@ fn deliver(
         let ids: Vec<Id> = places.filter_map(|place| stream.id_at(place)).collect();
         for id in ids {
             stream.advance(&mut group, id, is_corrected);
-            if is_confirmed {
+            if !options.needs_no_confirmation {
                 // After `XGROUP SETID`, the entry may be pending for another consumer.
                 release(stream, &mut group, Some(&mut consumer), id);
                 assign(stream, &mut group, &mut consumer, id, (now_ms, 1));
@@ -303,7 +340,13 @@ fn deliver(
         stream.set_consumer(&group, name, &consumer);
         stream.set_group(group_name, &group);
     })?;
-    Ok(Some(found).filter(|found| !found.is_empty()))
+    Ok(found)
+}
+
+/// The highest number of deliveries of an entry. `XNACK … FATAL` sets this number, and further deliveries must
+/// not exceed what `RESTORE` accepts.
+pub(super) fn times_max(context: &Context) -> u64 {
+    if context.has_extensions() { i64::MAX.cast_unsigned() } else { u64::MAX }
 }
 
 /// Delivers the pending entries of a consumer again.
@@ -335,14 +378,14 @@ fn deliver_again(
             None => vec![missing(*id)],
         });
     }
-    own.truncate(own.len() - room.fit_for_session(edit.context, &mut found));
+    own.truncate(own.len() - room.fit_for_session(edit.context, &mut found, 1));
     let is_new = stream.consumer(&group, name).is_none();
     announce(edit, key, is_new)?;
-    let now_ms = edit.now_ms();
+    let (now_ms, times_max) = (edit.now_ms(), times_max(edit.context));
     edit.collection(key, Kind::Stream, |stream| {
         let consumer = seen(stream, &mut group, name, now_ms);
         for (id, pending) in own {
-            stream.set_pending(&group, id, &consumer.gets(now_ms, pending.times + 1));
+            stream.set_pending(&group, id, &consumer.gets(now_ms, times_max.min(pending.times + 1)));
         }
         stream.set_consumer(&group, name, &consumer);
         stream.set_group(group_name, &group);
@@ -375,6 +418,7 @@ pub(super) fn assign(
     (delivered_ms, times): (u64, u64),
 ) {
     stream.set_pending(group, id, &consumer.gets(delivered_ms, times));
+    group.oldest_ms = group.oldest_ms.min(delivered_ms);
     group.pending += 1;
     consumer.pending += 1;
 }
@@ -436,9 +480,11 @@ fn xpending(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         view.context.charge(ITEM_WORK)?;
         let idle_ms = idle(view.context.clock_ms, pending.delivered_ms);
         let name = stream.owner(&group, &pending).map_or(&b""[..], |(name, _)| name);
-        if consumer.first().is_some_and(|wanted| *wanted != name) || idle_ms < least_idle_ms {
+        let is_of_other = consumer.first().is_some_and(|wanted| *wanted != name || pending.is_released());
+        if is_of_other || idle_ms < least_idle_ms && !pending.is_released() {
             continue;
         }
+        let idle_ms = if pending.is_released() { -1 } else { idle_ms };
         let times = Reply::count(pending.times as usize);
         found.push(Reply::Array(vec![id_reply(id), Reply::bytes(name), Reply::Integer(idle_ms), times]));
     }

@@ -2,6 +2,7 @@
 
 use super::{integer, is_word, syntax};
 use crate::categories::Categories;
+use crate::collection::Kind;
 use crate::data_budget::charge_ns;
 use crate::dump::{self, Content, Fault};
 use crate::edit::Edit;
@@ -106,7 +107,10 @@ fn load(edit: &Edit<'_>, payload: &[u8]) -> Result<Value, CommandError> {
             edit.check_restored(bytes.len())?;
             Value::copy_from(&bytes)
         }
-        Content::Collection(collection) => {
+        Content::Collection(mut collection) => {
+            if collection.kind() == Kind::Stream && edit.context.has_extensions() {
+                collection.release_placeholders();
+            }
             edit.check_collection(collection.bytes())?;
             Value::of_collection(*collection)
         }

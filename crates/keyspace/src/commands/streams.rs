@@ -34,8 +34,8 @@ pub(super) const fn write(number: u16, name: &'static str, arity: i32, run: Writ
 
 pub(super) static COMMANDS: &[Spec] = &[
     write(246, "xadd", -5, xadd).grows().fast().access(WRITES).about(
-        "key [NOMKSTREAM] [IDMPAUTO producer-id | IDMP producer-id idempotent-id] [MAXLEN | MINID [= | ~] threshold \
-         [LIMIT count]] * | id field value [field value ...]",
+        "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO producer-id | IDMP producer-id idempotent-id] \
+         [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]",
         "Appends an entry, but only once if the producer gives it an id.",
     ),
     read(247, "xlen", 2, |view, args| Ok(Reply::count(find(view, args[0])?.map_or(0, Collection::len))))
@@ -47,17 +47,22 @@ pub(super) static COMMANDS: &[Spec] = &[
     read(249, "xrevrange", -4, |view, args| range(view, args, true))
         .about("key end start [COUNT count]", "Returns the entries with ids in a range, the last one first."),
     write(250, "xdel", -3, xdel).fast().access(WRITES).about("key id [id ...]", "Removes entries."),
-    write(251, "xtrim", -4, xtrim)
-        .access(WRITES)
-        .about("key MAXLEN | MINID [= | ~] threshold [LIMIT count]", "Removes the oldest entries."),
+    write(251, "xtrim", -4, xtrim).access(WRITES).about(
+        "key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
+        "Removes the oldest entries.",
+    ),
     write(252, "xsetid", -3, xsetid).fast().access(WRITES).about(
         "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
         "Sets the id from which the next ones follow.",
     ),
-    read(253, "xread", -4, xread).keys(Keys::after_streams(1)).waits(Kind::Stream).with(Flags::READS_FEEDS).about(
-        "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
-        "Returns the entries after an id of each stream, or waits for some.",
-    ),
+    read(253, "xread", -4, xread)
+        .keys(Keys::after_streams(1))
+        .waits(Kind::Stream)
+        .with(Flags::READS_FEEDS)
+        .about(
+            "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
+            "Returns the entries after an id of each stream, or waits for some.",
+        ),
     write(267, "xcfgset", -4, configure).fast().access(WRITES).since("8.6.0").about(
         "key [IDMP-DURATION idmp-duration] [IDMP-MAXSIZE idmp-maxsize]",
         "Sets for how long and how many ids of each producer a stream remembers.",
@@ -152,6 +157,15 @@ impl Room {
         Self { entries: ENTRIES_AT_ONCE, bytes: BYTES_AT_ONCE, stored_bytes: 0 }
     }
 
+    /// How many entries the command may still read: at least one, as in [`Room::take`].
+    pub(super) fn entries_left(&self) -> usize {
+        self.entries.max(1)
+    }
+
+    pub(super) fn is_used_up(&self) -> bool {
+        self.entries == 0 || self.bytes == 0
+    }
+
     /// Shortens these places to the entries that the command may still read, but keeps at least one entry.
     pub(super) fn take(&mut self, stream: &Collection, mut places: Range<usize>) -> Range<usize> {
         if places.is_empty() {
@@ -194,7 +208,7 @@ fn new_id(argument: &[u8], last: Id, now_ms: u64) -> Result<Id, CommandError> {
 }
 
 fn xadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let (options, rest) = TrimOptions::parse(&args[1..], true)?;
+    let (options, rest) = TrimOptions::parse(edit.context, &args[1..], true)?;
     let [name, fields @ ..] = rest else {
         return Err(CommandError::ArgumentCount { command: 246 });
     };
@@ -330,7 +344,7 @@ fn xdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn xtrim(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let (options, rest) = TrimOptions::parse(&args[1..], false)?;
+    let (options, rest) = TrimOptions::parse(edit.context, &args[1..], false)?;
     if !rest.is_empty() {
         return syntax();
     }
@@ -386,17 +400,27 @@ pub(crate) struct ReadOptions<'a> {
     /// The group and the consumer.
     pub(crate) group: Option<[&'a [u8]; 2]>,
     pub(super) needs_no_confirmation: bool,
+    /// The value of `CLAIM`: pending entries that have been idle for this long are delivered, too.
+    pub(crate) least_idle_ms: Option<u64>,
     pub(crate) keys: &'a Args<'a>,
     pub(crate) ids: &'a Args<'a>,
 }
 
-/// Parses the options. Also returns the value of `BLOCK` in milliseconds; 0 = forever.
+/// Parses the options. Also returns the value of `BLOCK` in milliseconds; 0 = forever. Without a `context`, all
+/// options are known.
 pub(crate) fn read_options<'a>(
+    context: Option<&Context>,
     mut rest: &'a Args<'a>,
     is_group: bool,
 ) -> Result<(ReadOptions<'a>, Option<u64>), CommandError> {
-    let mut options =
-        ReadOptions { count: usize::MAX, group: None, needs_no_confirmation: false, keys: &[], ids: &[] };
+    let mut options = ReadOptions {
+        count: usize::MAX,
+        group: None,
+        needs_no_confirmation: false,
+        least_idle_ms: None,
+        keys: &[],
+        ids: &[],
+    };
     let mut wait_ms = None;
     while let [option, more @ ..] = rest {
         if is_word(option, "streams") && !more.is_empty() {
@@ -422,6 +446,16 @@ pub(crate) fn read_options<'a>(
                 return Err(ErrorText::GroupOfXread.into());
             }
             (options.group, rest) = (Some([*group, *consumer]), after);
+        } else if let [number, after @ ..] = more
+            && is_word(option, "claim")
+            && context.is_none_or(|context| context.allows_extension("claim"))
+        {
+            if !is_group {
+                return Err(ErrorText::ClaimOfXread.into());
+            }
+            let ms = parse_integer(number).ok_or(ErrorText::IdleTimeNotAnInteger)?;
+            options.least_idle_ms = Some(u64::try_from(ms).map_err(|_| ErrorText::IdleTimeIsNegative)?);
+            rest = after;
         } else if is_word(option, "noack") {
             if !is_group {
                 return Err(ErrorText::NoackOfXread.into());
@@ -438,7 +472,7 @@ pub(crate) fn read_options<'a>(
 }
 
 fn xread(view: &View<'_>, args: &Args<'_>) -> CommandResult {
-    let (options, _) = read_options(args, false)?;
+    let (options, _) = read_options(Some(view.context), args, false)?;
     let mut found = Vec::new();
     let starts = options.ids.iter().map(|argument| match *argument {
         b"$" => Ok(None),

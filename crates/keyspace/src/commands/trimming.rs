@@ -1,11 +1,13 @@
 //! The options of `XADD` and `XTRIM`, and how these commands remove the oldest entries of a stream.
 
+use super::references::{ConsumerGroups, References};
 use super::streams::{find, id};
 use super::{integer, is_word};
 use crate::collection::{Collection, Id, Kind};
-use crate::edit::Edit;
+use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::spec::Args;
+use crate::view::Context;
 
 /// Removing this many entries is one unit of estimated work. Rebuilding the stream is estimated separately.
 const REMOVED_PER_WORK: u64 = 5;
@@ -23,6 +25,7 @@ pub(super) struct TrimOptions<'a> {
     pub(super) kept: Option<Kept>,
     is_approximate: bool,
     limit: Option<usize>,
+    references: Option<References>,
     pub(super) creates_nothing: bool,
     pub(super) sent: Option<Sent<'a>>,
 }
@@ -33,7 +36,11 @@ type Sent<'a> = (&'a [u8], Option<&'a [u8]>);
 
 impl<'a> TrimOptions<'a> {
     /// Parses the options. Also returns the remaining arguments.
-    pub(super) fn parse(mut rest: &'a Args<'a>, is_xadd: bool) -> Result<(Self, &'a Args<'a>), CommandError> {
+    pub(super) fn parse(
+        context: &Context,
+        mut rest: &'a Args<'a>,
+        is_xadd: bool,
+    ) -> Result<(Self, &'a Args<'a>), CommandError> {
         let mut options = Self::default();
         while let [option, more @ ..] = rest {
             let is_length = is_word(option, "maxlen");
@@ -53,6 +60,9 @@ impl<'a> TrimOptions<'a> {
             } else if is_word(option, "limit") && !more.is_empty() {
                 let limit = usize::try_from(integer(more[0])?).map_err(|_| ErrorText::LimitArgument)?;
                 (options.limit, rest) = (Some(limit), &more[1..]);
+            } else if let (None, Some(references)) = (options.references, References::parse(context, option))
+            {
+                (options.references, rest) = (Some(references), more);
             } else if is_xadd && is_word(option, "nomkstream") {
                 (options.creates_nothing, rest) = (true, more);
             } else if let ([producer, more @ ..], true) = (more, is_xadd && is_word(option, "idmpauto")) {
@@ -84,7 +94,14 @@ impl<'a> TrimOptions<'a> {
         Ok(())
     }
 
-    /// How many entries the trimming removes.
+    /// Whether the trimming must look at the consumer groups.
+    fn concerns_groups(&self, stream: &Collection) -> bool {
+        self.kept.is_some()
+            && self.references.is_some_and(|it| it != References::Keep)
+            && stream.groups().len() > 0
+    }
+
+    /// How many entries the trimming removes, unless consumer groups keep some.
     fn removed(&self, stream: &Collection) -> usize {
         let removed = match self.kept {
             None => 0,
@@ -99,12 +116,36 @@ impl<'a> TrimOptions<'a> {
 
     /// Estimates the work of trimming. The estimate ignores the entry that `XADD` adds afterwards.
     pub(super) fn charge(&self, edit: &Edit<'_>, stream: &Collection) -> Result<(), CommandError> {
+        if self.concerns_groups(stream) {
+            // The work is known only after the entry of `XADD` is added.
+            return edit.keep_undo_records();
+        }
         let removed = self.removed(stream);
         if removed > 0 && edit.trims_as_large(stream) {
             return edit.admit_trim(stream, &(removed..stream.len()));
         }
         let work = stream.work_to_keep(&(removed..stream.len())) + removed as u64 / REMOVED_PER_WORK;
         if removed > 0 { edit.context.charge(work) } else { Ok(()) }
+    }
+
+    fn removal(&self, edit: &Edit<'_>, stream: &Collection) -> Result<Removal, CommandError> {
+        let wanted = self.removed(stream);
+        if wanted == 0 || !self.concerns_groups(stream) {
+            return Ok(Removal { first: wanted, ..Removal::default() });
+        }
+        let mut groups = ConsumerGroups::all(edit.context, stream)?;
+        if self.references == Some(References::Delete) {
+            groups.forget_first(stream, wanted);
+            return Ok(Removal { first: wanted, others: Vec::new(), groups });
+        }
+        // An entry that is kept does not count, so `MAXLEN` removes a later entry in its place.
+        let end = match self.kept {
+            Some(Kept::From(id)) => stream.place_from(id),
+            Some(Kept::Length(_)) | None => stream.len(),
+        };
+        let (first, others) = groups.acknowledged(stream, end, wanted);
+        edit.context.charge(others.len() as u64 * ITEM_WORK)?;
+        Ok(Removal { first, others, ..Removal::default() })
     }
 }
 
@@ -118,13 +159,38 @@ pub(super) fn trim(
         return Ok(0);
     }
     let Some(stream) = find(&edit.view(), key)? else { return Ok(0) };
-    let (removed, is_large) = (options.removed(stream), edit.trims_as_large(stream));
+    let (removal, is_large) = (options.removal(edit, stream)?, edit.trims_as_large(stream));
+    let removed = removal.first + removal.others.len();
     edit.event = "xtrim";
-    if removed > 0 && is_large {
-        let old = edit.collection(key, Kind::Stream, |stream| stream.trim_large(removed..stream.len()))?;
+    if removed > 0 {
+        let old = edit.collection(key, Kind::Stream, |stream| removal.apply(stream, is_large))?;
         edit.discard(old)?;
-    } else if removed > 0 {
-        edit.collection(key, Kind::Stream, |stream| stream.trim(removed))?;
     }
     Ok(removed)
+}
+
+/// What a trimming removes.
+#[derive(Default)]
+struct Removal {
+    /// This many entries at the beginning of the stream.
+    first: usize,
+    /// The ascending places of further entries, which follow an entry that `ACKED` keeps.
+    others: Vec<usize>,
+    /// The pending entries that `DELREF` removes.
+    groups: ConsumerGroups,
+}
+
+impl Removal {
+    /// Returns the result of [`Collection::trim_large`].
+    fn apply(self, stream: &mut Collection, is_large: bool) -> Option<Collection> {
+        let mut old = None;
+        if self.first > 0 && is_large {
+            old = stream.trim_large(self.first..stream.len());
+        } else if self.first > 0 {
+            stream.trim(self.first);
+        }
+        self.others.iter().rev().for_each(|place| stream.remove_entry(place - self.first));
+        self.groups.apply(stream);
+        old
+    }
 }

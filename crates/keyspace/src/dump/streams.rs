@@ -115,19 +115,24 @@ pub(super) fn put(out: &mut Vec<u8>, stream: &Collection, has_counts: bool, mut 
             put_length(out, group.read.unwrap_or(u64::MAX));
         }
         let mut of_consumers: BTreeMap<&[u8], Vec<u8>> = BTreeMap::new();
+        let mut has_released = false;
         put_length(out, stream.pending(&group, Id::default()).len() as u64);
         for (id, pending) in stream.pending(&group, Id::default()) {
             out.extend_from_slice(&whole(id));
             out.extend_from_slice(&pending.delivered_ms.to_le_bytes());
             put_length(out, pending.times);
+            has_released |= pending.is_released();
             let owner = stream.owner(&group, &pending).map_or(&b""[..], |(name, _)| name);
             of_consumers.entry(owner).or_default().extend_from_slice(&whole(id));
             spill.iter_mut().for_each(|spill| spill(out));
         }
-        put_length(out, stream.count_consumers(&group) as u64);
-        for (name, consumer) in stream.consumers(&group) {
+        // Before Redis 8.8, every pending entry needs a consumer. Released entries get a placeholder.
+        let needs_placeholder = has_released && stream.consumer(&group, b"").is_none();
+        put_length(out, stream.count_consumers(&group) as u64 + u64::from(needs_placeholder));
+        let consumers = stream.consumers(&group).map(|(name, consumer)| (name, consumer.seen_ms));
+        for (name, seen_ms) in needs_placeholder.then_some((&b""[..], 0)).into_iter().chain(consumers) {
             put_text(out, name);
-            out.extend_from_slice(&consumer.seen_ms.to_le_bytes());
+            out.extend_from_slice(&seen_ms.to_le_bytes());
             let own = of_consumers.remove(name).unwrap_or_default();
             put_length(out, (own.len() / 16) as u64);
             out.extend_from_slice(&own);
@@ -305,8 +310,8 @@ fn load_group(
     pending.is_empty().then_some(())
 }
 
-/// Reads the entries that consumers have given back. In Quorate every pending entry has a consumer, so these
-/// entries go to a consumer with an empty name, from which other consumers can claim them.
+/// Reads the entries that consumers have released. They go to a consumer with an empty name, because not every
+/// format level has entries without a consumer. See [`Collection::release_placeholders`].
 fn load_refused(
     stream: &mut Collection,
     group: &mut Group,

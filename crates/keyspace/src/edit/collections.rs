@@ -119,6 +119,12 @@ impl Edit<'_> {
         }
     }
 
+    /// Makes the command keep undo records, so that its budget can still end it after its first change. Call
+    /// this before that change.
+    pub(crate) fn keep_undo_records(&self) -> Result<(), CommandError> {
+        self.context.charge(SEALED_WORK_MAX + 1)
+    }
+
     /// Whether [`Collection::trim_large`] trims this list or stream.
     pub(crate) fn trims_as_large(&self, collection: &Collection) -> bool {
         collection.is_large() && self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS)

@@ -31,7 +31,7 @@ const REDIS_FLAGS: &[(&str, &str)] = &[
     ("RW access update variable_flags", "bitfield set"),
     (
         "RW delete",
-        "delex hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem \
+        "delex hdel lrem ltrim srem xautoclaim xdel xdelex xgroup|delconsumer xgroup|destroy xtrim zrem \
          zremrangebylex zremrangebyrank zremrangebyscore",
     ),
     (
@@ -40,6 +40,7 @@ const REDIS_FLAGS: &[(&str, &str)] = &[
     ),
     ("RW update", "hexpire hexpireat hpersist hpexpire hpexpireat hsetex xcfgset xclaim"),
     ("RW access update", "hgetex"),
+    ("RW update delete", "xackdel"),
 ];
 
 /// [`REDIS_FLAGS`] by the name of the command.
