@@ -26,6 +26,7 @@ mod functions;
 mod geo;
 mod hashes;
 mod hyperloglogs;
+mod increx;
 mod keys;
 mod lcs;
 mod lists;
@@ -62,6 +63,7 @@ const FAMILIES: &[&[Spec]] = &[
     strings::COMMANDS,
     comparisons::COMMANDS,
     counters::COMMANDS,
+    increx::COMMANDS,
     lcs::COMMANDS,
     expiry::COMMANDS,
     keys::COMMANDS,

@@ -1,5 +1,6 @@
 //! Strings as sequences of bits. Bit 0 is the highest bit of the first byte.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use super::{clamped_range, integer, is_word, range, syntax};
@@ -8,7 +9,7 @@ use crate::error::{CommandError, ErrorText};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::view::{Context, View};
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(80, "setbit", 4, Keys::FIRST, setbit)
@@ -36,7 +37,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .access(|_| [Access::WRITE, Access::READ])
         .event("set")
         .about(
-            "<AND | OR | XOR | NOT> destkey key [key ...]",
+            "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
             "Combines values bit by bit and stores the result.",
         ),
 ];
@@ -206,38 +207,99 @@ fn combine(old: &mut [u8], new: &[u8], operation: impl Fn(u8, u8) -> u8) {
     rest.iter_mut().for_each(|old| *old = operation(*old, 0));
 }
 
-fn bitop(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let [operation, destination, sources @ ..] = args else { return syntax() };
-    // Each operation has its own function over whole values, so that the compiler can combine many bytes at
-    // once.
-    let (is_not, combine): (bool, Combine) = match operation.to_ascii_lowercase().as_slice() {
-        b"and" => (false, |old, new| combine(old, new, |a, b| a & b)),
-        b"or" => (false, |old, new| combine(old, new, |a, b| a | b)),
-        b"xor" => (false, |old, new| combine(old, new, |a, b| a ^ b)),
-        b"not" => (true, |_, _| {}),
-        _ => return syntax(),
-    };
-    if is_not && sources.len() != 1 {
-        return Err(ErrorText::BitOpNot.into());
-    }
-    let mut result: Option<Vec<u8>> = None;
-    let view = edit.view();
-    for source in sources {
-        let value = view.string(source)?;
-        let length = result.as_ref().map_or(0, Vec::len).max(value.map_or(0, Record::len));
-        view.context.charge_bytes(length)?;
-        let bytes = value.map(Record::to_bytes).unwrap_or_default();
-        result = Some(match result {
-            None if is_not => bytes.iter().map(|byte| !byte).collect(),
-            None => bytes.into_owned(),
-            Some(mut result) => {
-                result.resize(length, 0);
-                combine(&mut result, &bytes);
-                result
+/// An operation of `BITOP`.
+#[derive(Clone, Copy)]
+enum Operation {
+    /// Combines all sources, one after the other.
+    All(Combine),
+    Not,
+    /// Combines the union of the other sources with the first source. The text is the name of the operation.
+    WithFirst(&'static str, Combine),
+    /// Keeps the bits that exactly one source has.
+    One,
+}
+
+// Each operation has its own function over whole values, so that the compiler can combine many bytes at once.
+const AND: Combine = |old, new| combine(old, new, |a, b| a & b);
+const OR: Combine = |old, new| combine(old, new, |a, b| a | b);
+const AND_NOT: Combine = |old, new| combine(old, new, |a, b| a & !b);
+
+impl Operation {
+    fn parse(context: &Context, name: &[u8]) -> Option<Self> {
+        Some(match name {
+            _ if is_word(name, "and") => Self::All(AND),
+            _ if is_word(name, "or") => Self::All(OR),
+            _ if is_word(name, "xor") => Self::All(|old, new| combine(old, new, |a, b| a ^ b)),
+            _ if is_word(name, "not") => Self::Not,
+            _ if context.is_extension(name, "diff") => {
+                Self::WithFirst("DIFF", |others, first| combine(others, first, |a, b| !a & b))
             }
-        });
+            _ if context.is_extension(name, "diff1") => Self::WithFirst("DIFF1", AND_NOT),
+            _ if context.is_extension(name, "andor") => Self::WithFirst("ANDOR", AND),
+            _ if context.is_extension(name, "one") => Self::One,
+            _ => return None,
+        })
     }
-    let result = result.unwrap_or_default();
+}
+
+/// The bytes of a source that is going to be combined with `length` bytes.
+fn source<'a>(view: &View<'a>, key: &[u8], length: usize) -> Result<Cow<'a, [u8]>, CommandError> {
+    let value = view.string(key)?;
+    view.context.charge_bytes(length.max(value.map_or(0, Record::len)))?;
+    Ok(value.map(Record::to_bytes).unwrap_or_default())
+}
+
+/// Combines further sources into `result`.
+fn combine_all(
+    view: &View<'_>,
+    mut result: Vec<u8>,
+    keys: &Args<'_>,
+    combine: Combine,
+) -> Result<Vec<u8>, CommandError> {
+    for key in keys {
+        let bytes = source(view, key, result.len())?;
+        result.resize(result.len().max(bytes.len()), 0);
+        combine(&mut result, &bytes);
+    }
+    Ok(result)
+}
+
+fn in_exactly_one(view: &View<'_>, keys: &Args<'_>) -> Result<Vec<u8>, CommandError> {
+    let (mut any, mut several) = (Vec::<u8>::new(), Vec::<u8>::new());
+    for key in keys {
+        let bytes = source(view, key, 0)?;
+        // Each source changes two buffers.
+        view.context.charge_bytes(bytes.len())?;
+        let length = any.len().max(bytes.len());
+        any.resize(length, 0);
+        several.resize(length, 0);
+        for ((any, several), byte) in any.iter_mut().zip(&mut several).zip(bytes.iter()) {
+            *several |= *any & byte;
+            *any |= byte;
+        }
+    }
+    AND_NOT(&mut any, &several);
+    Ok(any)
+}
+
+fn bitop(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
+    let [operation, destination, first, others @ ..] = args else { return syntax() };
+    let view = edit.view();
+    let result = match Operation::parse(edit.context, operation).ok_or(ErrorText::Syntax)? {
+        Operation::All(combine) => {
+            combine_all(&view, source(&view, first, 0)?.into_owned(), others, combine)?
+        }
+        Operation::Not if others.is_empty() => source(&view, first, 0)?.iter().map(|byte| !byte).collect(),
+        Operation::Not => return Err(ErrorText::BitOpNot.into()),
+        Operation::WithFirst(name, _) if others.is_empty() => {
+            let text = format!("ERR BITOP {name} must be called with at least two source keys.");
+            return Ok(Reply::other_error(text));
+        }
+        Operation::WithFirst(_, combine) => {
+            combine_all(&view, combine_all(&view, Vec::new(), others, OR)?, &[first], combine)?
+        }
+        Operation::One => in_exactly_one(&view, &args[2..])?,
+    };
     if result.is_empty() {
         edit.remove(destination)?;
     } else {

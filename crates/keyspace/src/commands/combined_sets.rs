@@ -10,7 +10,7 @@ use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{LEVEL_OF_REAL_WORK, View};
+use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
 
 /// The cost of sorting a member twice: by name to find it in the other sets, and by score for the result.
 const MAPPED_NS: u64 = 2 * SORTED_KEY_NS;
@@ -39,9 +39,9 @@ const ZINTERSTORE: u16 = 189;
 const ZDIFFSTORE: u16 = 190;
 
 const OPTIONS: &str =
-    "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]";
+    "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]";
 const STORE_OPTIONS: &str =
-    "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]";
+    "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT]";
 
 pub(super) static COMMANDS: &[Spec] = &[
     read(ZUNION, "zunion", |view, args| answer(view, args, (ZUNION, Combination::Union)))
@@ -81,13 +81,20 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// Like `Sum`, but every score counts as 1.
+    Count,
 }
 
 impl Aggregate {
+    /// What a score contributes to the result.
+    fn weighted(self, score: f64, weight: f64) -> f64 {
+        if matches!(self, Self::Count) { weight } else { score * weight }
+    }
+
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
             // The sum of `inf` and `-inf` is NaN, which counts as 0.
-            Self::Sum => zero_if_nan(one + other),
+            Self::Sum | Self::Count => zero_if_nan(one + other),
             // Adding 0.0 turns -0.0 into 0.0. Otherwise, the sign of a zero result could differ.
             Self::Min => (one + 0.0).min(other + 0.0),
             Self::Max => (one + 0.0).max(other + 0.0),
@@ -108,6 +115,7 @@ struct Options {
 
 impl Options {
     fn parse(
+        context: &Context,
         mut rest: &Args<'_>,
         keys: usize,
         combination: Combination,
@@ -130,6 +138,9 @@ impl Options {
                     _ if is_word(word, "sum") => Aggregate::Sum,
                     _ if is_word(word, "min") => Aggregate::Min,
                     _ if is_word(word, "max") => Aggregate::Max,
+                    _ if is_word(word, "count") && context.allows_extension("aggregate count") => {
+                        Aggregate::Count
+                    }
                     _ => return syntax(),
                 };
                 rest = after;
@@ -178,11 +189,12 @@ fn combine(
     }
     let (keys, rest) = counted_keys(args).map_err(|_| ErrorText::Syntax)?;
     let find_all = || keys.iter().map(|key| find(view, key)).collect::<Result<Vec<_>, _>>();
+    let options = Options::parse(view.context, rest, keys.len(), combination, stores);
     if view.context.is_released() {
         // As in Redis, a wrong type is reported before invalid options.
         find_all()?;
     }
-    let options = Options::parse(rest, keys.len(), combination, stores)?;
+    let options = options?;
     let found = find_all()?;
     let sets: Vec<Option<&Collection>> = found.iter().map(Option::as_deref).collect();
     if combination == Combination::Intersection && view.context.is_released() {
@@ -208,7 +220,7 @@ fn combine(
             // levels.
             let is_found = view.context.has_level(LEVEL_OF_REAL_WORK);
             let own = if is_found { score_of(set, value) } else { score(set, member).unwrap_or(1.0) };
-            scores.push((member, zero_if_nan(own * weight)));
+            scores.push((member, zero_if_nan(options.aggregate.weighted(own, *weight))));
         }
     }
     // The sort is stable, so the scores of one member stay in the order of their sets.
@@ -251,7 +263,9 @@ fn intersect(members: Vec<&[u8]>, sets: &[Option<&Collection>], options: &Option
         sets.iter().zip(&options.weights).filter_map(|(set, weight)| Some(((*set)?, *weight))).collect();
     sets.sort_by_key(|(set, _)| set.len());
     let scored = members.into_iter().map(|member| {
-        let mut scores = sets.iter().map(|(set, weight)| score(set, member).unwrap_or(1.0) * weight);
+        let mut scores = sets
+            .iter()
+            .map(|(set, weight)| options.aggregate.weighted(score(set, member).unwrap_or(1.0), *weight));
         let first = zero_if_nan(scores.next().unwrap_or_default());
         (member.to_vec(), scores.fold(first, |sum, other| options.aggregate.of(sum, other)))
     });

@@ -100,18 +100,23 @@ fn incrbyfloat(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 /// An exact decimal number with 17 places after the point. Redis uses `long double`, whose results depend on
 /// the processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Decimal(i128);
+pub(super) struct Decimal(pub(super) i128);
 
 const PLACES: usize = 17;
 const ONE: i128 = 10i128.pow(PLACES as u32);
 /// The largest `Decimal`. Numbers from 10^21 on are represented as [`Large`].
 const MAX: i128 = ONE * 10i128.pow(21) - 1;
 /// The most bytes in the text of a number. A longer text is refused.
-const TEXT_BYTES_MAX: usize = 256;
+pub(super) const TEXT_BYTES_MAX: usize = 256;
 
 impl Decimal {
+    /// The number that is `units` times 10^-17. `None` if it is out of range.
+    pub(super) fn checked(units: i128) -> Option<Self> {
+        (-MAX..=MAX).contains(&units).then_some(Self(units))
+    }
+
     /// Reads `-12.5` or `3e-2`. Places after the seventeenth are cut off.
-    fn parse(text: &[u8]) -> Option<Self> {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= TEXT_BYTES_MAX)?;
         let (is_negative, text) = match text.strip_prefix('-') {
             Some(text) => (true, text),
