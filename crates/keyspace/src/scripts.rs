@@ -66,7 +66,7 @@ pub(crate) struct Script {
     pub(crate) name: Name,
     text: Bytes,
     /// The program for each edition of Lua (version of the interpreter's behaviour), compiled on first use.
-    compiled: [OnceLock<Result<Compiled, String>>; 3],
+    compiled: [OnceLock<Result<Compiled, String>>; 4],
 }
 
 /// A compiled script, with the flags from its first line.
@@ -118,6 +118,10 @@ impl Script {
         Self { name, text: Bytes::copy_from_slice(text), compiled: Default::default() }
     }
 
+    pub(crate) fn text(&self) -> &[u8] {
+        &self.text
+    }
+
     /// The program, or the error of the compiler.
     pub(crate) fn compiled(&self, edition: Edition) -> Result<&Compiled, &str> {
         let compiled = &self.compiled[edition as usize];
@@ -136,6 +140,7 @@ pub(crate) fn name_of(text: &[u8]) -> Name {
 /// The edition of Lua (the version of the interpreter's behaviour) for the format level of this command.
 pub(crate) fn edition_of(context: &Context) -> Edition {
     match context.level() {
+        _ if context.has_extensions() => Edition::Extended,
         LEVEL_OF_REAL_WORK.. => Edition::Exact,
         LEVEL_OF_DATA_BUDGETS.. => Edition::Second,
         _ => Edition::First,
@@ -154,7 +159,9 @@ fn words_of(line: &[u8], edition: Edition) -> Option<Vec<String>> {
     let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
     match edition {
         Edition::First => Some(text(line).split_ascii_whitespace().map(str::to_owned).collect()),
-        Edition::Second | Edition::Exact => Some(split_words(line)?.iter().map(|word| text(word)).collect()),
+        Edition::Second | Edition::Exact | Edition::Extended => {
+            Some(split_words(line)?.iter().map(|word| text(word)).collect())
+        }
     }
 }
 
@@ -211,10 +218,10 @@ impl Scripts {
         self.by_name.get(name).map(|known| &known.script)
     }
 
-    /// Whether this script is known and changes nothing. Such a script runs as a read, which always uses
-    /// `Edition::Exact`.
+    /// Whether this script is known and changes nothing. Such a script runs as a read, which usually has
+    /// the newest edition.
     pub(crate) fn has_no_writes(&self, name: &Name) -> bool {
-        let compiled = self.get(name).and_then(|script| script.compiled(Edition::Exact).ok());
+        let compiled = self.get(name).and_then(|script| script.compiled(Edition::Extended).ok());
         compiled.and_then(|compiled| compiled.flags).is_some_and(|flags| flags.no_writes)
     }
 

@@ -15,19 +15,21 @@ pub enum Edition {
     /// The results are those of Redis 7.0.15.
     #[default]
     Exact,
+    /// Like [`Edition::Exact`], and `server` is another name for `redis`, as in Valkey.
+    Extended,
 }
 
 /// The most values that a library function of Redis can have on its stack.
 const STACK_MAX: usize = 8_000;
 
 impl Edition {
-    /// Whether the corrections of [`Edition::Second`] apply. Also true for [`Edition::Exact`].
+    /// Whether the corrections of [`Edition::Second`] apply. Also true for all later editions.
     pub(crate) fn is_exact(self) -> bool {
         self >= Self::Second
     }
 
     /// The most values that a library function can return if it has `arguments` arguments.
     pub(crate) fn results_max(self, arguments: usize) -> usize {
-        if self == Self::Exact { STACK_MAX - arguments.min(STACK_MAX) } else { 7_989 }
+        if self >= Self::Exact { STACK_MAX - arguments.min(STACK_MAX) } else { 7_989 }
     }
 }

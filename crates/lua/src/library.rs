@@ -17,6 +17,7 @@ mod redis;
 mod strings;
 mod tables;
 
+use crate::edition::Edition;
 use crate::machine::{Arguments, Host, Machine, Result};
 use crate::value::{Text, Value, to_integer};
 pub use functions::FLAGS;
@@ -28,6 +29,8 @@ pub(crate) type Function = fn(&mut Machine, &mut dyn Host, Arguments) -> Result<
 /// A call is charged one unit of the script's data budget for this many arguments. Arguments are charged
 /// because many functions look at all of them.
 const ARGUMENTS_PER_COST_UNIT: usize = 8;
+/// The cost units for finding a global variable by its other name.
+const ALIAS_COST: u64 = 2;
 /// The message of `expect` during setup, when no script runs and so no budget applies.
 const FREE: &str = "no script runs";
 type Row = (&'static str, &'static str, Function);
@@ -275,6 +278,18 @@ impl Machine {
         for (table, (name, value)) in [(table, text), (table, number), (loading, number)] {
             self.tables[table as usize].set(name, value, &self.strings).expect(FREE);
         }
+    }
+
+    /// The value of `redis`, if `name` is its other name `server`. That name is not in the table of globals,
+    /// because all editions share the table, and scripts can see its order.
+    pub(crate) fn aliased_global(&self, name: Value) -> Result<Option<Value>> {
+        let is_alias = matches!(name, Value::Text(name) if self.strings.unpaid(name) == b"server");
+        if !is_alias || self.edition < Edition::Extended {
+            return Ok(None);
+        }
+        self.strings.data_budget.burn(ALIAS_COST)?;
+        let (globals, (redis, ..)) = (&self.tables[self.libraries.globals as usize], self.libraries.redis);
+        Ok(Some(globals.get(Value::Text(redis), &self.strings)?))
     }
 
     /// Runs a library function.

@@ -25,7 +25,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     Spec::read(82, "bitcount", -2, Keys::FIRST, bitcount)
         .group("bitmap")
         .since("2.6.0")
-        .about("key [start end [BYTE | BIT]]", "Counts the bits that are 1."),
+        .about("key [start [end [BYTE | BIT]]]", "Counts the bits that are 1."),
     Spec::read(83, "bitpos", -3, Keys::FIRST, bitpos)
         .group("bitmap")
         .since("2.8.7")
@@ -119,6 +119,7 @@ fn bitcount(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let Some(value) = view.string(args[0])? else { return Ok(Reply::Integer(0)) };
     let (start, last, unit) = match args {
         [_] => (0, -1, &[][..]),
+        [_, start] if view.context.allows_extension("bitcount key start") => (integer(start)?, -1, &[][..]),
         [_, start, last, unit @ ..] if unit.len() < 2 => (integer(start)?, integer(last)?, unit),
         _ => return syntax(),
     };

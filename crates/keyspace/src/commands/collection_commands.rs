@@ -76,6 +76,11 @@ pub(super) fn scan(
 ) -> CommandResult {
     let mut is_short = false;
     let ScanOptions { cursor, pattern, count } = ScanOptions::parse(args[1], &args[2..], |rest| {
+        if kind == Kind::SortedSet {
+            let is_known = view.context.is_extension(rest[0], "noscores");
+            is_short |= is_known;
+            return is_known.into();
+        }
         let has_level = view.context.is_released();
         is_short |= kind == Kind::Hash && has_level && is_word(rest[0], "novalues");
         is_short.into()
@@ -115,7 +120,7 @@ pub(super) fn scan(
             }
             item(&mut items, name, value);
             if is_short {
-                // `NOVALUES` drops the value.
+                // `NOVALUES` drops the value, and `NOSCORES` the score.
                 items.pop();
             }
         }

@@ -6,7 +6,7 @@ use super::collection_commands::copy;
 use super::expiry::Unit;
 use super::field_expiry::fields_after;
 use super::sets::remove;
-use super::{integer, is_word};
+use super::{integer, is_word, syntax};
 use crate::collection::{Collection, DEADLINE_MS_MAX, Kind};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
@@ -30,7 +30,7 @@ const fn write(number: u16, name: &'static str, arity: i32, run: Write) -> Spec 
 
 pub(super) static COMMANDS: &[Spec] = &[
     write(HSETEX, "hsetex", -6, hsetex).grows().event("hset").access(WRITES).about(
-        "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] \
+        "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] \
          FIELDS numfields field value [field value ...]",
         "Sets fields and when they expire.",
     ),
@@ -62,6 +62,8 @@ struct Options<'a> {
     lifetime: FieldTtl,
     /// `Some(true)` if all fields must exist (`FXX`), and `Some(false)` if no field may exist (`FNX`).
     must_exist: Option<bool>,
+    /// `Some(true)` if the key must exist (`XX`), and `Some(false)` if it must not (`NX`).
+    key_must_exist: Option<bool>,
 }
 
 impl<'a> Options<'a> {
@@ -70,7 +72,8 @@ impl<'a> Options<'a> {
             HSETEX => ("keepttl", 2, ErrorText::SeveralTtlsToSet),
             _ => ("persist", 1, ErrorText::SeveralTtls),
         };
-        let mut options = Self { fields: &[], lifetime: FieldTtl::Default, must_exist: None };
+        let mut options =
+            Self { fields: &[], lifetime: FieldTtl::Default, must_exist: None, key_must_exist: None };
         while let [option, after @ ..] = rest {
             rest = after;
             if is_word(option, "fields") {
@@ -99,6 +102,12 @@ impl<'a> Options<'a> {
                 if options.must_exist.replace(is_word(option, "fxx")).is_some() {
                     return Err(ErrorText::FxxAndFnx.into());
                 }
+            } else if command == HSETEX && ["nx", "xx"].iter().any(|it| edit.context.is_extension(option, it))
+            {
+                let must_exist = is_word(option, "xx");
+                if options.key_must_exist.replace(must_exist) == Some(!must_exist) {
+                    return syntax();
+                }
             } else {
                 return Err(ErrorText::UnknownArgument.into());
             }
@@ -117,9 +126,15 @@ fn deadline(edit: &Edit<'_>, command: u16, unit: Unit, time: &[u8]) -> Result<u6
 }
 
 fn hsetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let Options { fields: pairs, lifetime, must_exist } = Options::parse(edit, HSETEX, &args[1..])?;
+    let Options { fields: pairs, lifetime, must_exist, key_must_exist } =
+        Options::parse(edit, HSETEX, &args[1..])?;
     edit.admit(args[0], Kind::Hash, pairs)?;
     edit.context.charge(pairs.len() as u64 * ITEM_WORK)?;
+    if let Some(must_exist) = key_must_exist
+        && edit.view().hash(args[0])?.is_some() != must_exist
+    {
+        return Ok(Reply::Integer(0));
+    }
     if let Some(must_exist) = must_exist {
         let hash = edit.view().hash(args[0])?;
         let exists = |field: &[u8]| hash.as_ref().is_some_and(|hash| hash.contains(field));

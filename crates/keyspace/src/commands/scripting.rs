@@ -3,9 +3,11 @@
 
 use std::sync::Arc;
 
+use super::collection_commands::copy;
 use super::{EVAL_RO, EVALSHA_RO, integer, is_word};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
+use crate::extensions::LEVEL_OF_EXTENSIONS;
 use crate::flags::Flags;
 use crate::reply::Reply;
 use crate::scripts::inside::Data;
@@ -84,6 +86,11 @@ pub(super) static COMMANDS: &[Spec] = &[
     Spec::read(235, "script|exists", -3, Keys::NONE, exists)
         .scripting("2.6.0")
         .about("sha1 [sha1 ...]", "Returns which scripts the servers know."),
+    Spec::read(305, "script|show", 3, Keys::NONE, show)
+        .scripting("valkey 8.0.0")
+        .level(LEVEL_OF_EXTENSIONS)
+        .with(Flags::STALE)
+        .about("sha1", "Returns the text of a script."),
     Spec::write(236, "script|flush", -2, Keys::NONE, flush)
         .scripting("2.6.0")
         .with(Flags::NOT_PAUSED)
@@ -123,6 +130,10 @@ fn exists(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let scripts = view.state()?.scripts();
     let is_known = |name: &&[u8]| parse_name(name).is_some_and(|name| scripts.get(&name).is_some());
     Ok(Reply::Array(args.iter().map(|name| Reply::Integer(is_known(name).into())).collect()))
+}
+
+fn show(view: &View<'_>, args: &Args<'_>) -> CommandResult {
+    copy(view.context, view.known_script(args[0])?.text())
 }
 
 fn flush(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {

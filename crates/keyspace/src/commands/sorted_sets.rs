@@ -155,7 +155,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     })
     .since("2.8.0")
     .about(
-        "key cursor [MATCH pattern] [COUNT count]",
+        "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
         "Returns a part of the members, and a cursor for the next one.",
     ),
 ];

@@ -129,6 +129,7 @@ impl Library {
             0 => Edition::First,
             1 => Edition::Second,
             2 => Edition::Exact,
+            3 => Edition::Extended,
             _ => return None,
         };
         let take = |bytes: &mut &[u8], length: u32| {

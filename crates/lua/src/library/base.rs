@@ -51,6 +51,9 @@ const COMPILE_COST: u64 = 2;
 
 /// Raises the error for reading a global variable that does not exist.
 pub(super) fn missing_global(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Result<usize> {
+    if let Some(value) = machine.aliased_global(machine.argument(arguments, 2))? {
+        return machine.give(arguments, &[value]);
+    }
     let name = machine.describe(machine.argument(arguments, 2))?;
     let name = String::from_utf8_lossy(&name).into_owned();
     let place = if machine.is_direct() { String::new() } else { machine.place(0)? };

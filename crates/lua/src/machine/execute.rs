@@ -119,9 +119,7 @@ impl Machine {
                     let name = self.constants[constants + name as usize];
                     let globals = &self.tables[self.libraries.globals as usize];
                     let value = globals.get(name, &self.strings)?;
-                    if value.is_nil() {
-                        return self.missing_global(name);
-                    }
+                    let value = if value.is_nil() { self.missing_global(name)? } else { value };
                     register!(to) = value;
                 }
                 Op::SetGlobal => return self.raise("Attempt to modify a readonly table"),
@@ -297,7 +295,10 @@ impl Machine {
     }
 
     #[cold]
-    fn missing_global<T>(&mut self, name: Value) -> Result<T> {
+    fn missing_global(&mut self, name: Value) -> Result<Value> {
+        if let Some(value) = self.aliased_global(name)? {
+            return Ok(value);
+        }
         let Value::Text(name) = name else { unreachable!("names are strings") };
         let name = String::from_utf8_lossy(self.strings.get(name)?).into_owned();
         self.raise(&format!("Script attempted to access nonexistent global variable '{name}'"))

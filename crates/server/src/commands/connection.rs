@@ -328,6 +328,12 @@ pub(super) fn client_reply(call: &mut Call<'_>) -> Result<Outcome, CommandError>
     mode.map(|(_, replies)| Outcome::Ask(ClientRequest::Replies(replies))).ok_or(CommandError::Syntax)
 }
 
+/// `CLIENT CAPA`: a client of Valkey announces that it can follow a redirection to the primary. Every server
+/// accepts writes, so none redirects. As in Valkey, unknown capabilities are ignored.
+pub(super) fn client_capa(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    call.ok()
+}
+
 /// `CLIENT NO-TOUCH`: both modes have the same effect, because a read never changes a key.
 pub(super) fn client_no_touch(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let mode = call.argument(2);

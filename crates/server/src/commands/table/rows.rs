@@ -156,6 +156,9 @@ pub(super) static ROWS: &[Row] = &[
         .in_any_group(),
     row("connection", SLOW.and(NOT_IN_MULTI), "client|caching", 3, "6.0.0", tracking::client_caching)
         .about("YES | NO", "Says whether the client caches the keys that its next command reads."),
+    row("connection", SLOW, "client|capa", -3, "valkey 8.0.0", connection::client_capa)
+        .about("capability [capability ...]", "Has no effect: no server redirects its clients.")
+        .in_any_group(),
     row("connection", SLOW, "client|getname", 2, "2.6.9", connection::client_getname)
         .about("", "Returns the name of the connection.")
         .in_any_group(),
