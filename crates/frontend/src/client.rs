@@ -83,6 +83,11 @@ impl Client {
         self.multi.is_some()
     }
 
+    /// The database in which the next command runs: `SELECT` also works inside a transaction.
+    pub fn next_database(&self) -> u8 {
+        self.multi.as_ref().map_or(self.database, |multi| multi.database)
+    }
+
     /// The number of commands since `MULTI` (`None` outside a transaction), and the number of watched keys.
     pub fn transaction(&self) -> (Option<usize>, usize) {
         (self.multi.as_ref().map(|multi| multi.commands.len()), self.watched.len())

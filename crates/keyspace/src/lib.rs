@@ -36,6 +36,7 @@
 //! | `long_strings` | The limits of values and strings, and the costs of strings that are too long to copy |
 //! | `sizes` | The formulas of accounted memory |
 //! | `database`, `key_table`, `page` | A database, its hash tables, and their buckets |
+//! | `database_set` | Which databases a command uses |
 //! | `record`, `slot`, `value` | A key that is read, a key that is changed, and a value outside of a page |
 //! | `deadlines` | The keys with a TTL, in the order in which they expire |
 //! | `collection`, `tree` | Hashes, sets, sorted sets, lists and streams, and the B+ tree that holds them |
@@ -62,6 +63,7 @@ pub mod commands;
 mod costs;
 mod data_budget;
 mod database;
+mod database_set;
 mod deadlines;
 mod discarded;
 pub mod dump;
@@ -100,6 +102,7 @@ mod wanted_entries;
 pub use categories::Categories;
 pub use collection::{Collection, Kind};
 pub use command::{Call, Command, Malformed, Transaction, WatchedKey};
+pub use database_set::DatabaseSet;
 pub use error::{CommandError, ErrorText};
 pub use extensions::LEVEL_OF_EXTENSIONS;
 pub use flags::Flags;

@@ -6,6 +6,7 @@ use quorate_resp::parse_integer;
 use crate::categories::Categories;
 use crate::collection::Kind;
 use crate::commands::{is_word, read_options, timeout_ms};
+use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::CommandError;
 use crate::extensions::LEVEL_OF_EXTENSIONS;
@@ -162,6 +163,8 @@ pub struct Spec {
     old_access: Option<AccessOf>,
     /// Further keys that the command accesses.
     pub other_keys: OtherKeys,
+    /// The databases that the arguments name.
+    pub(crate) named_databases: fn(&Args<'_>) -> DatabaseSet,
     /// The read-only form of the command, see [`Keyspace::as_read`].
     pub(crate) read_form: Option<ReadForm>,
     /// With more arguments than this, the command needs the format level [`LEVEL_OF_RELEASE`].
@@ -218,6 +221,7 @@ impl Spec {
             access: |_| [Access::BOTH; 2],
             old_access: None,
             other_keys: |_| Vec::new(),
+            named_databases: |_| DatabaseSet::NONE,
             read_form: None,
             first_arguments_max: usize::MAX,
             names: count_names(name),
@@ -288,6 +292,11 @@ impl Spec {
 
     pub(crate) const fn other_keys(self, other_keys: OtherKeys) -> Self {
         Self { other_keys, ..self }
+    }
+
+    /// Sets which databases the arguments name, as those of `SELECT` and `MOVE` do.
+    pub const fn names_databases(self, named_databases: fn(&Args<'_>) -> DatabaseSet) -> Self {
+        Self { named_databases, ..self }
     }
 
     /// Names the read-only form of the command, which runs without the log if `changes_nothing` holds.

@@ -69,7 +69,7 @@ pub(crate) const EXPIRED_WORK: u64 = 2;
 pub trait Permissions: std::fmt::Debug + Send + Sync {
     /// Returns the missing permission as the end of a sentence that begins with "The user"; `None` if the
     /// command is allowed. `level` is the format level, see [`Spec::needs_at`].
-    fn missing(&self, spec: &Spec, arguments: &Args<'_>, level: u16) -> Option<&'static str>;
+    fn missing(&self, spec: &Spec, arguments: &Args<'_>, database: u8, level: u16) -> Option<&'static str>;
 
     /// The cost of calling [`Permissions::missing`], in nanoseconds. It must be a formula over the replicated
     /// state and these arguments.
@@ -258,12 +258,13 @@ impl Context {
         &self,
         spec: &Spec,
         arguments: &Args<'_>,
+        database: u8,
     ) -> Result<Option<&'static str>, CommandError> {
         let Some(permissions) = &self.permissions else { return Ok(None) };
         if self.has_level(LEVEL_OF_REAL_WORK) {
             self.charge_ns(permissions.cost_ns(spec, arguments))?;
         }
-        Ok(permissions.missing(spec, arguments, self.level))
+        Ok(permissions.missing(spec, arguments, database, self.level))
     }
 
     /// The work that the command may still estimate.

@@ -3,6 +3,7 @@
 use super::{integer, is_word, syntax};
 use crate::DATABASES;
 use crate::categories::Categories;
+use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
@@ -30,6 +31,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .group("server")
         .since("4.0.0")
         .with(Flags::AUDITED)
+        .names_databases(DatabaseSet::named)
         .also(FLUSH)
         .about("index1 index2", "Exchanges two databases."),
 ];

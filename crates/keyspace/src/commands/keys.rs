@@ -5,6 +5,7 @@ use super::{integer, is_word, syntax};
 use crate::DATABASES;
 use crate::categories::Categories;
 use crate::collection::Kind;
+use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
@@ -58,10 +59,13 @@ pub(super) static COMMANDS: &[Spec] = &[
         .grows()
         .since("6.2.0")
         .access(|_| [Access::READ, Access::WRITE])
+        // Besides the number after `DB`, no option can be a number.
+        .names_databases(|args| DatabaseSet::named(args.get(2..).unwrap_or_default()))
         .about("source destination [DB destination-db] [REPLACE]", "Copies a value to another key."),
     Spec::write(58, "move", 3, Keys::FIRST, move_to)
         .grows()
         .fast()
+        .names_databases(|args| DatabaseSet::named(args.get(1..).unwrap_or_default()))
         .about("key db", "Moves a key to another database."),
     Spec::read(59, "keys", 2, Keys::NONE, keys)
         .with(Flags::WHOLE_DATABASE)

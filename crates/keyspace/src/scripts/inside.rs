@@ -10,6 +10,7 @@ use super::trace;
 use crate::DATABASES;
 use crate::commands::{self, is_word};
 use crate::costs::{charge_for, paid};
+use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
@@ -109,6 +110,7 @@ const SELECT: Spec = Spec::read(0, "select", 2, Keys::NONE, |_, args| match data
     None if parse_integer(args[0]).is_none() => Err(ErrorText::NotAnInteger.into()),
     None => Err(ErrorText::DatabaseOutOfRange.into()),
 })
+.names_databases(DatabaseSet::named)
 .group("connection");
 
 /// Whether this word, in lower case, begins a command that the server answers itself.
@@ -197,7 +199,7 @@ impl Inside<'_, '_> {
         if self.is_read_only && spec.is_write() {
             return error("ERR Write commands are not allowed from read-only scripts.");
         }
-        if let Some(missing) = self.context.missing_permission(spec, arguments)? {
+        if let Some(missing) = self.context.missing_permission(spec, arguments, self.database)? {
             return error(&format!("ERR The user executing the script {missing}"));
         }
         // A client has to send each argument, but a script can repeat a long argument for free, so the bytes
@@ -282,7 +284,7 @@ impl Host for Inside<'_, '_> {
         // With too few arguments, the keys of the command are unknown.
         let may_run = || {
             self.context.takes(spec, arguments.len())
-                && self.context.missing_permission(spec, arguments) == Ok(None)
+                && self.context.missing_permission(spec, arguments, self.database) == Ok(None)
         };
         Some(!self.context.is_restricted() || may_run())
     }

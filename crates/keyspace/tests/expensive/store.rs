@@ -102,7 +102,7 @@ impl KeysLike {
 }
 
 impl Permissions for KeysLike {
-    fn missing(&self, spec: &Spec, arguments: &Args<'_>, _: u16) -> Option<&'static str> {
+    fn missing(&self, spec: &Spec, arguments: &Args<'_>, _: u8, _: u16) -> Option<&'static str> {
         let mut may_use = self.0.matcher();
         (!spec.keys_in(arguments).all(|key| may_use(key, 0))).then_some("may not use this key")
     }

@@ -38,8 +38,8 @@ impl SourceUsers {
             let Some((name, rules)) = line.strip_prefix("user ").and_then(|rest| rest.split_once(' ')) else {
                 bail!("no answer to ACL LIST: {line}");
             };
-            // Valkey 9.1 lists `alldbs` for a user who may use every database. In a cluster, every user may
-            // do so.
+            // Valkey 9.1 lists `alldbs` for a user who may use every database. That is the default, and a
+            // cluster that has not finished its upgrade would refuse the rule.
             let rules = rules.split(' ').filter(|rule| *rule != "alldbs").collect::<Vec<_>>().join(" ");
             match reason_to_stay(name, &rules, own_user()) {
                 Some(why) => drop(users.staying.insert(name.to_owned(), why)),

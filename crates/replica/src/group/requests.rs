@@ -64,6 +64,9 @@ impl Group {
             {
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new: false }))
             }
+            LoggedWrite::ChangeUsers(change) if self.machine.lacks_rules_of(change) => {
+                Err(self.machine.needs_upgrade("db="))
+            }
             LoggedWrite::ExtendSession { .. }
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive

@@ -1,8 +1,9 @@
-//! The reply for a command or option that the format level does not have yet, see [`LEVEL_OF_EXTENSIONS`].
+//! The reply for a command, option or ACL rule that the format level does not have yet, see [`LEVEL_OF_EXTENSIONS`].
 
 use quorate_keyspace::{Command, Context, LEVEL_OF_EXTENSIONS};
 
 use super::Machine;
+use super::users::{UserChange, has_database_rule};
 use crate::command::{Reply, ReplyError};
 
 impl Machine {
@@ -18,6 +19,12 @@ impl Machine {
         let of_command = specs.find(|spec| spec.level >= LEVEL_OF_EXTENSIONS).map(|spec| spec.name);
         let name = of_command.or(context.refused_extension().filter(|_| !command.runs_script()))?;
         Some(self.needs_upgrade(name))
+    }
+
+    /// Whether the change has a rule that servers of an older version would refuse.
+    pub(crate) fn lacks_rules_of(&self, change: &UserChange) -> bool {
+        self.level < LEVEL_OF_EXTENSIONS
+            && matches!(change, UserChange::Set { rules, .. } if has_database_rule(rules))
     }
 
     pub(crate) fn needs_upgrade(&self, name: &'static str) -> Reply {

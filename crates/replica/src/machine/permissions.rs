@@ -44,6 +44,7 @@ impl Machine {
             UserChange::Set { rules, .. } if level_of_categories(rules) > self.level => {
                 Reply::Error(ReplyError::WrongRule(RuleError::UnknownCommand))
             }
+            _ if self.lacks_rules_of(change) => Reply::Error(ReplyError::WrongRule(RuleError::Syntax)),
             UserChange::Set { name, rules, is_first } => {
                 let users = Arc::make_mut(&mut self.users);
                 let changed = users.set(name, rules);

@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::spec::Args;
-use quorate_keyspace::{Access, Call, Categories, Command, Permissions, Spec, mix};
+use quorate_keyspace::{Access, Call, Categories, Command, DatabaseSet, Permissions, Spec, mix};
 use siphasher::sip::SipHasher13;
 
-pub(crate) use rules::level_of_categories;
 pub use rules::{RuleError, inside, joined};
+pub(crate) use rules::{has_database_rule, level_of_categories};
 pub(crate) use snapshot::USERS_BYTES_MAX;
 
 use crate::cluster::versions::LEVEL_MAX;
@@ -97,6 +97,8 @@ pub struct Action<'a> {
     pub channels: &'a [&'a [u8]],
     /// The channels are patterns. The user needs a permission for exactly this pattern.
     pub has_patterns: bool,
+    /// The databases that the command uses.
+    pub databases: DatabaseSet,
 }
 
 /// The writes that are not commands on keys. The server's command table lists them with the same categories.
@@ -114,7 +116,14 @@ impl Action<'static> {
     pub const MOVE: Self = Self::of("import|move", ADMIN);
 
     const fn of(name: &'static str, categories: Categories) -> Self {
-        Self { name, categories, first_argument: None, channels: &[], has_patterns: false }
+        Self {
+            name,
+            categories,
+            first_argument: None,
+            channels: &[],
+            has_patterns: false,
+            databases: DatabaseSet::NONE,
+        }
     }
 }
 
@@ -144,6 +153,8 @@ pub enum UserChange {
 pub enum Lacks {
     /// The permission for the command.
     Command,
+    /// The permission for the database with this number.
+    Database(u8),
     /// The permission for the key with this number among the keys of the command.
     Key(usize),
     /// The permission for the channel with this number.
@@ -410,35 +421,44 @@ impl User {
         if self.may_do_everything() {
             return Ok(());
         }
-        self.check_command(call.spec, &call.arguments(), level)
+        self.check_command(call.spec, &call.arguments(), call.database, level)
     }
 
-    fn check_command(&self, spec: &Spec, arguments: &Args<'_>, level: u16) -> Result<(), Lacks> {
-        self.check(&action_of(spec, arguments), &spec.needs_at(arguments, level))
+    fn check_command(
+        &self,
+        spec: &Spec,
+        arguments: &Args<'_>,
+        database: u8,
+        level: u16,
+    ) -> Result<(), Lacks> {
+        self.check(&action_of(spec, arguments, database), &spec.needs_at(arguments, level))
     }
 }
 
-fn action_of<'a>(spec: &'a Spec, arguments: &'a Args<'a>) -> Action<'a> {
+fn action_of<'a>(spec: &'a Spec, arguments: &'a Args<'a>, database: u8) -> Action<'a> {
     Action {
         name: spec.name,
         categories: spec.categories(),
         first_argument: arguments.first().copied(),
         channels: if spec.sends.is_some() { &arguments[..1] } else { &[] },
         has_patterns: false,
+        databases: spec.databases(database, arguments),
     }
 }
 
 impl Permissions for User {
-    fn missing(&self, spec: &Spec, arguments: &Args<'_>, level: u16) -> Option<&'static str> {
-        Some(match self.check_command(spec, arguments, level).err()? {
+    fn missing(&self, spec: &Spec, arguments: &Args<'_>, database: u8, level: u16) -> Option<&'static str> {
+        Some(match self.check_command(spec, arguments, database, level).err()? {
             Lacks::Command => "can't run this command or subcommand",
+            Lacks::Database(_) => "can't access the database",
             Lacks::Key(_) => "can't access at least one of the keys mentioned in the command arguments",
             Lacks::Channel(_) => "can't publish to the channel mentioned in the command",
         })
     }
 
     fn cost_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64 {
-        let (action, keys) = (action_of(spec, arguments), spec.needs(arguments));
+        // The cost is the same in every database.
+        let (action, keys) = (action_of(spec, arguments, 0), spec.needs(arguments));
         std::iter::once(&self.root).chain(&self.selectors).map(|it| it.cost_ns(&action, &keys)).sum()
     }
 }

@@ -20,7 +20,7 @@ use quorate_replica::{ConnectionId, Request};
 use quorate_resp::Encoder;
 use tokio::time::sleep;
 
-use super::identity::{Denied, check, check_admin};
+use super::identity::{Denied, check_admin, check_in, database_of};
 use super::table;
 use super::{Call, CommandError, Outcome, Wait, integer, is_word, unsupported};
 use crate::server::Server;
@@ -378,27 +378,28 @@ pub(super) fn getuser(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 fn describe(user: &User, reply: &mut Encoder<'_>) {
     let flags: Vec<&str> = user.flags().collect();
     let mut permissions = user.permissions();
-    reply.map(6);
+    let own = permissions.next().unwrap_or_default();
+    reply.map(3 + own.len());
     reply.bulk(b"flags");
     reply.array(flags.len());
     flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
     reply.bulk(b"passwords");
     reply.array(user.passwords().len());
     user.passwords().iter().for_each(|hash| reply.bulk(hash.as_bytes()));
-    describe_selector(permissions.next().unwrap_or_default(), reply);
+    describe_selector(own, reply);
     let selectors: Vec<_> = permissions.collect();
     reply.bulk(b"selectors");
     reply.array(selectors.len());
     for selector in selectors {
-        reply.map(3);
+        reply.map(selector.len());
         describe_selector(selector, reply);
     }
 }
 
-fn describe_selector(rules: [Vec<Vec<u8>>; 3], reply: &mut Encoder<'_>) {
-    for (field, rules) in ["commands", "keys", "channels"].iter().zip(rules) {
+fn describe_selector(fields: Vec<(&str, Vec<u8>)>, reply: &mut Encoder<'_>) {
+    for (field, rules) in fields {
         reply.bulk(field.as_bytes());
-        reply.bulk(&rules.join(&b' '));
+        reply.bulk(&rules);
     }
 }
 
@@ -415,11 +416,12 @@ pub(super) fn dryrun(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let user = users
         .get(name)
         .ok_or_else(|| CommandError::err(format!("User '{}' not found", name.escape_ascii())))?;
-    let text = match check(user, spec, arguments) {
+    let text = match check_in(user, spec, arguments, || database_of(call.server, call.client.id)) {
         Ok(()) => return call.ok(),
         Err(Denied::Command) => {
             format!("This user has no permissions to run the '{}' command", spec.name)
         }
+        Err(Denied::Database(number)) => format!("This user has no permissions to access database {number}"),
         Err(Denied::Key(key)) => {
             let key = String::from_utf8_lossy(&key);
             format!("This user has no permissions to access the '{key}' key")
@@ -501,6 +503,7 @@ pub(super) fn log(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         let reason = match denial.reason {
             Reason::Login => "auth",
             Reason::Command => "command",
+            Reason::Database => "database",
             Reason::Key => "key",
             Reason::Channel => "channel",
         };

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_frontend::{Kind, Mode};
-use quorate_keyspace::{Categories, Flags, Spec};
+use quorate_keyspace::spec::Function;
+use quorate_keyspace::{Categories, DATABASES, DatabaseSet, Flags, Spec};
 use quorate_replica::machine::users::{Action, Lacks, User};
 use quorate_replica::replica::{ConnectionId, Replica};
 use tracing::info;
@@ -43,7 +44,7 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
     if spec.has(Flags::NO_LOGIN) {
         return Ok(());
     }
-    let users = call.server.users.current();
+    let (users, id) = (call.server.users.current(), call.client.id);
     let identity = &mut call.client.identity;
     let has_logged_in = identity.has_logged_in;
     let (is_owner, has_password) = (identity.is_owner(), identity.has_password());
@@ -81,7 +82,7 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
             None => not_yet(call.server, USERS_UNKNOWN),
         });
     }
-    let denied = check(user, spec, call.arguments);
+    let denied = check_in(user, spec, call.arguments, || database_of(call.server, id));
     drop(users);
     if denied.is_err() {
         call.check_users()?;
@@ -94,11 +95,13 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
             return Ok(());
         }
         Err(Denied::Command) => (Reason::Command, spec.name.as_bytes().to_vec()),
+        Err(Denied::Database(number)) => (Reason::Database, number.to_string().into_bytes()),
         Err(Denied::Key(key)) => (Reason::Key, key),
         Err(Denied::Channel(channel)) => (Reason::Channel, channel),
     };
     call.note_denial(reason, object, call.client.identity.name());
     Err(CommandError::Text(match reason {
+        Reason::Database => "NOPERM No permissions to access database".to_owned(),
         Reason::Key => "NOPERM No permissions to access a key".to_owned(),
         Reason::Channel => "NOPERM No permissions to access a channel".to_owned(),
         Reason::Command | Reason::Login => {
@@ -138,6 +141,7 @@ pub(crate) fn check_subscribers(server: &Server, only: Option<ConnectionId>) {
                 first_argument: channels.first().copied(),
                 channels: &channels,
                 has_patterns: kind == Kind::Pattern,
+                databases: DatabaseSet::NONE,
             };
             channels.is_empty() || user.check(&action, &[]).is_ok()
         };
@@ -152,7 +156,7 @@ pub(crate) fn check_subscribers(server: &Server, only: Option<ConnectionId>) {
     }
     let monitors = clients.monitors().iter().map(|id| (*id, "monitor"));
     let trackers = clients.tracking().clients().map(|(id, tracker)| {
-        // With `BCAST`, the client learns the names of all keys, as with `SCAN`.
+        // With `BCAST`, the client learns the names of all keys, as with `SCAN` in every database.
         (id, if tracker.mode == Mode::Prefixes { "scan" } else { "client|tracking" })
     });
     for (id, name) in monitors.chain(trackers) {
@@ -196,14 +200,34 @@ const USERS_UNKNOWN: &str = "TRYAGAIN this server does not know the current perm
 /// Why a user may not run a command.
 pub(super) enum Denied {
     Command,
+    /// The user may not access the database with this number.
+    Database(u8),
     /// The user may not access this key.
     Key(Vec<u8>),
     /// The user may not access this channel.
     Channel(Vec<u8>),
 }
 
-/// Whether a user may run this command.
+/// The database in which the next command of this client runs.
+pub(super) fn database_of(server: &Server, client: ConnectionId) -> u8 {
+    server.clients.states().get(client).map_or(0, quorate_frontend::Client::next_database)
+}
+
+/// Whether a user may run this command in every database.
 pub(super) fn check(user: &User, spec: &Spec, arguments: &[Bytes]) -> Result<(), Denied> {
+    // The selected database matters only for a command that uses it, and the server's own commands do not.
+    let count = if matches!(spec.run, Function::Server) { 1 } else { DATABASES as u8 };
+    (0..count).try_for_each(|database| check_in(user, spec, arguments, || database))
+}
+
+/// Whether a user may run this command in one database. Most users may do everything, so `database` is called
+/// only if it matters.
+pub(super) fn check_in(
+    user: &User,
+    spec: &Spec,
+    arguments: &[Bytes],
+    database: impl FnOnce() -> u8,
+) -> Result<(), Denied> {
     if user.may_do_everything() || spec.has(Flags::NO_LOGIN) {
         return Ok(());
     }
@@ -218,9 +242,11 @@ pub(super) fn check(user: &User, spec: &Spec, arguments: &[Bytes]) -> Result<(),
     };
     let has_patterns = spec.has(Flags::HAS_PATTERNS);
     let first_argument = rest.first().copied();
-    let action = Action { name, categories, first_argument, channels, has_patterns };
+    let databases = spec.databases(database(), &rest);
+    let action = Action { name, categories, first_argument, channels, has_patterns, databases };
     user.check(&action, &keys).map_err(|lacks| match lacks {
         Lacks::Command => Denied::Command,
+        Lacks::Database(number) => Denied::Database(number),
         Lacks::Key(at) => Denied::Key(keys[at].0.to_vec()),
         Lacks::Channel(at) => Denied::Channel(channels[at].to_vec()),
     })

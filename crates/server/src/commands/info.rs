@@ -221,11 +221,12 @@ fn stats(server: &Server, status: &Status, text: &mut String) {
         server.clients.states().channels().all(quorate_frontend::Kind::Pattern).len(),
     );
     line(text, "tracking_total_keys", server.clients.states().tracking().count().1);
-    let [logins, commands, keys, channels] = server.users.denials.counts();
+    let [logins, commands, keys, channels, databases] = server.users.denials.counts();
     line(text, "acl_access_denied_auth", logins);
     line(text, "acl_access_denied_cmd", commands);
     line(text, "acl_access_denied_key", keys);
     line(text, "acl_access_denied_channel", channels);
+    line(text, "acl_access_denied_db", databases);
     line(text, "expired_keys", status.removed_keys.0);
     line(text, "evicted_keys", status.removed_keys.1);
     line(text, "quorate_peer_connections_refused", counters.peers_refused.get());

@@ -15,7 +15,7 @@ pub(super) fn client_tracking(call: &mut Call<'_>) -> Result<Outcome, CommandErr
 }
 
 /// With `BCAST`, a client learns the names of keys that other clients use, so it needs the permission for
-/// `SCAN`.
+/// `SCAN` in every database.
 fn check_names(call: &mut Call<'_>) -> Result<(), CommandError> {
     let scan = commands::by_name(b"scan").expect("a command");
     if identity::still_allows(call, scan, &[]) {
@@ -23,7 +23,8 @@ fn check_names(call: &mut Call<'_>) -> Result<(), CommandError> {
     }
     call.check_users()?;
     Err(CommandError::Text(
-        "NOPERM CLIENT TRACKING with BCAST tells the names of keys, so it needs the permission for SCAN"
+        "NOPERM CLIENT TRACKING with BCAST tells the names of keys, so it needs the permission for SCAN \
+         in all databases"
             .to_owned(),
     ))
 }

@@ -21,6 +21,7 @@ pub(crate) enum Reason {
     Command,
     Key,
     Channel,
+    Database,
 }
 
 /// One entry of `ACL LOG`.
@@ -70,13 +71,13 @@ pub(crate) struct Denials {
     latest: RefCell<VecDeque<Denial>>,
     last_id: Cell<u64>,
     /// The number of denials since the start, by [`Reason`].
-    counts: Cell<[u64; 4]>,
+    counts: Cell<[u64; 5]>,
     log: LogThrottle,
 }
 
 impl Denials {
     /// The number of denials since the start, for each reason: login, command, key and channel.
-    pub(crate) fn counts(&self) -> [u64; 4] {
+    pub(crate) fn counts(&self) -> [u64; 5] {
         self.counts.get()
     }
 
@@ -94,6 +95,11 @@ impl Denials {
             Reason::Key => {
                 self.log
                     .warn(format_args!("refused client {address}: user {user} may not use the key {object}"));
+            }
+            Reason::Database => {
+                self.log.warn(format_args!(
+                    "refused client {address}: user {user} may not use database {object}"
+                ));
             }
             Reason::Channel => {
                 self.log.warn(format_args!(

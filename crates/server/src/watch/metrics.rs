@@ -228,12 +228,13 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
 
 fn counters(server: &Server, status: &Status) -> Vec<Metric> {
     let counters = &server.figures.counters;
-    let [logins, commands, keys, channels] = server.users.denials.counts();
+    let [logins, commands, keys, channels, databases] = server.users.denials.counts();
     let refusals = vec![
         of("reason", "login", logins),
         of("reason", "command", commands),
         of("reason", "key", keys),
         of("reason", "channel", channels),
+        of("reason", "database", databases),
         of("reason", "connections", counters.rejected_connections.get()),
         of("reason", "sessions", server.clients.session_shares.refused.get()),
         of("reason", "memory", counters.evicted_clients.get()),

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_keyspace::Categories;
 use quorate_keyspace::commands::is_word;
+use quorate_keyspace::{Categories, DatabaseSet};
 
 use super::User;
 use super::selector::Selector;
@@ -36,6 +36,8 @@ pub enum RuleError {
     InvalidHash,
     /// Only commands without subcommands can be allowed with one first argument.
     FirstArgumentOfSubcommand,
+    /// There is no database with this number.
+    NoSuchDatabase,
 }
 
 /// Uses the error text of Redis for the errors that Redis also has.
@@ -60,6 +62,7 @@ impl fmt::Display for RuleError {
                 "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
             }
             Self::FirstArgumentOfSubcommand => "Allowing first-arg of a subcommand is not supported",
+            Self::NoSuchDatabase => "The provided database ID is out of range: the databases are 0 to 15",
         })
     }
 }
@@ -108,6 +111,30 @@ pub(crate) fn level_of_categories(rules: &[impl AsRef<[u8]>]) -> u16 {
     rules.iter().map(AsRef::as_ref).filter_map(with_selectors).max().unwrap_or(0)
 }
 
+/// The databases that `db=1,2`, `alldbs` or `resetdbs` allows. `None` for any other rule.
+pub(super) fn databases(rule: &[u8]) -> Option<Result<DatabaseSet, RuleError>> {
+    match rule {
+        _ if is_word(rule, "alldbs") => Some(Ok(DatabaseSet::ALL)),
+        _ if is_word(rule, "resetdbs") => Some(Ok(DatabaseSet::NONE)),
+        [b'd' | b'D', b'b' | b'B', b'=', numbers @ ..] => {
+            Some(numbers.split(|byte| *byte == b',').try_fold(DatabaseSet::NONE, |all, number| {
+                let number = std::str::from_utf8(number).ok().and_then(|text| text.parse::<i64>().ok());
+                let number = u8::try_from(number.ok_or(RuleError::Syntax)?).ok();
+                let one = number.map(DatabaseSet::of).filter(|one| *one != DatabaseSet::NONE);
+                Ok(all.and(one.ok_or(RuleError::NoSuchDatabase)?))
+            }))
+        }
+        _ => None,
+    }
+}
+
+/// Whether one of these rules is about databases, also inside a selector.
+pub(crate) fn has_database_rule(rules: &[impl AsRef<[u8]>]) -> bool {
+    let is_one = |rule: &[u8]| databases(rule).is_some();
+    let mut rules = rules.iter().map(AsRef::as_ref);
+    rules.any(|rule| is_one(rule) || inside(rule).is_some_and(|mut rules| rules.any(is_one)))
+}
+
 impl User {
     /// Applies one rule.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
@@ -149,9 +176,14 @@ impl User {
         flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag)
     }
 
-    /// The rules for commands, keys and channels: of the user itself, then of each selector.
-    pub fn permissions(&self) -> impl Iterator<Item = [Vec<Vec<u8>>; 3]> {
-        std::iter::once(&self.root).chain(&self.selectors).map(Selector::rules)
+    /// The fields of `ACL GETUSER` for commands, keys, channels and, unless all are allowed, databases: of the
+    /// user itself, then of each selector.
+    pub fn permissions(&self) -> impl Iterator<Item = Vec<(&'static str, Vec<u8>)>> {
+        std::iter::once(&self.root).chain(&self.selectors).map(|selector| {
+            let rules = selector.rules().map(|rules| rules.join(&b' '));
+            let databases = selector.database_rule().map(|rule| ("databases", rule));
+            ["commands", "keys", "channels"].into_iter().zip(rules).chain(databases).collect()
+        })
     }
 
     /// The rules that recreate this user when they are applied to a new user.

@@ -1,10 +1,10 @@
-//! A set of permissions: commands, keys and channels.
+//! A set of permissions: commands, keys, channels and databases.
 
 use quorate_keyspace::commands::is_word;
-use quorate_keyspace::{Access, Categories, Patterns, matches};
+use quorate_keyspace::{Access, Categories, DatabaseSet, Patterns, matches};
 
 use super::compiled::{Compiled, Lazy, question};
-use super::rules::{RuleError, has_spaces};
+use super::rules::{RuleError, databases, has_spaces};
 use super::{Action, Lacks};
 
 /// The commands, keys and channels that a user may use, as in the ACL selectors of Redis.
@@ -18,6 +18,8 @@ pub(super) struct Selector {
     has_all_commands: bool,
     /// The last rule that matches decides.
     pub(super) commands: Vec<CommandRule>,
+    /// The databases that the rule `db=` of Valkey does not name.
+    denied_databases: DatabaseSet,
     compiled: Lazy,
 }
 
@@ -98,7 +100,11 @@ impl Selector {
     }
 
     pub(super) fn allows_everything(&self) -> bool {
-        self.has_all_keys && self.has_all_channels && self.has_all_commands && self.commands.is_empty()
+        self.has_all_keys
+            && self.has_all_channels
+            && self.has_all_commands
+            && self.commands.is_empty()
+            && self.denied_databases == DatabaseSet::NONE
     }
 
     pub(super) fn check(&self, action: &Action<'_>, keys: &[(&[u8], Access)]) -> Result<(), Lacks> {
@@ -108,6 +114,9 @@ impl Selector {
         };
         if !rule.map_or(self.has_all_commands, |rule| rule.allows) {
             return Err(Lacks::Command);
+        }
+        if let Some(denied) = action.databases.first_of(self.denied_databases) {
+            return Err(Lacks::Database(denied));
         }
         if let Some(denied) = self.denied_key(keys) {
             return Err(Lacks::Key(denied));
@@ -195,6 +204,10 @@ impl Selector {
     /// Applies one rule of `ACL SETUSER`.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
         self.compiled = Lazy::default();
+        if let Some(allowed) = databases(rule) {
+            self.denied_databases = allowed?.others();
+            return Ok(());
+        }
         match rule {
             _ if is_word(rule, "allkeys") || rule == b"~*" => {
                 (self.has_all_keys, self.keys) = (true, Vec::new());
@@ -285,13 +298,25 @@ impl Selector {
         [commands, keys, channels]
     }
 
+    /// The rule for databases. `None` if all are allowed, so that Redis and servers of an older version can
+    /// read the rules of such a user.
+    pub(super) fn database_rule(&self) -> Option<Vec<u8>> {
+        let allowed = Some(self.denied_databases.others()).filter(|it| *it != DatabaseSet::ALL)?;
+        let numbers: Vec<String> = allowed.numbers().map(|number| number.to_string()).collect();
+        Some(if numbers.is_empty() {
+            b"resetdbs".to_vec()
+        } else {
+            format!("db={}", numbers.join(",")).into()
+        })
+    }
+
     /// All rules in the order of `ACL LIST`.
     pub(super) fn all_rules(&self) -> Vec<Vec<u8>> {
         let [commands, mut rules, channels] = self.rules();
         if !self.has_all_channels {
             rules.push(b"resetchannels".to_vec());
         }
-        rules.into_iter().chain(channels).chain(commands).collect()
+        rules.into_iter().chain(channels).chain(self.database_rule()).chain(commands).collect()
     }
 }
 
@@ -335,7 +360,7 @@ mod tests {
             }
             for (command, categories) in [("get", Categories::READ), ("set", Categories::WRITE), ("object|encoding", Categories::READ)] {
                 let first_argument = Some(names[0].as_bytes());
-                let action = Action { name: command, categories, first_argument, channels: &[], has_patterns: false };
+                let action = Action { name: command, categories, first_argument, ..Action::ONCE };
                 prop_assert_eq!(compiled.last_rule(&action), selector.commands.iter().rposition(|rule| rule.matches(&action)));
             }
         }

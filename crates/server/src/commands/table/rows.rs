@@ -2,7 +2,7 @@
 //! the cluster.
 
 use quorate_frontend::Kind;
-use quorate_keyspace::{Categories, Flags, Spec};
+use quorate_keyspace::{Categories, DatabaseSet, Flags, Spec};
 
 use super::Handler;
 use crate::commands::{
@@ -66,6 +66,11 @@ impl Row {
         Self { is_for_any_group: true, ..self }
     }
 
+    /// Declares that the argument is the number of a database.
+    const fn names_database(self) -> Self {
+        Self { spec: self.spec.names_databases(DatabaseSet::named), ..self }
+    }
+
     /// Adds ACL categories that also grant the permission to run the command.
     const fn also(self, categories: Categories) -> Self {
         Self { spec: self.spec.also(categories), ..self }
@@ -117,7 +122,8 @@ pub(super) static ROWS: &[Row] = &[
     row("connection", NO_LOGIN.and(AT_ONCE).and(FOR_SUBSCRIBERS), "reset", 1, "6.2.0", connection::reset)
         .about("", "Resets the state of the connection."),
     row("connection", FAST.and(AT_ONCE), "select", 2, "1.0.0", connection::select)
-        .about("index", "Selects a database."),
+        .about("index", "Selects a database.")
+        .names_database(),
     row("server", SLOW.and(NOT_IN_MULTI), "acl|cat", -2, "6.0.0", acl::cat)
         .about("[category]", "Lists the categories, or the commands of a category.")
         .in_any_group(),

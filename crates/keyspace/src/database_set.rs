@@ -1,0 +1,73 @@
+//! Which databases a command uses, for the ACL rule `db=`.
+
+use quorate_resp::parse_integer;
+
+use crate::DATABASES;
+use crate::feed::Feed;
+use crate::flags::Flags;
+use crate::spec::{Args, Keys, Spec};
+
+/// A set of databases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DatabaseSet(u16);
+
+const _: () = assert!(DATABASES == u16::BITS as usize);
+
+impl DatabaseSet {
+    /// No database.
+    pub const NONE: Self = Self(0);
+    /// All databases.
+    pub const ALL: Self = Self(u16::MAX);
+
+    /// The database with this number. The set is empty if there is no such database.
+    pub fn of(number: u8) -> Self {
+        Self(1u16.checked_shl(number.into()).unwrap_or(0))
+    }
+
+    /// The databases whose numbers are among these arguments. Other arguments are ignored, because they make
+    /// their command fail.
+    pub fn named(arguments: &Args<'_>) -> Self {
+        let numbers = arguments.iter().filter_map(|argument| u8::try_from(parse_integer(argument)?).ok());
+        numbers.map(Self::of).fold(Self::NONE, Self::and)
+    }
+
+    /// The databases of both sets.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// All databases that are not in this set.
+    #[must_use]
+    pub fn others(self) -> Self {
+        Self(!self.0)
+    }
+
+    /// The lowest number that is in both sets.
+    pub fn first_of(self, other: Self) -> Option<u8> {
+        let both = self.0 & other.0;
+        (both != 0).then(|| both.trailing_zeros() as u8)
+    }
+
+    /// The numbers in ascending order.
+    pub fn numbers(self) -> impl Iterator<Item = u8> {
+        (0..DATABASES as u8).filter(move |number| self.0 >> number & 1 == 1)
+    }
+}
+
+impl Spec {
+    /// The databases that the command uses with these arguments, if the client has selected `current`.
+    pub fn databases(&self, current: u8, arguments: &Args<'_>) -> DatabaseSet {
+        let of_key = |key: &&[u8]| DatabaseSet::of(Feed::of(key).map_or(current, |feed| feed.parts().0));
+        let own = if self.has(Flags::ALL_DATABASES) {
+            DatabaseSet::ALL
+        } else if self.has(Flags::READS_FEEDS) {
+            self.keys_in(arguments).map(of_key).fold(DatabaseSet::NONE, DatabaseSet::and)
+        } else if self.keys != Keys::NONE || self.has(Flags::WHOLE_DATABASE) {
+            DatabaseSet::of(current)
+        } else {
+            DatabaseSet::NONE
+        };
+        own.and((self.named_databases)(arguments))
+    }
+}
