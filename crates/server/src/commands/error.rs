@@ -64,7 +64,7 @@ pub(crate) enum Wait {
 }
 
 /// The most bytes of a client's arguments that an error repeats, as in Redis.
-const REPEATED_BYTES_MAX: usize = 128;
+pub(super) const REPEATED_BYTES_MAX: usize = 128;
 
 impl CommandError {
     /// An error of class `ERR`.
@@ -96,7 +96,7 @@ impl CommandError {
     }
 }
 
-fn shortened(bytes: &[u8], bytes_max: usize) -> String {
+pub(super) fn shortened(bytes: &[u8], bytes_max: usize) -> String {
     String::from_utf8_lossy(bytes.get(..bytes_max).unwrap_or(bytes)).into_owned()
 }
 

@@ -1,8 +1,11 @@
 //! The commands of Redis 7.4 that do not exist on the port for clients, because they make no sense there.
 //! Each is refused by name, and the error says what to use instead. The commands of Redis Cluster and
 //! Sentinel exist on ports of their own (`cluster.rs`, `sentinel.rs`).
+//!
+//! The commands for the data types of Redis 8 that Quorate does not have are refused in the same way.
 
-use super::CommandError;
+use super::error::{REPEATED_BYTES_MAX, shortened};
+use super::{CommandError, is_word};
 
 const ALL_KEYS: &str = "clients need no map of the slots; see MEMBERS LIST";
 const ALL_EQUAL: &str = "every server answers reads and writes";
@@ -41,6 +44,29 @@ pub(super) const MISSING: &[(&str, &str)] = &[
     ("SYNC", REPLICATES),
 ];
 
+/// Data types of Redis 8 that Quorate does not have: the names or prefixes of their commands, the name of the
+/// type in errors, and the advice.
+const MISSING_TYPES: &[(&str, &str, &str)] = &[
+    ("FT.", "search", "keep an index in sets or sorted sets"),
+    (
+        "VADD VCARD VDIM VEMB VGETATTR VINFO VISMEMBER VLINKS VRANDMEMBER VRANGE VREM VSETATTR VSIM",
+        "vector sets",
+        "keep vectors in another database",
+    ),
+    ("TS.", "time series", "use a stream or a sorted set"),
+    ("CF.", "cuckoo filters", "use a set"),
+    ("CMS.", "count-min sketches", "count in a hash with HINCRBY"),
+    ("TOPK.", "top-k sketches", "count in a sorted set with ZINCRBY"),
+    ("TDIGEST.", "t-digest sketches", "keep the values in a sorted set"),
+];
+
+/// The name of the missing data type to which this command belongs, and the advice.
+fn missing_type(command: &[u8]) -> Option<(&'static str, &'static str)> {
+    let prefix = command.split_inclusive(|byte| *byte == b'.').next()?;
+    let has_it = |names: &str| names.split(' ').any(|name| is_word(prefix, name));
+    MISSING_TYPES.iter().find(|(names, ..)| has_it(names)).map(|(_, name, instead)| (*name, *instead))
+}
+
 /// Whether this is a Redis command that does not exist here.
 pub(super) fn is_known(name: &str) -> bool {
     let container = name.split('|').next().unwrap_or_default();
@@ -49,6 +75,13 @@ pub(super) fn is_known(name: &str) -> bool {
 
 /// The error for a Redis command that does not exist here; `None` for any other name.
 pub(super) fn error(name: &[u8]) -> Option<CommandError> {
+    if let Some((data_type, instead)) = missing_type(name) {
+        // Clients that test for a feature look for the words `unknown command`.
+        let name = shortened(name, REPEATED_BYTES_MAX);
+        return Some(CommandError::err(format!(
+            "unknown command '{name}': Quorate does not have {data_type}; {instead}"
+        )));
+    }
     let (name, instead) = row(name)?;
     Some(match name {
         // `redis-cli --bigkeys` continues only after exactly this error text.
