@@ -80,6 +80,27 @@ const WITHOUT_EQUIVALENT: &[Reason] = &[
     (&["shutdown"], "Send `SIGTERM` to the process."),
 ];
 
+/// The options that Redis 7.4 does not have.
+const NEWER_OPTIONS: &str = "\
+These options come from Valkey, or from versions of Redis after 7.4:
+
+| command | options |
+|---|---|
+| `SET` | `IFEQ`, `IFNE`, `IFDEQ`, `IFDNE` |
+| `BITOP` | `DIFF`, `DIFF1`, `ANDOR`, `ONE` |
+| `BITCOUNT` | a start without an end |
+| `HSETEX` | `NX`, `XX` |
+| `ZUNION`, `ZINTER`, `ZUNIONSTORE`, `ZINTERSTORE` | `AGGREGATE COUNT` |
+| `ZSCAN` | `NOSCORES` |
+| `XADD` | `KEEPREF`, `DELREF`, `ACKED`, `IDMP`, `IDMPAUTO` |
+| `XTRIM` | `KEEPREF`, `DELREF`, `ACKED` |
+| `XREADGROUP` | `CLAIM` |
+| `ACL SETUSER` | `db=`, `alldbs`, `resetdbs` |
+| `EVAL`, `FUNCTION LOAD` | `server` as another name for `redis` in Lua |
+
+`INFO` reports `redis_version:7.4.0`, because version 8 would also promise search and time series.
+";
+
 fn shown(name: &str) -> String {
     format!("`{}`", name.replace('|', " ").to_uppercase())
 }
@@ -131,6 +152,7 @@ fn page() -> String {
          Redis Cluster and Redis Sentinel have ports of their own,\nwhich `--cluster-listen` and \
          `--sentinel-listen` open.\n\n{}\n\
          ## Others\n\nThese commands come from Valkey, or from versions of Redis after 7.4: {}\n\n\
+         {NEWER_OPTIONS}\n\
          [Quorate's own commands](quorate-commands.md) explains these commands: {}\n",
         reasons("reason", REFUSED),
         reasons("reason, or what to use instead", WITHOUT_EQUIVALENT),

@@ -15,6 +15,18 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("`XINFO GROUPS`", "`lag` and `entries-read` have the values of Redis 7.4."),
     ("`XSETID`", "Refuses an id below the highest deleted id, as in Redis 7.4."),
     ("`XADD`, `XTRIM`", "Trimming is exact, also with `~`."),
+    (
+        "`INCREX`",
+        "`BYFLOAT` computes exact decimals between -1e21 and 1e21. The reply has the nearest 64-bit floating-point numbers.",
+    ),
+    (
+        "`XREADGROUP`",
+        "`CLAIM` examines the pending entries in the order of their ids, and stops after 100,000 that are not idle, or 1,000 more idle entries than it returns. Entries with equal idle times, and those of `XNACK`, come in the order of their ids.",
+    ),
+    (
+        "`XNACK`",
+        "In the payload of `DUMP`, and so after an export, released entries belong to a consumer with an empty name, because Redis before 8.8 needs a consumer.",
+    ),
     ("`XINFO STREAM`", "The numbers of radix tree nodes are estimates."),
     (
         "commands for hashes, sets, sorted sets, lists and streams",
