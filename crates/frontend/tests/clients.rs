@@ -378,3 +378,19 @@ fn a_pause_of_writes_stops_nothing_that_changes_nothing() {
     server.run(rest);
     assert_eq!((server.reads(2), server.reads(3), server.clients.waiting()), ("+OK".into(), ":1".into(), 0));
 }
+
+/// The replicated time stands still here, as it does while the log gets no entry.
+#[test]
+fn a_timer_wakes_one_consumer_when_an_entry_may_be_idle() {
+    let mut server = Server::new(3);
+    for line in ["xgroup create s g 0 mkstream", "xadd s 1 n 1", "xreadgroup group g c streams s >"] {
+        server.do_all(3, line);
+    }
+    server.do_all(1, "xreadgroup group g patient block 0 claim 9000 streams s >");
+    server.do_all(2, "xreadgroup group g eager block 0 claim 500 streams s >");
+    server.now += Duration::from_millis(400);
+    assert!(server.look(Some(&[])).is_empty());
+    server.now += Duration::from_millis(200);
+    let woken: Vec<ConnectionId> = server.look(Some(&[])).iter().map(|request| request.connection).collect();
+    assert_eq!(woken, [ConnectionId(2)]);
+}

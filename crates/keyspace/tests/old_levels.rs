@@ -76,6 +76,68 @@ const LARGE_LINES: [&str; 26] = [
     "randomkey",
     "scan N count 3",
 ];
+/// The commands and options of format level 12, among older commands whose code they share. `CALL` is a script
+/// that runs its arguments as a command.
+const EXTENSION_LINES: [&str; 44] = [
+    "set Q V",
+    "set Q V ifeq V",
+    "set Q V ifne V",
+    "set Q V ifdeq M get",
+    "eval CALL 0 set Q V ifdne M",
+    "eval CALL 0 delex Q",
+    "eval CALL 0 digest Q",
+    "eval CALL 0 increx Q",
+    "eval CALL 0 script show M",
+    "eval CALL 0 xdelex s ids 1 N",
+    "eval CALL 0 xackdel s g ids 1 N",
+    "eval CALL 0 xnack s g fail ids 1 N",
+    "eval SERVER 0",
+    "eval GLOBALS 0",
+    "function load replace LIBRARY",
+    "fcall f 0",
+    "bitop and Q Q Q Q",
+    "bitop xor Q Q Q",
+    "bitop not Q Q",
+    "bitop diff Q Q Q",
+    "eval CALL 0 bitop one Q Q",
+    "bitcount Q 1",
+    "hsetex h fields 1 M V",
+    "hsetex h nx fields 1 M V",
+    "zadd z N M",
+    "zscan z 0 noscores",
+    "zunionstore u 2 z z weights 2 3",
+    "zinterstore u 2 z z aggregate max",
+    "zunionstore u 2 z z aggregate count",
+    "xadd s ID M V",
+    "xadd s maxlen 40 ID M V",
+    "xadd s acked maxlen 1 ID M V",
+    "xtrim s maxlen 30",
+    "xtrim s maxlen 1 delref",
+    "xgroup create s g 0",
+    "xgroup delconsumer s g M",
+    "xreadgroup group g c count 2 streams s >",
+    "xreadgroup group g c count 2 streams s 0",
+    "xreadgroup group g c claim 0 streams s >",
+    "xread claim 0 streams s 0",
+    "xautoclaim s g M 100 0 count 2",
+    "xpending s g - + 10",
+    "eval FATAL 0",
+    "eval RESTORE 0",
+];
+/// The scripts in [`EXTENSION_LINES`].
+const SCRIPTS: [(&str, &str); 6] = [
+    ("CALL", "return redis.pcall(unpack(ARGV))"),
+    ("SERVER", "return server.call('incr', 'n')"),
+    ("GLOBALS", "local all = {} for name in pairs(_G) do all[#all + 1] = name end return all"),
+    ("LIBRARY", "#!lua name=l\nredis.register_function('f', function() return server.call('time') end)"),
+    (
+        "FATAL",
+        "local id = redis.call('xpending', 's', 'g')[2] \
+         redis.call('xclaim', 's', 'g', 'c', 0, id, 'retrycount', '9223372036854775807') \
+         redis.call('xclaim', 's', 'g', 'c', 0, id)",
+    ),
+    ("RESTORE", "return redis.call('restore', 't', 0, redis.call('dump', 's'), 'replace')"),
+];
 /// Around the lengths at which the form of a key or value changes.
 const LENGTHS: [u64; 10] = [0, 0, 0, 0, 0, 90, 245, 2_030, 4_080, 32_760];
 
@@ -100,7 +162,7 @@ impl Random {
             "Q" => ["list", "stream", "sorted", "hash", "missing", "missing"][self.below(6) as usize].into(),
             "L" => format!("{:3000}", self.below(1_000)).into_bytes(),
             "ID" => b"*".to_vec(),
-            word => word.into(),
+            word => SCRIPTS.iter().find(|(name, _)| *name == word).map_or(word, |(_, text)| text).into(),
         }
     }
 
@@ -158,4 +220,20 @@ fn logs_with_large_collections_replay_as_they_were_written() {
     let limits = Limits { memory_bytes_max: 0, ..LIMITS };
     let digests = [9, 10, 11].map(|level| replay(level, &LARGE_LINES, limits, 3_000).0);
     assert_eq!(digests, [5_694_313_257_584_836_280, 9_493_549_892_447_495_661, 9_886_530_702_905_024_370]);
+}
+
+/// The numbers are those of this file in commit fdc7e548, which has none of the extensions.
+#[test]
+fn logs_with_unknown_commands_and_options_replay_as_they_were_written() {
+    let limits = Limits { memory_bytes_max: 0, ..LIMITS };
+    let digests = [1, 9, 10, 11].map(|level| replay(level, &EXTENSION_LINES, limits, 1_200).0);
+    assert_eq!(
+        digests,
+        [
+            9_525_132_102_368_052_150,
+            7_765_699_098_470_748_096,
+            17_496_977_656_249_094_754,
+            2_558_667_450_032_771_200
+        ]
+    );
 }

@@ -61,7 +61,7 @@ impl Server {
                 let session = "324d66b1e62bcb83c0544e42ed119e56-14-0".parse().unwrap();
                 ClientRequest::Continue(Box::new(Numbering::new(session, Seq(1), Seq(u64::MAX))), false)
             }
-            name => ClientRequest::Data(commands::by_name(name).unwrap()),
+            _ => ClientRequest::Data(commands::find(&words).unwrap()),
         };
         let mut out = Output::default();
         let caller = &Caller::default();

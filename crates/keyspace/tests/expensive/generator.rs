@@ -350,7 +350,7 @@ impl<'a> Arguments<'a> {
         let texts = ["a", "7", "*", "*a*b*c*", "#", "-", "+", "0", "1-1"];
         let word = match name {
             _ if name.bytes().all(|byte| !byte.is_ascii_lowercase()) => name.as_bytes().to_vec(),
-            "numkeys" | "numfields" => {
+            "numkeys" | "numfields" | "numids" => {
                 let count = [1, 2, 1_000, 500_000][self.choice.below(4)];
                 self.counted = Some(count);
                 count.to_string().into_bytes()

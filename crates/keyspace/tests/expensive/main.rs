@@ -11,6 +11,7 @@
 
 mod bloom_filters;
 mod commands;
+mod extensions;
 mod generator;
 mod issue;
 mod largest;
@@ -46,6 +47,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         .chain(commands::CASES)
         .chain(bloom_filters::CASES)
         .chain(largest::CASES)
+        .chain(extensions::CASES)
 }
 
 /// Why the cost of a case is not acceptable.

@@ -4,6 +4,7 @@ pub(crate) mod basics;
 pub(crate) mod blocking;
 pub(crate) mod differential;
 pub(crate) mod dumps;
+pub(crate) mod extensions;
 pub(crate) mod golden_scripts;
 pub(crate) mod introspection;
 pub(crate) mod small_differences;

@@ -4,6 +4,7 @@ mod backups;
 mod clients;
 mod cluster_ports;
 mod exporting;
+mod extensions;
 mod files;
 mod imported_users;
 mod importing;

@@ -2,9 +2,12 @@
 //! connections alternate, two of them with RESP3, and another one listens to the key events. If the answers
 //! or events differ, the test looks for a short sequence that shows it.
 //!
-//! `QUORATE_DIFFERENTIAL_SEEDS=1000` runs more sequences than usual.
+//! `QUORATE_DIFFERENTIAL_SEEDS=1000` runs more sequences than usual. With Redis 8.8 or Valkey 9.1 as the
+//! `redis-server` in `PATH`, the test compares their newer commands instead. These servers differ from
+//! Redis 7 in details of the older commands.
 
 mod commands;
+mod extensions;
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -13,6 +16,7 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use commands::{COLLECTIONS, COMMANDS, OTHERS, SCRIPTS, STREAMS, TIMES, UNORDERED};
+use extensions::{EXTENSIONS, STREAMS_OF_REDIS};
 
 use crate::support::ports::free_port;
 use crate::support::{Client, Plan, Server, wait_for};
@@ -123,6 +127,10 @@ impl Random {
             "A" => self.one_of(&["*", "a*", "*->f", "*->g", "c", "*->", "x*->f"]),
             "G" => self.one_of(&["u8", "i8", "u4", "i16", "u63", "i64", "u64", "i65", "u0", "x"]),
             "X" => self.one_of(&["wrap", "sat", "fail", "x"]),
+            "C" => self.one_of(&["65cd25028f98f158", "2D06800538D394C2", "0000000000000000"]),
+            "DECIMAL" => self.one_of(&["0.5", "-2.25", "3", "1e3", "0", "inf", "-inf", "x"]),
+            "REFERENCES" => self.one_of(&["keepref", "delref", "acked", "acked"]),
+            "ID" => format!("1-{}", self.below(16)).into_bytes(),
             word => word.as_bytes().to_vec(),
         }
     }
@@ -143,7 +151,7 @@ impl Random {
             1 if !words[0].ends_with(b"rank") => words.push(self.word("V")),
             _ => {}
         }
-        let alone = ["multi", "exec", "discard", "watch", "unwatch", "client", "wait"];
+        let alone = ["multi", "exec", "discard", "watch", "unwatch", "client", "wait", "script", "eval"];
         let is_alone = alone.iter().any(|name| words[0] == name.as_bytes());
         let script = SCRIPTS.get(self.below(10)).copied().filter(|_| !is_alone);
         Step { connection: self.below(CONNECTIONS), words, script }
@@ -255,7 +263,10 @@ impl Pair {
             let name = String::from_utf8_lossy(&step.words[0]).into_owned();
             let loose = &mut is_loose[step.connection];
             if expected.1 == b"+QUEUED\r\n" {
-                *loose |= is_different(&step.words) || TIMES.contains(&&*name) || UNORDERED.contains(&&*name);
+                *loose |= is_different(&step.words)
+                    || name == "bitcount" && step.words.len() == 3
+                    || TIMES.contains(&&*name)
+                    || UNORDERED.contains(&&*name);
             }
             let is_aborted = name == "exec" && expected.0 != Frame::Null && found.0 == Frame::Null;
             let has_other_effect = name.ends_with("incrbyfloat") || name == "xsetid";
@@ -341,6 +352,22 @@ fn without_time(entries: &[Frame]) -> Vec<Vec<&Frame>> {
     parts.collect()
 }
 
+/// The answer of `XREADGROUP … CLAIM`, without the idle times of the entries and without their order.
+fn claimed(answer: &Frame) -> Vec<String> {
+    let mut entries = if let Frame::Array(parts) = answer {
+        match &parts[..] {
+            [id, fields, Frame::Integer(_), times] => vec![format!("{id:?} {fields:?} {times:?}")],
+            _ => parts.iter().flat_map(claimed).collect(),
+        }
+    } else if let Frame::Map(streams) = answer {
+        streams.iter().flat_map(|(key, entries)| [key, entries]).flat_map(claimed).collect()
+    } else {
+        vec![format!("{answer:?}")]
+    };
+    entries.sort();
+    entries
+}
+
 /// Whether two different answers mean the same.
 fn is_close(words: &[Vec<u8>], expected: &Frame, found: &Frame) -> bool {
     let name = String::from_utf8_lossy(&words[0]).to_lowercase();
@@ -353,7 +380,16 @@ fn is_close(words: &[Vec<u8>], expected: &Frame, found: &Frame) -> bool {
         (expected, Frame::Error(_)) if is_for_collections(&name) => {
             let nothing = [Frame::Integer(0), Frame::Null, Frame::Array(Vec::new()), Frame::Set(Vec::new())];
             let empty_scan = Frame::Array(vec![Frame::bulk("0"), Frame::Array(Vec::new())]);
-            matches!(expected, Frame::Error(_)) || nothing.contains(expected) || *expected == empty_scan
+            let no_entries =
+                matches!(expected, Frame::Array(all) if all.iter().all(|it| *it == Frame::Integer(-1)));
+            matches!(expected, Frame::Error(_))
+                || nothing.contains(expected)
+                || *expected == empty_scan
+                || no_entries
+        }
+        (Frame::Error(error), found) if is_known_difference(words, error, found) => true,
+        (expected, found) if name == "xreadgroup" && has(words, "claim") => {
+            claimed(expected) == claimed(found)
         }
         (expected, found) if UNORDERED.contains(&&*name) && !matches!(expected, Frame::Error(_)) => {
             is_different(words) || sorted(expected) == sorted(found)
@@ -374,9 +410,26 @@ fn is_close(words: &[Vec<u8>], expected: &Frame, found: &Frame) -> bool {
     }
 }
 
+/// Whether `found` may stand for this error of the other server, for a command in which the servers differ
+/// among themselves.
+fn is_known_difference(words: &[Vec<u8>], error: &[u8], found: &Frame) -> bool {
+    let is_error = matches!(found, Frame::Error(_));
+    match &words[0][..] {
+        // Only Valkey has `BITCOUNT key start`.
+        b"bitcount" if words.len() == 3 && error.starts_with(b"ERR syntax") => true,
+        // Valkey checks the arguments even if the key is missing.
+        b"bitcount" => has(words, "string") && *found == Frame::Integer(0),
+        // The errors of `HSETEX` are those of Redis.
+        b"hsetex" => is_error && error.starts_with(b"ERR numfields"),
+        // The error names the range of decimal numbers.
+        b"increx" => is_error && error.starts_with(b"ERR applied increment would be Infinity"),
+        _ => false,
+    }
+}
+
 fn is_for_collections(name: &str) -> bool {
     let is_in = |commands: &[&str]| commands.iter().any(|command| command.split(' ').next() == Some(name));
-    (is_in(COLLECTIONS) || is_in(STREAMS) || is_in(OTHERS)) && !is_in(COMMANDS)
+    (is_in(COLLECTIONS) || is_in(STREAMS) || is_in(STREAMS_OF_REDIS) || is_in(OTHERS)) && !is_in(COMMANDS)
 }
 
 fn has(words: &[Vec<u8>], option: &str) -> bool {
@@ -410,7 +463,9 @@ fn sorted(answer: &Frame) -> Vec<String> {
 fn is_equal(expected: &Frame, found: &Frame) -> bool {
     match (expected, found) {
         (Frame::Error(expected), Frame::Error(found)) => {
-            let [expected, found] = [expected, found].map(|text| String::from_utf8_lossy(text).into_owned());
+            // Valkey has removed this word from its errors.
+            let [expected, found] =
+                [expected, found].map(|text| String::from_utf8_lossy(text).replace("Redis ", ""));
             expected.starts_with(&found) || found.starts_with(&expected)
         }
         (Frame::Array(expected), Frame::Array(found)) => {
@@ -428,10 +483,16 @@ fn redis_gives_the_same_answers() {
     quorate.serving();
     let pair = Pair { redis: Redis::start(), quorate };
     let seeds = std::env::var("QUORATE_DIFFERENTIAL_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
+    let mut peer = Client::connect(pair.redis.port);
+    let known = EXTENSIONS.iter().filter(|(probe, _)| !matches!(peer.call(probe), Frame::Error(_)));
+    let mut lists: Vec<&[&str]> = known.map(|(_, commands)| *commands).collect();
+    if lists.is_empty() {
+        lists = vec![COMMANDS, COLLECTIONS, STREAMS, OTHERS];
+    }
     let mut differences = Vec::new();
     for seed in 1..=seeds {
         let mut random = Random(seed);
-        let commands = [COMMANDS, COLLECTIONS, STREAMS, OTHERS][seed as usize % 4];
+        let commands = lists[seed as usize % lists.len()];
         let steps: Vec<Step> = (0..STEPS).map(|_| random.step(commands)).collect();
         if let Some(difference) = pair.difference(&steps) {
             let (steps, text) = pair.shrink(steps, difference);

@@ -62,6 +62,11 @@ fn the_keys_of_newer_commands_have_the_flags_of_redis() {
         ("HGETDEL k FIELDS 1 f", "RW access delete"),
         ("HGETEX k EX 1 FIELDS 1 f", "RW access update"),
         ("HSETEX k FIELDS 1 f v", "RW update"),
+        ("DELEX k", "RW delete"),
+        ("INCREX k", "RW access update"),
+        ("XACKDEL k g IDS 1 1", "RW update delete"),
+        ("XDELEX k IDS 1 1", "RW delete"),
+        ("XNACK k g FAIL IDS 1 1", "RW update"),
     ];
     for (command, expected) in cases {
         let words: Vec<&str> = ["COMMAND", "GETKEYSANDFLAGS"].into_iter().chain(command.split(' ')).collect();

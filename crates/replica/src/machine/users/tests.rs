@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_keyspace::view::LEVEL_OF_REAL_WORK;
-use quorate_keyspace::{Context, ErrorText, Keyspace, Limits, Reply};
+use quorate_keyspace::{Context, ErrorText, Keyspace, LEVEL_OF_EXTENSIONS, Limits, Reply};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::*;
@@ -210,4 +210,24 @@ fn feeds_and_patterns_need_the_permission_for_all_their_keys() {
     assert!(!may("~l", "sort_ro l get *") && may("~*", "sort_ro l get *"));
     assert!(!may("~l", "sort l store d") && may("~l %W~d", "sort l store d"));
     assert!(!may("~g", "georadius g 1 1 1 km store d") && may("~g ~d", "georadius g 1 1 1 km store d"));
+}
+
+/// A server of an older version does not know these options, and decides by the permission to write.
+#[test]
+fn a_comparison_needs_the_permission_to_read_from_its_format_level_on() {
+    let (user, write) = (user("+@all %W~k"), LoggedWrite::Plain(call("set k v ifne w")));
+    assert!(
+        user.allows_write(&write, LEVEL_OF_EXTENSIONS - 1) && !user.allows_write(&write, LEVEL_OF_EXTENSIONS)
+    );
+    assert!(user.allows(&call("delex k")) && !user.allows(&call("delex k ifeq v")));
+}
+
+#[test]
+fn one_selector_must_allow_all_databases_of_a_command() {
+    let may = |rules: &str, command: &str| user(&format!("+@all ~* {rules}")).allows(&call(command));
+    assert!(may("db=0", "get k") && !may("db=1", "get k") && !may("db=0 db=1", "get k"));
+    assert!(may("db=0,1", "move k 1") && !may("db=0 (+@all ~* db=1)", "move k 1"));
+    assert!(may("resetdbs alldbs", "flushall") && !may("db=0,1", "flushall"));
+    // Without a restriction, the rules are those that every version and Redis can read.
+    assert_eq!(user("db=3 alldbs").rules(), user("off").rules());
 }
