@@ -1,5 +1,5 @@
-//! The commands and options that come from Redis 8 and Valkey. Unless a comment says otherwise, the replies are
-//! those of Redis 8.8 or Valkey 9.1.
+//! The commands and options that come from Redis 8 and Valkey. Unless a comment says otherwise, the replies
+//! are those of Redis 8.8 or Valkey 9.1.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

@@ -76,8 +76,8 @@ const LARGE_LINES: [&str; 26] = [
     "randomkey",
     "scan N count 3",
 ];
-/// The commands and options of format level 12, among older commands whose code they share. `CALL` is a script
-/// that runs its arguments as a command.
+/// The commands and options of format level 12, among older commands whose code they share. `CALL` is a
+/// script that runs its arguments as a command.
 const EXTENSION_LINES: [&str; 44] = [
     "set Q V",
     "set Q V ifeq V",

@@ -1,5 +1,5 @@
-//! Timers for clients that wait in `XREADGROUP … CLAIM`. A pending entry becomes idle without any change to its
-//! stream, so only a timer can wake these clients.
+//! Timers for clients that wait in `XREADGROUP … CLAIM`. A pending entry becomes idle without any change to
+//! its stream, so only a timer can wake these clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

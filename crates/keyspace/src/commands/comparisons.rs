@@ -1,5 +1,5 @@
-//! Comparisons with the value of a string, such as `IFEQ`, with which a client changes a lock only if it still
-//! holds the lock. The *digest* of a value is its 64-bit XXH3 hash, as in Redis.
+//! Comparisons with the value of a string, such as `IFEQ`, with which a client changes a lock only if it
+//! still holds the lock. The *digest* of a value is its 64-bit XXH3 hash, as in Redis.
 
 use std::hash::Hasher as _;
 

@@ -279,8 +279,8 @@ impl Room {
     }
 }
 
-/// Delivers the entries for the id `>`: with `CLAIM` first idle entries, and then new ones. `None` if there are
-/// none.
+/// Delivers the entries for the id `>`: with `CLAIM` first idle entries, and then new ones. `None` if there
+/// are none.
 fn deliver_next(
     edit: &mut Edit<'_>,
     key: &[u8],
@@ -343,8 +343,8 @@ fn deliver(
     Ok(found)
 }
 
-/// The highest number of deliveries of an entry. `XNACK … FATAL` sets this number, and further deliveries must
-/// not exceed what `RESTORE` accepts.
+/// The highest number of deliveries of an entry. `XNACK … FATAL` sets this number, and further deliveries
+/// must not exceed what `RESTORE` accepts.
 pub(super) fn times_max(context: &Context) -> u64 {
     if context.has_extensions() { i64::MAX.cast_unsigned() } else { u64::MAX }
 }

@@ -1,5 +1,5 @@
-//! How the pending entries of one consumer reach another: `XNACK` *releases* entries, and `XREADGROUP … CLAIM`
-//! delivers entries that are released or have been idle for long enough.
+//! How the pending entries of one consumer reach another: `XNACK` *releases* entries, and `XREADGROUP …
+//! CLAIM` delivers entries that are released or have been idle for long enough.
 //!
 //! A released entry stays pending in its group, but belongs to no consumer.
 

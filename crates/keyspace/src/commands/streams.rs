@@ -406,8 +406,8 @@ pub(crate) struct ReadOptions<'a> {
     pub(crate) ids: &'a Args<'a>,
 }
 
-/// Parses the options. Also returns the value of `BLOCK` in milliseconds; 0 = forever. Without a `context`, all
-/// options are known.
+/// Parses the options. Also returns the value of `BLOCK` in milliseconds; 0 = forever. Without a `context`,
+/// all options are known.
 pub(crate) fn read_options<'a>(
     context: Option<&Context>,
     mut rest: &'a Args<'a>,

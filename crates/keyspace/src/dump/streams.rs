@@ -310,8 +310,8 @@ fn load_group(
     pending.is_empty().then_some(())
 }
 
-/// Reads the entries that consumers have released. They go to a consumer with an empty name, because not every
-/// format level has entries without a consumer. See [`Collection::release_placeholders`].
+/// Reads the entries that consumers have released. They go to a consumer with an empty name, because not
+/// every format level has entries without a consumer. See [`Collection::release_placeholders`].
 fn load_refused(
     stream: &mut Collection,
     group: &mut Group,

@@ -1,4 +1,5 @@
-//! The reply for a command, option or ACL rule that the format level does not have yet, see [`LEVEL_OF_EXTENSIONS`].
+//! The reply for a command, option or ACL rule that the format level does not have yet, see
+//! [`LEVEL_OF_EXTENSIONS`].
 
 use quorate_keyspace::{Command, Context, LEVEL_OF_EXTENSIONS};
 

@@ -47,17 +47,17 @@ pub(super) const MISSING: &[(&str, &str)] = &[
 /// Data types of Redis 8 that Quorate does not have: the names or prefixes of their commands, the name of the
 /// type in errors, and the advice.
 const MISSING_TYPES: &[(&str, &str, &str)] = &[
-    ("FT.", "search", "keep an index in sets or sorted sets"),
+    ("ft.", "search", "keep an index in sets or sorted sets"),
     (
-        "VADD VCARD VDIM VEMB VGETATTR VINFO VISMEMBER VLINKS VRANDMEMBER VRANGE VREM VSETATTR VSIM",
+        "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
         "vector sets",
         "keep vectors in another database",
     ),
-    ("TS.", "time series", "use a stream or a sorted set"),
-    ("CF.", "cuckoo filters", "use a set"),
-    ("CMS.", "count-min sketches", "count in a hash with HINCRBY"),
-    ("TOPK.", "top-k sketches", "count in a sorted set with ZINCRBY"),
-    ("TDIGEST.", "t-digest sketches", "keep the values in a sorted set"),
+    ("ts.", "time series", "use a stream or a sorted set"),
+    ("cf.", "cuckoo filters", "use a set"),
+    ("cms.", "count-min sketches", "count in a hash with HINCRBY"),
+    ("topk.", "top-k sketches", "count in a sorted set with ZINCRBY"),
+    ("tdigest.", "t-digest sketches", "keep the values in a sorted set"),
 ];
 
 /// The name of the missing data type to which this command belongs, and the advice.

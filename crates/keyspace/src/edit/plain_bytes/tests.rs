@@ -98,7 +98,7 @@ fn commands_for_all_keys_keep_the_type() {
 fn no_command_of_another_type_reads_or_changes_the_bytes() {
     let tails =
         ["k", "k 1", "k k", "k 1 1", "k 0 -1", "k 1 1 1", "1 k", "k * a b", "k fields 1 a", "k 1 fields 1 a"];
-    let replacing = ["set", "setex", "psetex", "mset", "zrangestore"];
+    let replacing = ["set", "setex", "psetex", "mset", "zrangestore", "delex"];
     let groups = ["string", "bitmap", "hyperloglog", "hash", "set", "sorted set", "geo", "list", "stream"];
     let is_other = |spec: &&crate::Spec| groups.contains(&spec.group) && !replacing.contains(&spec.name);
     let mut refusals = 0;

@@ -1,5 +1,6 @@
-//! The commands, options and ACL rules of Redis 8 and Valkey on real servers: waiting, key events, permissions,
-//! and a cluster that has not finished its upgrade. `crates/keyspace/tests/extensions.rs` has their replies.
+//! The commands, options and ACL rules of Redis 8 and Valkey on real servers: waiting, key events,
+//! permissions, and a cluster that has not finished its upgrade. `crates/keyspace/tests/extensions.rs` has
+//! their replies.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! The commands and ACL rules of Redis 8 and Valkey through the proxy of a sharded cluster. With two groups, `b`
-//! is in group 1, and `a` is in group 2.
+//! The commands and ACL rules of Redis 8 and Valkey through the proxy of a sharded cluster. With two groups,
+//! `b` is in group 1, and `a` is in group 2.
 
 use super::{Machines, answers};
 

@@ -176,8 +176,8 @@ impl User {
         flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag)
     }
 
-    /// The fields of `ACL GETUSER` for commands, keys, channels and, unless all are allowed, databases: of the
-    /// user itself, then of each selector.
+    /// The fields of `ACL GETUSER` for commands, keys, channels and, unless all are allowed, databases: of
+    /// the user itself, then of each selector.
     pub fn permissions(&self) -> impl Iterator<Item = Vec<(&'static str, Vec<u8>)>> {
         std::iter::once(&self.root).chain(&self.selectors).map(|selector| {
             let rules = selector.rules().map(|rules| rules.join(&b' '));

@@ -1,4 +1,5 @@
-//! The commands and options of newer servers. They are compared only if the `redis-server` in `PATH` has them.
+//! The commands and options of newer servers. They are compared only if the `redis-server` in `PATH` has
+//! them.
 
 /// A command that succeeds only on a server that has all commands of the list, and that list.
 pub(super) const EXTENSIONS: [(&[&str], &[&str]); 3] = [
