@@ -110,7 +110,10 @@ impl<'a> Change<'a> {
                 (0, _) => Ok((Outcome::Unchanged, None)),
                 (_, end) => splice(Outcome::Done, 1..end, &[]),
             },
-            (Self::Clear, JsonType::Number) => splice(Outcome::Done, whole()?, b"0"),
+            (Self::Clear, JsonType::Number) => match node.number(meter)?.map(Number::to_float) {
+                Some(0.0) => Ok((Outcome::Unchanged, None)),
+                _ => splice(Outcome::Done, whole()?, b"0"),
+            },
             (Self::Toggle, JsonType::Boolean) => replace((!node.is_true()).to_string().into_bytes()),
             (Self::Compute(arithmetic, operand), JsonType::Number) => {
                 meter.charge(ARITHMETIC_NS)?;
@@ -172,7 +175,7 @@ impl<'a> Array<'a> {
         if index < 0 { index + self.count as i64 } else { index }
     }
 
-    /// Where an element begins. The index after the last element begins after the closing bracket.
+    /// The position of an element. For the index after the last element, it follows the closing bracket.
     fn start_of(&self, index: usize) -> Result<usize, JsonError> {
         let element = if index < self.count { self.node.children(self.meter).after(index)? } else { None };
         Ok(element.map_or(self.end + 1, |(_, element)| self.node.rest.len() - element.rest.len()))

@@ -9,7 +9,7 @@ use crate::{DEPTH_MAX, NESTING_MAX, PATH_BYTES_MAX, REGEX_INSTRUCTIONS_MAX};
 pub enum JsonError {
     /// The text is not JSON.
     Syntax {
-        /// What is wrong.
+        /// A description of the mistake.
         problem: &'static str,
         /// The line, counted from 1.
         line: usize,

@@ -90,6 +90,12 @@ impl<'a> Node<'a> {
         Ok(&self.rest[..length])
     }
 
+    /// A copy of the canonical text of the value.
+    pub fn copy(self, meter: Meter) -> Result<Vec<u8>, JsonError> {
+        let text = self.text(meter)?;
+        meter.allocate(text.len()).map(|()| text.to_vec())
+    }
+
     /// The value, if it is a number.
     pub fn number(self, meter: Meter) -> Result<Option<Number>, JsonError> {
         if self.json_type() != JsonType::Number {

@@ -19,7 +19,7 @@ const SPARE_BYTES: usize = 256;
 /// The result of a change.
 #[derive(Debug)]
 pub struct Rewritten {
-    /// What has happened to each value, in the order of the matches.
+    /// The outcome for each value, in the order of the matches.
     pub outcomes: Vec<Outcome>,
     /// `buffer[front..]` is the part of the new text that is built.
     buffer: Vec<u8>,

@@ -20,7 +20,7 @@ pub(crate) struct Scan<'a> {
     /// The position of the last comma that was passed, or of the opening or closing bracket.
     pub(crate) at: usize,
     pub(crate) has_ended: bool,
-    /// Where the current block ends.
+    /// The position after the current block.
     block_end: usize,
     /// The brackets and commas of the current block that the scan has not passed.
     brackets: u64,

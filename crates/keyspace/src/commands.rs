@@ -27,6 +27,7 @@ mod geo;
 mod hashes;
 mod hyperloglogs;
 mod increx;
+mod json;
 mod keys;
 mod lcs;
 mod lists;
@@ -75,6 +76,7 @@ const FAMILIES: &[&[Spec]] = &[
     hyperloglogs::COMMANDS,
     bloom_filters::COMMANDS,
     object::COMMANDS,
+    json::COMMANDS,
     hashes::COMMANDS,
     field_expiry::COMMANDS,
     field_ttls::COMMANDS,

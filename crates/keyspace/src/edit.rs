@@ -306,6 +306,15 @@ impl<'a> Edit<'a> {
 
     /// Removes a key like [`Edit::remove`], but with another name for the key event.
     pub(crate) fn remove_as(&mut self, key: &[u8], event: &'static str) -> Result<bool, CommandError> {
+        self.remove_with(key, Events::GENERIC, event)
+    }
+
+    /// Removes a key like [`Edit::remove`], but with the key event of the running command.
+    pub(crate) fn remove_as_command(&mut self, key: &[u8]) -> Result<bool, CommandError> {
+        self.remove_with(key, Events::of_group(self.group), self.event)
+    }
+
+    fn remove_with(&mut self, key: &[u8], events: Events, event: &'static str) -> Result<bool, CommandError> {
         self.view().touch(key)?;
         self.prepare(CHANGED_KEY_NS + 2 * key.len() as u64, key.len())?;
         self.note(key);
@@ -319,7 +328,7 @@ impl<'a> Edit<'a> {
         let is_freed_later = is_large_collection && self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS);
         charge_to_read(if is_freed_later { LARGE_BYTES } else { bytes });
         let existed = !is_expired(meta, now_ms);
-        let (events, event) = if existed { (Events::GENERIC, event) } else { (Events::EXPIRED, "expired") };
+        let (events, event) = if existed { (events, event) } else { (Events::EXPIRED, "expired") };
         let version = self.view().state()?.version();
         self.state()?.history_mut().add(version, database, Some(key), event, true);
         self.happens(key, events, event)?;

@@ -63,7 +63,7 @@ impl Events {
     }
 
     /// The events of commands with this [`Spec::group`](crate::Spec::group).
-    fn of_group(group: &str) -> Self {
+    pub(crate) fn of_group(group: &str) -> Self {
         match group {
             "string" | "bitmap" | "hyperloglog" => Self::of(b'$'),
             "list" => Self::of(b'l'),

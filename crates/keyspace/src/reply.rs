@@ -61,9 +61,9 @@ const VALUE_BYTES: usize = 64;
 // `Reply` must stay small, because each command moves its reply several times.
 const _: () = assert!(size_of::<Reply>() <= 32);
 
-/// The deepest nesting of arrays in a stored reply. Scripts return up to 100 levels, and a transaction adds
-/// one.
-const DEPTH_MAX: usize = 102;
+/// The deepest nesting of arrays in a stored reply. A JSON document has the most levels. Its paths, their
+/// matches and a transaction add one each.
+const DEPTH_MAX: usize = quorate_json::DEPTH_MAX + 4;
 
 /// The texts of [`Reply::Status`] and the names in [`Reply::Map`]. Their indexes in this list are part of the
 /// snapshot format.

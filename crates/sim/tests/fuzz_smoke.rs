@@ -133,6 +133,11 @@ fn lua() {
 }
 
 #[test]
+fn json() {
+    smoke("json", fuzz::json, 3_000);
+}
+
+#[test]
 fn archive() {
     smoke("archive", fuzz::archive, 300);
 }

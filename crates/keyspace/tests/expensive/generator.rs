@@ -106,6 +106,9 @@ pub(crate) fn store() -> Store {
     store.run(&words(&["xadd", "stream", "1-1"], pairs()));
     store.run(&["hset", &long_key(), "a", "1", "b", "2"]);
     store.run(&["set", "small string", "7"]);
+    for (key, count) in [("small json", 5), ("json", 5_000)] {
+        store.run(&["json.set", key, "$", &crate::json::records(count)]);
+    }
     for (name, key) in [("rpush", "small list"), ("sadd", "small set")] {
         store.run(&words(&[name, key], numbers().take(50)));
     }
@@ -362,7 +365,11 @@ impl<'a> Arguments<'a> {
                 [compressed, compressed_list][self.choice.below(2)]([1_000, 300_000][self.choice.below(2)])
             }
             "error-rate" => self.choice.of(&["0.5", "0.01", "1e-9", "1e-300"]).as_bytes().to_vec(),
-            "capacity" | "expansion" | "iterator" => self.choice.of(&numbers).as_bytes().to_vec(),
+            "capacity" | "expansion" | "iterator" | "factor" | "exponent" => {
+                self.choice.of(&numbers).as_bytes().to_vec()
+            }
+            "path" => self.choice.of(&crate::json::PATHS).as_bytes().to_vec(),
+            "json" => crate::json::value(self.choice.below(6)).into_bytes(),
             "script" => b"return 7".to_vec(),
             "function-code" => library([1, 20_000, 40_000][self.choice.below(3)]),
             _ if [

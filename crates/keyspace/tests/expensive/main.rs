@@ -14,6 +14,7 @@ mod commands;
 mod extensions;
 mod generator;
 mod issue;
+mod json;
 mod largest;
 mod measure;
 mod scripts;
@@ -46,6 +47,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         .chain(scripts::CASES)
         .chain(commands::CASES)
         .chain(bloom_filters::CASES)
+        .chain(json::CASES)
         .chain(largest::CASES)
         .chain(extensions::CASES)
 }

@@ -7,6 +7,7 @@ pub(crate) mod dumps;
 pub(crate) mod extensions;
 pub(crate) mod golden_scripts;
 pub(crate) mod introspection;
+pub(crate) mod json;
 pub(crate) mod small_differences;
 pub(crate) mod stream_reads;
 pub(crate) mod subscribers;

@@ -12,13 +12,14 @@ use super::unsupported::MISSING;
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
 /// The subjects of commands (`Spec::group`), in the order of the page.
-const GROUPS: [&str; 17] = [
+const GROUPS: [&str; 18] = [
     "string",
     "hash",
     "set",
     "sorted set",
     "list",
     "stream",
+    "json",
     "geo",
     "bitmap",
     "hyperloglog",

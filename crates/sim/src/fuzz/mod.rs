@@ -6,6 +6,7 @@ mod archive;
 mod database;
 mod frames;
 mod input;
+mod json;
 mod lua;
 mod peer;
 mod rdb;
@@ -17,6 +18,7 @@ mod users;
 #[cfg(feature = "fuzz-archive")]
 pub use archive::archive;
 pub use frames::frames;
+pub use json::json;
 pub use lua::lua;
 pub use peer::peer;
 pub use rdb::rdb;
