@@ -31,7 +31,7 @@ impl Meter {
 
     /// Charges for sorting this many items, whose comparisons read up to `bytes` bytes in each round.
     pub(crate) fn sort(self, items: usize, bytes: usize) -> Result<(), JsonError> {
-        const COMPARISON_NS: u64 = 15;
+        const COMPARISON_NS: u64 = 10;
         let rounds = u64::from(items.max(1).ilog2()) + 1;
         self.charge(rounds * (items as u64 * COMPARISON_NS + bytes as u64 / 8))
     }

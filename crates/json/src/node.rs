@@ -10,8 +10,8 @@ use crate::scan::Scan;
 use crate::strings::{next_special, unquoted};
 
 /// The costs of visiting a value, of an escape in a string, and of reading a number.
-const NODE_NS: u64 = 20;
-const ESCAPE_NS: u64 = 8;
+const NODE_NS: u64 = 30;
+const ESCAPE_NS: u64 = 12;
 const NUMBER_NS: u64 = 80;
 /// Bytes of a string that are searched or compared in one nanosecond.
 const STRING_BYTES_PER_NS: usize = 3;

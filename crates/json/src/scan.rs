@@ -9,7 +9,7 @@ use crate::meter::Meter;
 const BLOCK_BYTES: usize = 64;
 /// The costs of a block, and of each bracket, comma or backslash in it.
 const BLOCK_NS: u64 = 30;
-const MARK_NS: u64 = 4;
+const MARK_NS: u64 = 6;
 
 /// A scan through one array or object.
 #[derive(Clone, Copy)]
