@@ -46,9 +46,9 @@ fn object(names: impl Iterator<Item = String>) -> String {
     format!("{{{}}}", names.map(|name| format!("\"{name}\":0")).collect::<Vec<_>>().join(","))
 }
 
-/// A value inside 127 arrays.
+/// A value inside 126 arrays.
 fn deep(value: &str) -> String {
-    format!("{}{value}{}", "[".repeat(127), "]".repeat(127))
+    format!("{}{value}{}", "[".repeat(126), "]".repeat(126))
 }
 
 fn set(document: &str) -> Command {
@@ -82,7 +82,7 @@ pub(crate) const CASES: &[Case] = &[
         on(store, &deep(&array("[]", 8 * MIB)), "json.get", &["$..*..*..*"])
     }),
     Case("JSON.GET with unions that multiply", |store| {
-        on(store, &deep("1"), "json.get", &[&format!("${}", "[0,0]".repeat(127))])
+        on(store, &deep("1"), "json.get", &[&format!("${}", "[0,0]".repeat(126))])
     }),
     Case("JSON.GET with nested filters on the root", |store| {
         on(store, &array("1", 100), "json.get", &[&format!("${}{}", "[?$".repeat(30), "]".repeat(30))])

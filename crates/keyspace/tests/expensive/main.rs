@@ -169,7 +169,7 @@ fn random_programs_pay_for_what_they_cost() {
 }
 
 /// At least three seeds for each command.
-const COMMAND_SEEDS: Range<u64> = if HAS_OPTIMISATIONS { 0..600 } else { 0..20 };
+const COMMAND_SEEDS: Range<u64> = if HAS_OPTIMISATIONS { 0..800 } else { 0..20 };
 
 /// A script can run a command again and again until its budget ends. That must not take much longer than it
 /// should.
