@@ -195,6 +195,17 @@ impl Filter {
         self.encode().into_iter().chain(self.layers.iter().flat_map(Layer::encode)).collect()
     }
 
+    /// The value of a key with this filter, and with these bits for its layers.
+    pub(crate) fn value(&self, bits: Vec<Vec<u8>>) -> Vec<u8> {
+        let mut value = Vec::with_capacity(self.value_bytes());
+        value.extend(self.encode());
+        for (layer, bits) in self.layers.iter().zip(bits) {
+            value.extend(layer.encode());
+            value.extend_from_slice(&bits);
+        }
+        value
+    }
+
     pub(crate) fn scales(&self) -> bool {
         self.options == SCALING
     }

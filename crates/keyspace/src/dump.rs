@@ -3,7 +3,8 @@
 //!
 //! [`dump()`] writes the plain encodings, which Redis 5.0 and later can read. A stream needs Redis 7, and a
 //! hash with field TTLs needs Redis 7.4, unless the payload is written for another [`Dialect`]. `RESTORE`
-//! also reads the compact encodings that Redis writes.
+//! also reads the compact encodings that Redis writes. A JSON document and a Bloom filter need a server that
+//! has the module for their type.
 
 mod load;
 mod modules;
@@ -17,6 +18,8 @@ use crate::collection::{Collection, Kind};
 use crate::record::Record;
 pub(crate) use load::{Content, Fault, load};
 use load::{OLD_STREAM, VALKEY_HASH, VALKEY_VERSION};
+pub use modules::{ModuleType, of_document};
+pub(crate) use modules::{ModuleValue, load_module};
 pub use pieces::{commands, commands_of_part, details};
 
 const STRING: u8 = 0;

@@ -265,7 +265,7 @@ error_texts! {
     156 PairCount "ERR wrong number of key-value pairs"
     157 PlaceOutOfRange "ERR invalid longitude,latitude pair: longitudes go from -180 to 180, latitudes from -85.05112878 to 85.05112878"
     233 BadErrorRate "ERR bad error rate"
-    234 ErrorRateOutOfRange "ERR (0 < error rate range < 1)"
+    234 ErrorRateOutOfRange "ERR (0 < error rate range < 1) "
     236 BadCapacity "ERR bad capacity"
     237 CapacityNotPositive "ERR (capacity should be larger than 0)"
     238 NoExpansion "ERR no expansion"

@@ -104,7 +104,8 @@ impl<'a> Record<'a> {
         self.packed().map_or(0, Packed::opening_ns)
     }
 
-    /// The collection, for a command that reads it; `None` for other types. `seed` is the keyspace's hash seed.
+    /// The collection, for a command that reads it; `None` for other types. `seed` is the keyspace's hash
+    /// seed.
     pub(crate) fn found(self, seed: u64) -> Option<Found<'a>> {
         match self.content() {
             Content::Small(_) | Content::Large(_) => None,

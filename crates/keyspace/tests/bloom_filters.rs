@@ -125,7 +125,7 @@ fn wrong_arguments_create_nothing() {
     check(
         &mut keyspace,
         "bf.reserve q nan 10 -> (ERR bad error rate)
-        bf.reserve q 1 10 -> (ERR (0 < error rate range < 1))
+        bf.reserve q 1 10 -> (ERR (0 < error rate range < 1) )
         bf.reserve q 0.1 1.5 -> (ERR bad capacity)
         bf.reserve q 0.1 0 -> (ERR (capacity should be larger than 0))
         bf.reserve q 0.1 10 expansion -> (ERR no expansion)

@@ -4,13 +4,13 @@ use super::{integer, is_word, syntax};
 use crate::categories::Categories;
 use crate::collection::Kind;
 use crate::data_budget::charge_ns;
-use crate::dump::{self, Content, Fault};
+use crate::dump::{self, Content, Fault, ModuleValue};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
 use crate::value::Value;
-use crate::view::{LEVEL_OF_RELEASE, View};
+use crate::view::{LEVEL_OF_MODULE_TYPES, LEVEL_OF_RELEASE, View};
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::read(268, "dump", 2, Keys::FIRST, dump)
@@ -96,13 +96,12 @@ fn load(edit: &Edit<'_>, payload: &[u8]) -> Result<Value, CommandError> {
     if payload.first() != Some(&0) {
         edit.context.charge((payload.len() / BYTES_PER_WORK) as u64)?;
     }
-    let content = dump::load(payload, seed, edit.context.is_corrected());
-    let content = content.map_err(|fault| match fault {
-        Fault::Footer => ErrorText::DumpFooter.into(),
-        Fault::Content => ErrorText::DumpContent.into(),
-        Fault::Version(version) => CommandError::DumpVersion { version: version.into() },
-    })?;
-    Ok(match content {
+    if edit.context.has_level(LEVEL_OF_MODULE_TYPES)
+        && let Some(value) = dump::load_module(payload)
+    {
+        return of_module(edit, value.map_err(error_of)?);
+    }
+    Ok(match dump::load(payload, seed, edit.context.is_corrected()).map_err(error_of)? {
         Content::String(bytes) => {
             edit.check_restored(bytes.len())?;
             Value::copy_from(&bytes)
@@ -115,4 +114,25 @@ fn load(edit: &Edit<'_>, payload: &[u8]) -> Result<Value, CommandError> {
             Value::of_collection(*collection)
         }
     })
+}
+
+fn of_module(edit: &Edit<'_>, value: ModuleValue) -> Result<Value, CommandError> {
+    Ok(match value {
+        ModuleValue::Document(text) => {
+            edit.check_value(text.len())?;
+            Value::of_bytes(Some(Kind::Json), &text)
+        }
+        ModuleValue::Filter(filter, bits) => {
+            edit.check_restored(filter.value_bytes())?;
+            Value::of_bytes(Some(Kind::Bloom), &filter.value(bits))
+        }
+    })
+}
+
+fn error_of(fault: Fault) -> CommandError {
+    match fault {
+        Fault::Footer => ErrorText::DumpFooter.into(),
+        Fault::Content => ErrorText::DumpContent.into(),
+        Fault::Version(version) => CommandError::DumpVersion { version: version.into() },
+    }
 }

@@ -72,6 +72,11 @@ impl<'a> Reader<'a> {
         Self { rest, room: COLLECTION_BYTES_MAX as usize }
     }
 
+    /// A reader whose compressed texts may expand to the size of the longest string.
+    pub(super) fn for_long_texts(rest: &'a [u8]) -> Self {
+        Self { rest, room: STRING_BYTES_MAX as usize }
+    }
+
     pub(super) fn left(&self) -> usize {
         self.rest.len()
     }
@@ -195,12 +200,12 @@ fn load_as(payload: &[u8], seed: u64, is_corrected: bool, is_part: bool) -> Resu
 pub(super) fn long_string(payload: &[u8]) -> Option<Vec<u8>> {
     payload.first().filter(|kind| **kind == STRING)?;
     let (bytes, _) = checked(payload, true).ok()?;
-    let mut reader = Reader { room: STRING_BYTES_MAX as usize, ..Reader::new(bytes.get(1..)?) };
+    let mut reader = Reader::for_long_texts(bytes.get(1..)?);
     reader.text().filter(|_| reader.left() == 0)
 }
 
 /// Checks the footer of a payload. Returns the bytes before the footer, and the version.
-fn checked(payload: &[u8], is_corrected: bool) -> Result<(&[u8], u16), Fault> {
+pub(super) fn checked(payload: &[u8], is_corrected: bool) -> Result<(&[u8], u16), Fault> {
     let end = payload.len().checked_sub(FOOTER_BYTES).ok_or(Fault::Footer)?;
     let mut footer = Reader::new(&payload[end..]);
     let (version, sum) = (footer.array().map_or(u16::MAX, u16::from_le_bytes), footer.u64());

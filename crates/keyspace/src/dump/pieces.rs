@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 
 use super::load::{Content, load, load_part, long_string};
+use super::{ModuleValue, load_module};
+use crate::bloom::DUMPED_BYTES_MAX;
 use crate::collection::{Collection, Id, Kind};
 
 /// The most elements in one command. Far more would keep the servers busy for too long.
@@ -16,8 +18,11 @@ const STRING_PIECE_BYTES: usize = 8 << 20;
 type Words = Vec<Vec<u8>>;
 
 /// The commands that create a key from a payload of `DUMP`. Each command has at most about `bytes_max` bytes,
-/// unless a single element is larger. `None` if the payload is malformed.
+/// unless a single element is larger, or the value is no collection. `None` if the payload is malformed.
 pub fn commands(key: &[u8], payload: &[u8], bytes_max: usize) -> Option<Vec<Words>> {
+    if let Some(value) = load_module(payload) {
+        return Some(commands_of_module(key, value.ok()?));
+    }
     let collection =
         match long_string(payload).map(Content::String).or_else(|| load(payload, 0, true).ok())? {
             Content::String(text) => {
@@ -34,6 +39,24 @@ pub fn commands(key: &[u8], payload: &[u8], bytes_max: usize) -> Option<Vec<Word
         pieces.state(&collection);
     }
     Some(pieces.commands)
+}
+
+/// A document is one command. A filter has the chunks of `BF.SCANDUMP`, so that they can be compared.
+fn commands_of_module(key: &[u8], value: ModuleValue) -> Vec<Words> {
+    let mut pieces = Pieces { key, bytes_max: 0, commands: Vec::new() };
+    pieces.command(&[b"DEL", key]);
+    match value {
+        ModuleValue::Document(text) => pieces.command(&[b"JSON.SET", key, b"$", &text]),
+        ModuleValue::Filter(filter, bits) => {
+            let mut iterator = 1;
+            pieces.command(&[b"BF.LOADCHUNK", key, &number(&iterator), &filter.heads()]);
+            for chunk in bits.iter().flat_map(|layer| layer.chunks(DUMPED_BYTES_MAX)) {
+                iterator += chunk.len();
+                pieces.command(&[b"BF.LOADCHUNK", key, &number(&iterator), chunk]);
+            }
+        }
+    }
+    pieces.commands
 }
 
 /// The commands that add one part of a large collection to a key. A part is a payload with some of the items.

@@ -1,7 +1,9 @@
 //! Bloom filters that are large, have many layers, or need many hashes.
 
-use crate::commands::{endless, numbers, times};
-use crate::store::{Case, Store, command, words};
+use quorate_keyspace::dump::{dump, of_document};
+
+use crate::commands::{endless, numbers, restore, times};
+use crate::store::{Case, Store, command, transaction, words};
 
 /// A filter `f` of 50 MB, which is not yet charged as a long string.
 fn reserve_large(store: &mut Store) {
@@ -61,6 +63,14 @@ pub(crate) const CASES: &[Case] = &[
     Case("DUMP of many layers in a script", |store| {
         add_layers(store);
         endless("'dump', 'f'")
+    }),
+    Case("RESTORE of many layers in a transaction", |store| {
+        add_layers(store);
+        let payload = dump(store.keyspace.get(0, b"f").unwrap(), 7);
+        transaction((0..100).map(|_| restore(&payload)))
+    }),
+    Case("RESTORE of the largest JSON document", |_| {
+        restore(&of_document(format!("[{}1]", "1e15,".repeat(5_000_000)).as_bytes()))
     }),
     Case("BF.SCANDUMP in a transaction", |store| {
         reserve_large(store);
