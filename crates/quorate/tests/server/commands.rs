@@ -2,6 +2,7 @@
 
 pub(crate) mod basics;
 pub(crate) mod blocking;
+pub(crate) mod bloom_filters;
 pub(crate) mod differential;
 pub(crate) mod dumps;
 pub(crate) mod extensions;

@@ -46,9 +46,9 @@
 //! | changes | n length, a part of the last changes ([`quorate_keyspace::history::Chunk::encode`]) |
 //! | key | 1 number of the database, plus 16 if it expires, plus 32 times the type; n version; n deadline in ms if it expires; n length, key; n length, value |
 //!
-//! The types are 0 string, 1 hash, 2 set, 3 sorted set, 4 list, 5 stream, and from level 12 on 6 JSON document
-//! and 7 Bloom filter. [`quorate_keyspace::Collection`] describes the values of the types 1 to 5. The other
-//! values are plain bytes.
+//! The types are 0 string, 1 hash, 2 set, 3 sorted set, 4 list, 5 stream, and from level 12 on 6 JSON
+//! document and 7 Bloom filter. [`quorate_keyspace::Collection`] describes the values of the types 1 to 5.
+//! The other values are plain bytes.
 
 mod blocks;
 mod cursor;

@@ -139,6 +139,11 @@ fn opens_with_its_archive(commit: &str, level: &str) {
     check(&mut server.client(), "hello after the snapshot");
     check_newer_types(&mut server.client());
     assert_eq!(server.info("quorate_level"), level, "the older program can still come back");
+    for name in ["BF.ADD", "BF.EXISTS"] {
+        let unknown = format!("ERR unknown command '{name}', with args beginning with: 'f' 'x' ");
+        assert_eq!(server.client().call(&[name, "f", "x"]), Frame::Error(unknown.into()));
+    }
+    assert!(matches!(server.client().call(&["ACL", "SETUSER", "u", "+@bloom"]), Frame::Error(_)));
     let address = format!("127.0.0.1:{}", plan.port);
     let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
     assert_eq!(status, 0, "{out}{err}");

@@ -69,7 +69,7 @@ fn documents_begin_when_the_upgrade_is_finished() {
     let script = "eval return(redis.call('json.set','document','$','1')) 0";
     answers(
         &mut server.client(),
-        &[("json.set document $ 1", "quorate upgrade finish"), (script, "Unknown Redis command")],
+        &[("json.set document $ 1", "unknown command 'json.set'"), (script, "Unknown Redis command")],
     );
     let (status, out, err) =
         run(&["upgrade", "finish", "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
