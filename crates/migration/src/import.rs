@@ -71,7 +71,7 @@ pub(super) use migrate_back::Exporter;
 use preflight::KnownCommands;
 pub(super) use source::{Connecting, Questions, Source, text, time_ms};
 pub(super) use topology::redis_cluster::View;
-pub(super) use values::{are_equal, has_expired_fields_only, parts};
+pub(super) use values::{are_equal, differ_by_rounding, has_expired_fields_only, parts};
 use writer::Writer;
 
 /// The most keys that one command deletes.

@@ -142,6 +142,12 @@ pub enum Foreign {
     /// The value belongs to the module with this name.
     #[error("a value of the module {0}")]
     Module(String),
+    /// A JSON document in an encoding that Quorate cannot decode. A running server returns its text.
+    #[error("a JSON document in the binary encoding of Redis 8.8 (import it from the running server)")]
+    BinaryJson,
+    /// A Bloom filter with another hash function than that of Redis and Quorate.
+    #[error("a Bloom filter of Valkey (its hash function differs, so add its items again)")]
+    ValkeyBloom,
     /// A type that only Redis 8.8 and later, or Valkey 9.2 and later have.
     #[error("{0}")]
     Type(&'static str),
@@ -408,6 +414,20 @@ mod tests {
         let words = quorate_keyspace::dump::commands(b"k", found[0].as_ref().unwrap(), 1_000).unwrap();
         assert_eq!(words[1], [&b"HSET"[..], b"k", b"bc", b"y", b"a", b"x"]);
         assert_eq!(found[0], found[1]);
+    }
+
+    #[test]
+    fn only_some_encodings_of_documents_and_filters_are_read() {
+        let found = values(&[
+            b"\x07\x01a\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\0",
+            b"\x07\x01b\x81\x45\xe2\x52\x38\xdf\x91\x2c\x04\x05\x01x\0",
+            b"\x07\x01c\x81\x6e\x5a\x28\x99\xf9\x6d\xac\x01\x02\x01\0",
+            b"\x07\x01d\x81\x30\x16\xe5\xa2\x89\xbe\xf8\x05\x02\x01\0",
+        ]);
+        let words = quorate_keyspace::dump::commands(b"a", found[0].as_ref().unwrap(), 1_000).unwrap();
+        assert_eq!(words[1], [&b"JSON.SET"[..], b"a", b"$", b"{}"]);
+        let foreign = [Foreign::BinaryJson, Foreign::ValkeyBloom, Foreign::Module("MBbloom--".to_owned())];
+        assert_eq!(found[1..], foreign.map(Err));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use quorate_keyspace::dump::{FOOTER_BYTES, listpack, put_length, put_text, seal};
+use quorate_keyspace::dump::{FOOTER_BYTES, ModuleType, listpack, put_length, put_text, seal};
 
 use crate::parts::Items;
 use crate::source::Source;
@@ -201,12 +201,10 @@ impl<R: Read> Reader<R> {
     pub(crate) fn value(&mut self, kind: u8) -> Result<Result<Vec<u8>, Foreign>, RdbError> {
         let mut payload = match (kind, self.is_valkey) {
             (6, _) => return Err(RdbError::OldModule),
-            (7, _) => {
-                let name = module_name(self.source.length()?);
-                self.source.begin_value(kind);
-                self.source.pass_module()?;
-                return Ok(Err(Foreign::Module(name)));
-            }
+            (7, _) => match self.module_value(kind)? {
+                Ok(value) => value,
+                foreign => return Ok(foreign),
+            },
             (30 | 32, false) => self.hash_of_template(kind)?,
             _ => {
                 let at = self.source.position();
@@ -223,6 +221,19 @@ impl<R: Read> Reader<R> {
         };
         seal(&mut payload, version_of(kind));
         Ok(Ok(payload))
+    }
+
+    /// Reads the value of a module. Returns its payload without the footer, if Quorate has this type.
+    fn module_value(&mut self, kind: u8) -> Result<Result<Vec<u8>, Foreign>, RdbError> {
+        self.source.begin_value(kind);
+        let id = self.source.length()?;
+        self.source.pass_module()?;
+        Ok(match ModuleType::of_id(id) {
+            Some(ModuleType::Json | ModuleType::Bloom) => self.source.end_value().map_err(Foreign::TooLarge),
+            Some(ModuleType::BinaryJson) => Err(Foreign::BinaryJson),
+            Some(ModuleType::ValkeyBloom) => Err(Foreign::ValkeyBloom),
+            None => Err(Foreign::Module(module_name(id))),
+        })
     }
 
     /// Reads a hash that shares its field names with other hashes: the number of a template, and the values.

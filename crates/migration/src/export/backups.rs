@@ -11,7 +11,7 @@ use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_keyspace::dump::{self, Dialect};
 use quorate_keyspace::slots::{IMPORT_RECORD, is_in_each_group};
-use quorate_keyspace::{DATABASES, Keyspace, Record};
+use quorate_keyspace::{DATABASES, Keyspace, Kind, Record};
 use quorate_replica::Machine;
 use quorate_storage::SnapshotFile;
 use quorate_tool::Access;
@@ -47,6 +47,8 @@ pub(super) struct Survey {
     pub(super) version: Option<u16>,
     /// The name of a hash whose fields expire, if there is one.
     pub(super) expiring_hash: Option<Vec<u8>>,
+    /// For each type that Redis has as a module: the name of one key, if there is any.
+    pub(super) of_modules: Vec<(Kind, Vec<u8>)>,
     /// The texts of the first group's function libraries.
     pub(super) libraries: BTreeSet<Vec<u8>>,
     /// An import is copying a running source into the cluster.
@@ -109,6 +111,11 @@ impl Backups {
             for (database, value) in values(keyspace) {
                 survey.keys[usize::from(database)] += 1;
                 survey.version = survey.version.max(Some(dump::version(dialect, value, keyspace.seed())));
+                if let Some(kind) = value.kind().filter(|kind| !kind.is_collection())
+                    && survey.of_modules.iter().all(|(known, _)| *known != kind)
+                {
+                    survey.of_modules.push((kind, value.key().to_vec()));
+                }
                 if survey.expiring_hash.is_none()
                     && dump::version(Dialect::Redis, value, keyspace.seed()) > VERSION_OF_LIBRARIES
                 {

@@ -37,6 +37,12 @@ pub(super) fn export(out: &Path, args: &ExportArgs) -> Result<(), Failed> {
              or into a Valkey 9 cluster with the setting cluster-databases"
         ));
     }
+    for (kind, key) in &survey.of_modules {
+        let (name, key) = (kind.name(), key.escape_ascii());
+        complain(&format!(
+            "the key {key} has the type {name}, so only a server with the module of this type loads the file"
+        ));
+    }
     let mut progress = Progress::new(format!("writing {}", out.display()), &complain);
     if is_stdout {
         let out = BufWriter::with_capacity(WRITE_BYTES, io::stdout().lock());

@@ -36,6 +36,7 @@ pub(super) fn export(url: &str, args: &ExportArgs) -> Result<(), Failed> {
     let mut backups = Backups::open(args)?;
     let survey = backups.survey(destination.dialect)?;
     check_data(&survey, &destination)?;
+    check_types(&survey, &mut destination)?;
     let databases = usize::from(destination.databases);
     let left_out = survey.keys_in(databases..DATABASES).map(|keys| {
         let remedy = match destination.is_clustered {
@@ -93,6 +94,24 @@ fn check_data(survey: &Survey, destination: &Destination) -> anyhow::Result<()> 
              Upgrade it, or remove such TTLs with HPERSIST",
             key.escape_ascii()
         );
+    }
+    Ok(())
+}
+
+/// Fails if a master lacks the module for a type that the data has.
+fn check_types(survey: &Survey, destination: &mut Destination) -> anyhow::Result<()> {
+    for (kind, key) in &survey.of_modules {
+        for Master { url, questions, .. } in &mut destination.masters {
+            if let Some((_, description)) =
+                questions.missing_types()?.iter().find(|(missing, _)| missing == kind)
+            {
+                bail!(
+                    "the key {} is a {description}, and {url} has no module for this type. Nothing was changed \
+                     there. Load the module, or delete such keys",
+                    key.escape_ascii()
+                );
+            }
+        }
     }
     Ok(())
 }

@@ -2,12 +2,13 @@
 
 use anyhow::Context as _;
 use quorate_basis::progress::Progress;
+use quorate_keyspace::dump::of_document;
 use quorate_keyspace::{Home, Keyspace};
 use quorate_resp::Frame;
 
 use super::destination::{Batch, Destination, Master, is_large};
 use crate::complain;
-use crate::import::{are_equal, has_expired_fields_only, parts, text, time_ms};
+use crate::import::{are_equal, differ_by_rounding, has_expired_fields_only, parts, text, time_ms};
 use crate::keys::{self, Name, Scan, Value, select};
 
 /// The most names in a message.
@@ -79,14 +80,17 @@ impl Differences {
 
     fn compare_batch(&mut self, master: &mut Master, batch: &Batch, cluster_ms: u64) -> anyhow::Result<()> {
         let questions = keys::read(batch.iter().map(|(name, _)| name));
-        let found = keys::values(&questions, master.questions.ask_all(&questions)?)?;
+        let mut found = keys::values(&questions, master.questions.ask_all(&questions)?)?;
+        master.questions.read_documents_apart(batch.iter().map(|(name, _)| name), &mut found)?;
         // Keys and fields that have expired on one side may still exist on the other side.
         let now_ms = now_ms(master)?.max(cluster_ms);
         for ((name, ours), theirs) in batch.iter().zip(found) {
             let is_equal = match theirs {
                 _ if (1..=now_ms).contains(&ours.due_ms) => true,
                 Ok(Some(theirs)) => {
-                    theirs.due_ms == ours.due_ms && are_equal(&ours.payload, &theirs.payload, now_ms)
+                    theirs.due_ms == ours.due_ms
+                        && (are_equal(&ours.payload, &theirs.payload, now_ms)
+                            || differ_by_rounding(&ours.payload, &theirs.payload))
                 }
                 Ok(None) => has_expired_fields_only(&ours.payload, now_ms),
                 Err(_) => false,
@@ -107,7 +111,9 @@ impl Differences {
             let answers = master.questions.try_all(&questions)?;
             let mut all = questions.iter().zip(answers.iter().zip(&expected));
             is_equal &= all.all(|(question, (answer, expected))| {
-                answer == expected || question[0] == b"ZMSCORE" && scores(answer) == scores(expected)
+                answer == expected
+                    || question[0] == b"ZMSCORE" && scores(answer) == scores(expected)
+                    || question[0] == b"JSON.GET" && is_same_document(answer, expected)
             });
         }
         if !is_equal && !(1..=now_ms(master)?).contains(&value.due_ms) {
@@ -150,6 +156,12 @@ impl Differences {
 
 fn now_ms(master: &mut Master) -> anyhow::Result<u64> {
     time_ms(&master.questions.ask(&["TIME"])?).with_context(|| format!("{} has no time", master.url))
+}
+
+/// Compares two replies to `JSON.GET`.
+fn is_same_document(one: &Frame, other: &Frame) -> bool {
+    let (Frame::Bulk(one), Frame::Bulk(other)) = (one, other) else { return false };
+    differ_by_rounding(&of_document(one), &of_document(other))
 }
 
 /// The numbers in a reply to `ZMSCORE`. Versions of Redis print the same score with different digits.

@@ -19,7 +19,7 @@ use quorate_resp::Frame;
 use super::follow::{Follower, Touched, databases_in};
 use super::source::Questions;
 use super::source_control::PAUSE;
-use super::values::{are_equal, has_groups, parts};
+use super::values::{are_equal, is_silent, parts};
 use super::writer::Writer;
 use crate::keys::{self, Name, PIECE_BYTES, Scan, Value};
 use large::Large;
@@ -192,8 +192,8 @@ struct ShardComparison<'a> {
     compared: u64,
     /// Keys that still differ after they were copied again.
     different: BTreeSet<Name>,
-    /// With `--scan`: the streams that have consumer groups. No notification reports what consumers read and
-    /// acknowledge, so these keys are always compared again.
+    /// With `--scan`: the Bloom filters, and the streams that have consumer groups. No notification reports
+    /// new items, or what consumers read and acknowledge, so these keys are always compared again.
     silent: BTreeSet<Name>,
 }
 
@@ -254,7 +254,7 @@ impl ShardComparison<'_> {
         let (begin, end) = follower.read(&mut self.old, &[])?;
         follow_until(end, follower)?;
         let compared = Large::compare(&mut self.old, self.writer, name, bytes)?;
-        if follower.events.is_some() && compared.has_groups {
+        if follower.events.is_some() && compared.is_silent {
             self.silent.insert(name.clone());
         }
         // The result is valid only if the key has not changed meanwhile.
@@ -275,7 +275,7 @@ impl ShardComparison<'_> {
         let (equal, mut different) =
             (equal_in_cluster(self.writer, names, &old.keys, old.now_ms)?, Vec::new());
         for (((name, value), offset), is_equal) in names.iter().zip(&old.keys).zip(offsets).zip(equal) {
-            if follower.events.is_some() && value.as_ref().is_some_and(|value| has_groups(&value.payload)) {
+            if follower.events.is_some() && value.as_ref().is_some_and(|value| is_silent(&value.payload)) {
                 self.silent.insert(name.clone());
             }
             let ahead = follower.ahead.get(name).copied();

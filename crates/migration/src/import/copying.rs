@@ -5,11 +5,13 @@
 //! of the source on disk until the cluster has it.
 
 use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
 
 use anyhow::{Context as _, bail};
 use quorate_basis::progress::Progress;
+use quorate_basis::wording::plural;
 use quorate_keyspace::DATABASES;
-use quorate_rdb::Item;
+use quorate_rdb::{Foreign, Item, Key};
 
 use super::compare::{Comparison, only_in_cluster};
 use super::events::{Events, HISTORY};
@@ -25,6 +27,7 @@ use super::source::{Questions, Source};
 use super::topology::try_at_once;
 use super::transaction::Done;
 use super::users::{SourceUsers, copy_users};
+use crate::keys::Name;
 use crate::{complain, print};
 
 /// The replication stream of a shard whose full copy is not loaded yet. Its changes are already being
@@ -203,6 +206,8 @@ impl<'a> Executor<'a> {
             };
             self.add_used_databases()?;
             let items = only_in(self.databases(), only_of(source.share.clone(), items));
+            let (sender, documents) = channel();
+            let items = without_binary_json(items, sender);
             let mut progress = Progress::new(format!("copying {source}"), &complain);
             let (found, ended) =
                 load::load(items, self.live.groups, Some(self.membership()), true, &mut |done| {
@@ -215,7 +220,9 @@ impl<'a> Executor<'a> {
             // have closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
             self.writer.enrol(&self.membership())?;
             let databases = self.databases();
-            let has_leftovers = self.had_keys && !is_alone;
+            let documents: Vec<Name> = documents.try_iter().collect();
+            // Until `delete_rest`, the record also marks a copy that may still lack its documents.
+            let has_leftovers = (self.had_keys || !documents.is_empty()) && !is_alone;
             let record = Record {
                 id: history,
                 from: offset,
@@ -225,7 +232,13 @@ impl<'a> Executor<'a> {
                 databases,
                 has_leftovers,
             };
-            let follower = self.follower(source, (inflow, events), record)?;
+            let mut follower = self.follower(source, (inflow, events), record)?;
+            if !documents.is_empty() {
+                let count = plural(documents.len() as u64, "JSON document");
+                follower.has_binary_json = Some(true);
+                follower.read_again(documents, (follower.record.to, follower.selected))?;
+                print(format!("{}: also copied {count}, with JSON.GET\n", follower.source))?;
+            }
             self.followers.push(follower);
         }
         Ok(())
@@ -294,6 +307,22 @@ fn only_in(databases: u16, mut items: Items) -> Items {
             bail!("database {} of the source was emptied or filled just as the copy began", key.database);
         }
         Ok(next)
+    })
+}
+
+/// Leaves out the JSON documents that cannot be decoded, and sends their names to `names`.
+fn without_binary_json(mut items: Items, names: Sender<Name>) -> Items {
+    Box::new(move || {
+        loop {
+            match items()? {
+                Some((Item::Key(Key { database, name, value: Err(Foreign::BinaryJson), .. }), _))
+                    if database < DATABASES as u64 =>
+                {
+                    names.send((database as u8, name))?;
+                }
+                next => return Ok(next),
+            }
+        }
     })
 }
 

@@ -32,6 +32,9 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 /// A key that is written and deleted at once, to test whether the source reports all kinds of changes.
 pub(super) const PROBE: &str = "quorate:import:probe";
 const CHANGES: [&str; 6] = ["SET k 1", "HSET k f 1", "RPUSH k 1", "SADD k 1", "ZADD k 1 m", "XADD k 1 f 1"];
+/// For the types of modules: how their commands begin, a command that creates a key, and whether the event
+/// `new` is enough. Redis reports no other change of a Bloom filter, so each comparison covers all filters.
+const OF_MODULES: [(&str, &str, bool); 2] = [("json.", "JSON.SET k $ 1", false), ("bf.", "BF.ADD k 1", true)];
 /// Commands that cause no notification.
 const SILENT: [&str; 7] = [
     "flushall",
@@ -62,8 +65,9 @@ struct Counts {
     /// notifications have arrived.
     asked: u64,
     answered: u64,
-    /// The number of notifications about [`PROBE`].
+    /// The number of notifications about [`PROBE`]: of its changes, and of the optional event `new`.
     probed: usize,
+    created: usize,
     /// Why the subscription has ended.
     ended: Option<String>,
 }
@@ -126,6 +130,23 @@ impl Events {
                  managed service, in its parameter group). If it has no such setting: {COPY_ONCE}"
             );
         }
+        let statistics = questions.try_all(&[vec!["INFO", "commandstats"]])?.pop();
+        let statistics = statistics.as_ref().map(text).unwrap_or_default().to_lowercase();
+        for (start, change, is_new_enough) in
+            OF_MODULES.iter().filter(|(start, ..)| statistics.contains(&format!("cmdstat_{start}")))
+        {
+            let (probed, created) = self.state.probes();
+            questions.ask_all(&[words(change), words(delete)])?;
+            self.arrived()?;
+            let (probed_now, created_now) = self.state.probes();
+            if probed_now < probed + 2 && !(*is_new_enough && created_now > created) {
+                bail!(
+                    "{source} does not report the keys that the commands {}* create: set notify-keyspace-events \
+                     to AEn there. If it has no such setting: {COPY_ONCE}",
+                    start.to_uppercase()
+                );
+            }
+        }
         Ok(())
     }
 
@@ -146,6 +167,12 @@ impl Events {
 }
 
 impl State {
+    /// The numbers of the changes and of the events `new` that were reported for [`PROBE`].
+    fn probes(&self) -> (usize, usize) {
+        let counts = self.lock();
+        (counts.probed, counts.created)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -216,16 +243,17 @@ impl State {
                 (sent, at) = (Some(asked), Instant::now());
             }
             link.read()?;
-            let (mut changes, mut probed, mut has_answer) = (BytesMut::new(), 0, false);
+            let (mut changes, mut probed, mut created, mut has_answer) = (BytesMut::new(), 0, 0, false);
             while let Some(frame) = decoder.decode(&mut link.input).map_err(io::Error::other)? {
                 match report(&frame) {
-                    Some((number, key)) => {
+                    Some((number, event, key)) => {
                         if database != number {
                             encode_command(&mut changes, &["SELECT", number]);
                             number.clone_into(&mut database);
                         }
                         encode_command(&mut changes, &[&b"TOUCH"[..], key]);
-                        probed += usize::from(key.starts_with(PROBE.as_bytes()));
+                        let count = if event == "new" { &mut created } else { &mut probed };
+                        *count += usize::from(key.starts_with(PROBE.as_bytes()));
                     }
                     None => has_answer |= is_pong(&frame)?,
                 }
@@ -235,6 +263,7 @@ impl State {
             }
             let mut counts = self.lock();
             counts.probed += probed;
+            counts.created += created;
             if has_answer && let Some(number) = sent.take() {
                 counts.answered = number;
                 self.changed.notify_all();
@@ -254,15 +283,14 @@ fn readable_together(share: &Share) -> Vec<Vec<u8>> {
     all.filter(|database| share.has_database(*database)).map(|database| vec![database]).collect()
 }
 
-/// The database and the key of a notification.
-fn report(frame: &Frame) -> Option<(&str, &[u8])> {
+/// The database, the event and the key of a notification.
+fn report(frame: &Frame) -> Option<(&str, &str, &[u8])> {
     let Frame::Array(parts) = frame else { return None };
     let [kind, _, channel, key] = &parts[..] else { return None };
     let channel = std::str::from_utf8(channel.as_text()?).ok()?;
     let (database, event) = channel.strip_prefix("__keyevent@")?.split_once("__:")?;
-    // Ignore two optional events: a read has missed a key, and a change has created a key.
-    (**kind.as_text()? == *b"pmessage" && !["keymiss", "new"].contains(&event))
-        .then_some((database, key.as_text()?))
+    // The optional event `keymiss` reports a read.
+    (**kind.as_text()? == *b"pmessage" && event != "keymiss").then_some((database, event, key.as_text()?))
 }
 
 /// Whether this frame answers `PING`. Redis answers a subscriber with a list, and other servers with a plain

@@ -17,7 +17,9 @@ use super::record::{RECORD, Record, RecordPlace};
 use super::replication_spool::ReplicationSpool;
 use super::route::Route;
 use super::source::{Found, Questions, Source, text};
-use super::stream::{Stream, Unit, is_flush, is_named, moves_slots, names_of, swapped, with_deadline};
+use super::stream::{
+    Stream, Unit, is_flush, is_named, is_of_json, moves_slots, names_of, swapped, with_deadline,
+};
 use super::topology::RESHAPED;
 use super::transaction::{Done, Stored};
 use super::writer::Writer;
@@ -65,6 +67,9 @@ pub(super) struct Follower<'a> {
     pub(super) ahead: BTreeMap<Name, u64>,
     /// Collects the changed keys during a comparison.
     pub(super) changed: Option<Changed>,
+    /// Whether the source has binary JSON documents, which are copied after each change. `None` until the
+    /// first JSON command.
+    pub(super) has_binary_json: Option<bool>,
     /// The number of commands that were applied.
     pub(super) changes: u64,
     /// When the last transaction ran.
@@ -77,7 +82,7 @@ pub(super) struct Touched {
     /// The keys that belong to the shard.
     pub(super) names: Vec<Name>,
     /// The cluster does not know one of the commands, or the keys of a command are in several groups, or some
-    /// keys belong to another shard.
+    /// keys belong to another shard, or a command changes a binary JSON document.
     is_unknown: bool,
     /// One of the commands names no keys, such as `FLUSHDB`, and so concerns all keys.
     pub(super) concerns_all: bool,
@@ -106,6 +111,7 @@ impl<'a> Follower<'a> {
             stored,
             ahead,
             changed: None,
+            has_binary_json: None,
             changes: 0,
             written: Instant::now(),
         }
@@ -222,6 +228,7 @@ impl<'a> Follower<'a> {
                     self.ask_for_keys(words)?.into_iter().map(|name| (*database, name)).collect()
                 }
             };
+            touched.is_unknown |= is_of_json(words) && self.has_binary_json()?;
             touched.concerns_all |= names.is_empty();
             let count = names.len();
             names.retain(|(database, key)| self.source.share.has(*database, key));
@@ -281,6 +288,13 @@ impl<'a> Follower<'a> {
             }
         }
         commands
+    }
+
+    fn has_binary_json(&mut self) -> anyhow::Result<bool> {
+        if self.has_binary_json.is_none() {
+            self.has_binary_json = Some(Questions::open(&self.source)?.has_binary_json()?);
+        }
+        Ok(self.has_binary_json == Some(true))
     }
 
     /// Asks the source for the keys of a command that the cluster does not know.

@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
 use quorate_basis::progress::Progress;
+use quorate_keyspace::DATABASES;
 use quorate_resp::Frame;
 
 use super::executor::Executor;
 use super::live_migration::LiveMigration;
 use super::source::{Questions, Source, text};
+use crate::keys::{Scan, words};
 use crate::{LOGIN, TLS, complain, pause};
 
 /// A marker key that shows how far the source has replicated.
@@ -31,6 +33,7 @@ impl Executor<'_> {
     /// Makes the source a replica of the cluster, unless it already is one. Waits for its full copy.
     pub(super) fn obey(&mut self) -> anyhow::Result<()> {
         let LiveMigration { source, exporter, .. } = self.live;
+        self.check_types()?;
         if self.old()?.info("replication")?.text("role") != "slave" {
             let Some(Exporter { address, password }) = exporter else {
                 bail!(
@@ -48,6 +51,29 @@ impl Executor<'_> {
         while self.old()?.info("replication")?.text("master_link_status") != "up" {
             progress.step(&format!("{source} gets a copy of everything"), None);
             pause();
+        }
+        Ok(())
+    }
+
+    /// Fails if the cluster has a key of a type that the source lacks. The source would drop such a key, or
+    /// could not load the copy after it has deleted its own data.
+    fn check_types(&self) -> anyhow::Result<()> {
+        let mut cluster = self.cluster()?;
+        for (kind, description) in Questions::open(&self.live.source)?.missing_types()? {
+            for database in 0..DATABASES as u8 {
+                let mut scan = Scan::new(database);
+                while let Some([select, mut question]) = scan.question() {
+                    question.extend(words([b"TYPE", kind.name().as_bytes()]));
+                    if let Some((_, key)) = scan.names(cluster.ask_all(&[select, question])?)?.first() {
+                        bail!(
+                            "the key {} of database {database} is a {description}, and {} has no module for this \
+                             type. Load the module there, or delete such keys",
+                            key.escape_ascii(),
+                            self.live.source
+                        );
+                    }
+                }
+            }
         }
         Ok(())
     }
@@ -79,7 +105,7 @@ impl Executor<'_> {
         self.exchange_marks()?;
         let mut old = Questions::open(&self.live.source)?;
         loop {
-            let [mut theirs, mut ours] = [old.libraries()?, self.libraries()?];
+            let [mut theirs, mut ours] = [old.libraries()?, self.cluster()?.libraries()?];
             theirs.sort_unstable();
             ours.sort_unstable();
             // Redis before 7.0 has no function libraries.
@@ -114,11 +140,12 @@ impl Executor<'_> {
         }
     }
 
-    fn libraries(&self) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
+    /// A connection for queries to the cluster.
+    fn cluster(&self) -> anyhow::Result<Questions> {
         let target = &self.live.first().access.servers;
         let address = target.first().context("no server was given")?.clone();
         let (login, tls) = (LOGIN.get().cloned(), TLS.get().map(|tls| Arc::clone(tls.config())));
-        Questions::open(&Source { address, login, tls, ..self.live.source.clone() })?.libraries()
+        Questions::open(&Source { address, login, tls, ..self.live.source.clone() })
     }
 
     /// Sets and deletes a marker key, and waits until the source has seen both. Changes reach the source in

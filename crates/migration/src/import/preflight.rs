@@ -8,8 +8,8 @@ use quorate_basis::clock::now_ms;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{Bytes, plural};
 use quorate_keyspace::long_strings::string_bytes_max;
-use quorate_keyspace::view::Context;
-use quorate_keyspace::{Command, DATABASES, Keyspace, Reply};
+use quorate_keyspace::view::{Context, LEVEL_OF_MODULE_TYPES};
+use quorate_keyspace::{Command, DATABASES, Keyspace, Kind, Reply};
 use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_resp::Frame;
@@ -24,7 +24,7 @@ use crate::keys::{self, Name, Scan};
 use crate::server_connection::{Info, ask};
 use crate::{Failed, complain, print};
 
-/// The data types that Quorate supports.
+/// The data types that Quorate supports at every format level.
 const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// Commands that come from replicas and from the import itself, not from applications.
 const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
@@ -255,14 +255,14 @@ fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
 fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let mut found = Found::default();
     let level = it.cluster.and_then(|cluster| cluster.number("quorate_level").try_into().ok());
-    let limits = StateLimits::default().at_level(level.unwrap_or(LEVEL_MAX));
+    let level = level.unwrap_or(LEVEL_MAX);
     let mut progress = Progress::new("looking at the keys".to_owned(), &complain);
     let all = (0..DATABASES as u8).map(|database| sizes(&it.info, database).0).sum();
     for database in (0..DATABASES as u8).filter(|database| sizes(&it.info, *database).0 > 0) {
         let mut scan = Scan::new(database);
         while let Some(question) = scan.question() {
             let names = scan.names(it.old.ask_all(&question)?)?;
-            look_at(&mut it.old, &names, &limits, &mut found)?;
+            look_at(&mut it.old, &names, level, &mut found)?;
             progress.at(found.keys, all);
         }
     }
@@ -274,24 +274,25 @@ fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     }
 }
 
-fn look_at(
-    old: &mut Questions,
-    names: &[Name],
-    limits: &StateLimits,
-    found: &mut Found,
-) -> anyhow::Result<()> {
+fn look_at(old: &mut Questions, names: &[Name], level: u16, found: &mut Found) -> anyhow::Result<()> {
+    let limits = StateLimits::default().at_level(level);
+    let of_modules = [Kind::Json, Kind::Bloom].map(Kind::name);
+    let is_supported =
+        |kind: &str| TYPES.contains(&kind) || level >= LEVEL_OF_MODULE_TYPES && of_modules.contains(&kind);
     let string_bytes_max = string_bytes_max(limits.value_bytes_max);
     let questions = keys::about(names, &["TYPE", "MEMORY USAGE"]);
     let answers = keys::answers(&questions, old.ask_all(&questions)?)?;
     for ((_, name), answers) in names.iter().zip(answers.chunks(2)) {
         let (kind, length) = (text(&answers[0]), name.len() as u64);
-        let is_large = kind == "string"
-            && matches!(answers[1], Frame::Integer(bytes) if bytes as u64 > string_bytes_max)
-            && matches!(old.ask(&[b"STRLEN", &name[..]])?, Frame::Integer(length) if length as u64 > string_bytes_max);
+        let exceeds =
+            |answer: &Frame| matches!(answer, Frame::Integer(bytes) if *bytes as u64 > string_bytes_max);
+        let is_large = exceeds(&answers[1])
+            && (kind == Kind::Bloom.name()
+                || kind == "string" && exceeds(&old.ask(&[b"STRLEN", &name[..]])?));
         match &*kind {
             // The key has just disappeared.
             "none" => {}
-            kind if !TYPES.contains(&kind) => found.leave_out(name, format_args!("the type {kind}")),
+            kind if !is_supported(kind) => found.leave_out(name, format_args!("the type {kind}")),
             _ if length > limits.key_bytes_max => {
                 let begin = &name[..NAME_SHOWN];
                 found.leave_out(begin, format_args!("a name of more than {}", Bytes(limits.key_bytes_max)));

@@ -1,6 +1,7 @@
 //! The source of a live migration: its address and credentials, and a connection for queries.
 
 mod any_name;
+mod modules;
 
 use std::fmt;
 use std::io;
@@ -246,7 +247,9 @@ pub(crate) struct Questions {
     used: Instant,
 }
 
-/// The values of keys at one instant. In a Redis Cluster, each key is read at its own instant.
+/// The values of keys at one instant. Each key of a Redis Cluster, and each JSON document of Redis 8.8, is
+/// read at its own instant.
+#[derive(Default)]
 pub(super) struct Found {
     /// The position of the replication stream at the last read. `now_ms` is the time of the source at that
     /// read.
@@ -442,7 +445,7 @@ impl Questions {
             [_, _, ..] if self.is_clustered => keys.chunks(1).collect(),
             keys => vec![keys],
         };
-        let commands: Vec<_> = parts.iter().flat_map(|keys| at_one_moment(keys)).collect();
+        let commands: Vec<_> = parts.iter().flat_map(|keys| at_one_moment(keys, &["DUMP", "PTTL"])).collect();
         let answers = match (self.ask_all(&commands), keys) {
             // Quorate limits the work of a transaction, so read each half separately.
             (Err(_), [_, _, ..]) if self.is_quorate => {
@@ -458,10 +461,11 @@ impl Questions {
             (answers, _) => answers?,
         };
         let done = commands.iter().zip(answers).filter(|(command, _)| command[0] == "EXEC");
-        let mut found = Found { offset: 0, now_ms: 0, keys: Vec::new(), offsets: Vec::new() };
+        let mut found = Found::default();
         for (keys, (_, answers)) in parts.into_iter().zip(done) {
             self.add(keys, &answers, &mut found)?;
         }
+        self.read_documents(keys, &mut found)?;
         Ok(found)
     }
 
@@ -497,6 +501,7 @@ impl Questions {
                 (keys::answers(&questions, answers)?, if self.is_quorate { 0 } else { now_ms });
             values.extend(answers.chunks(2).map(|answers| keys::value(answers, since_ms)));
             if rest.is_empty() {
+                self.read_documents_apart(names, &mut values)?;
                 return Ok((now_ms, values));
             }
         }
@@ -519,10 +524,10 @@ impl Questions {
     }
 }
 
-/// A transaction that reads these keys, the position of the stream and the time.
-fn at_one_moment(keys: &[Name]) -> Vec<Words> {
+/// A transaction that reads the position of the stream and the time, and asks these questions about each key.
+fn at_one_moment(keys: &[Name], questions: &[&'static str]) -> Vec<Words> {
     let mut commands = vec![words([b"MULTI"]), words([b"INFO", b"replication"]), words([b"TIME"])];
-    commands.extend(keys::about(keys, &["DUMP", "PTTL"]));
+    commands.extend(keys::about(keys, questions));
     commands.push(words([b"EXEC"]));
     commands
 }

@@ -125,6 +125,10 @@ pub(super) fn is_named(words: &[Bytes], name: &str) -> bool {
     words[0].eq_ignore_ascii_case(name.as_bytes())
 }
 
+pub(super) fn is_of_json(words: &[Bytes]) -> bool {
+    words[0].first_chunk::<5>().is_some_and(|start| start.eq_ignore_ascii_case(b"json."))
+}
+
 pub(super) fn is_flush(words: &[Bytes]) -> bool {
     is_named(words, "flushall") || is_named(words, "flushdb")
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_keyspace::dump::{self, FOOTER_BYTES};
+use quorate_keyspace::dump::{self, FOOTER_BYTES, ModuleType};
 use quorate_resp::{Frame, double_text, parse_integer};
 
 use crate::keys::PIECE_BYTES;
@@ -13,6 +13,9 @@ type Words = Vec<Vec<u8>>;
 
 /// The type bytes with which the payload of a stream begins.
 const STREAMS: [u8; 5] = [15, 19, 21, 26, 27];
+
+/// The most by which the bits of a float differ after Redis has read it from a JSON text.
+const ROUNDING_MAX: u64 = 4;
 
 /// The most commands that are sent at once.
 const QUESTIONS_MAX: usize = 1_000;
@@ -28,8 +31,56 @@ pub(crate) fn has_expired_fields_only(payload: &[u8], now_ms: u64) -> bool {
     content(payload, now_ms).is_some_and(|content| content == [b"HSET"])
 }
 
-/// Whether the payload is a stream with consumer groups.
-pub(super) fn has_groups(payload: &[u8]) -> bool {
+/// Whether two replies to `JSON.GET` have the same document. Servers print numbers in different ways.
+pub(super) fn are_equal_documents(one: &Frame, other: &Frame) -> bool {
+    let (Frame::Bulk(one), Frame::Bulk(other)) = (one, other) else { return false };
+    are_equal(&dump::of_document(one), &dump::of_document(other), 0)
+}
+
+/// Whether two payloads are JSON documents that differ only in the last digits of floats. Redis reads some
+/// floats inexactly, even those that it has written itself, so an export cannot give it the same floats.
+pub(crate) fn differ_by_rounding(one: &[u8], other: &[u8]) -> bool {
+    let text = |payload: &[u8]| {
+        (ModuleType::of_payload(payload) == Some(ModuleType::Json)).then_some(())?;
+        dump::commands(b"", payload, PIECE_BYTES)?.pop()?.pop()
+    };
+    let float = |token: &[u8]| {
+        let is_float = token.iter().any(|byte| b".e".contains(byte));
+        std::str::from_utf8(token).ok().filter(|_| is_float)?.parse().ok().map(f64::to_bits)
+    };
+    let is_close = |(one, other): (&[u8], &[u8])| {
+        one == other
+            || float(one).zip(float(other)).is_some_and(|(one, other)| one.abs_diff(other) <= ROUNDING_MAX)
+    };
+    let (Some(one), Some(other)) = (text(one), text(other)) else { return false };
+    tokens(&one).count() == tokens(&other).count() && tokens(&one).zip(tokens(&other)).all(is_close)
+}
+
+/// Splits a compact JSON text into numbers, and single other bytes. Digits inside a string are no number.
+fn tokens(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut is_in_string = false;
+    std::iter::from_fn(move || {
+        let length = match text.first()? {
+            b'\\' => 2,
+            b'-' | b'0'..=b'9' if !is_in_string => {
+                text.iter().take_while(|byte| !b",]}".contains(byte)).count()
+            }
+            byte => {
+                is_in_string ^= *byte == b'"';
+                1
+            }
+        };
+        text.split_off(..length)
+    })
+}
+
+/// Whether Redis changes this value without a notification: it is a Bloom filter, or a stream with consumer
+/// groups.
+pub(super) fn is_silent(payload: &[u8]) -> bool {
+    ModuleType::of_payload(payload) == Some(ModuleType::Bloom) || has_groups(payload)
+}
+
+fn has_groups(payload: &[u8]) -> bool {
     payload.first().is_some_and(|kind| STREAMS.contains(kind))
         && dump::commands(b"", payload, PIECE_BYTES)
             .is_some_and(|all| all.iter().any(|words| words[0] == b"XGROUP"))
@@ -134,6 +185,14 @@ fn part(command: &Words, length: &mut Option<(&'static str, usize)>) -> Option<(
             let range = vec![elements[0].clone(), elements[0].clone()];
             (ask("XRANGE", range), Frame::Array(vec![Frame::Array(entry)]))
         }
+        b"JSON.SET" => (ask("JSON.GET", Vec::new()), bulk(&elements[1])),
+        b"BF.LOADCHUNK" => {
+            // The iterator of a chunk names its end. The first chunk has no bits, and is asked for with 0.
+            let (next, chunk) = (parse_integer(&elements[0])?, &elements[1]);
+            let iterator = if next == 1 { 0 } else { next - chunk.len() as i64 };
+            let answer = Frame::Array(vec![Frame::Integer(next), bulk(chunk)]);
+            (ask("BF.SCANDUMP", vec![iterator.to_string().into_bytes()]), answer)
+        }
         _ => return None,
     })
 }
@@ -161,6 +220,20 @@ mod tests {
         assert!(!are_equal(&payload(list, &["a", "b"]), &payload(list, &["b", "a"]), 0));
         assert!(!are_equal(&payload(list, &["a", "b"]), &payload(set, &["a", "b"]), 0));
         assert!(!are_equal(b"", &payload(set, &["a", "b"]), 0));
+    }
+
+    #[test]
+    fn only_floats_of_documents_may_be_rounded() {
+        let is_rounded = |one: &str, other: &str| {
+            differ_by_rounding(&dump::of_document(one.as_bytes()), &dump::of_document(other.as_bytes()))
+        };
+        assert!(is_rounded(r#"{"a\"":[1e-30,1]}"#, r#"{"a\"":[9.999999999999999e-31,1]}"#));
+        assert!(!is_rounded(r#"["1e-30,"]"#, r#"["9.999999999999999e-31,"]"#));
+        assert!(!is_rounded("[9007199254740992]", "[9007199254740993]"));
+        assert!(
+            !is_rounded("[1.0]", "[1]") && !is_rounded("[0.1]", "[0.1000001]") && !is_rounded("[1]", "[1,2]")
+        );
+        assert!(!differ_by_rounding(&payload(1, &["a"]), &payload(1, &["b"])));
     }
 
     #[test]

@@ -4,6 +4,7 @@ pub(crate) mod fencing;
 pub(crate) mod files;
 pub(crate) mod live;
 pub(crate) mod migrating_back;
+pub(crate) mod modules;
 pub(crate) mod older_sources;
 pub(crate) mod redis_cluster;
 pub(crate) mod repeated_steps;

@@ -2,10 +2,12 @@
 //! would block each of them for seconds.
 
 use anyhow::{Context as _, bail};
+use quorate_keyspace::Kind;
 use quorate_resp::Frame;
 
 use super::has_same_deadline;
 use crate::import::source::{Questions, text, time_ms};
+use crate::import::values::are_equal_documents;
 use crate::import::writer::Writer;
 use crate::keys::Name;
 
@@ -25,8 +27,8 @@ pub(super) struct Large<'a> {
 /// What the comparison has found.
 pub(super) struct Compared {
     pub(super) is_same: bool,
-    /// The value is a stream with consumer groups.
-    pub(super) has_groups: bool,
+    /// The value is a Bloom filter or a stream with consumer groups, which change without notifications.
+    pub(super) is_silent: bool,
 }
 
 impl<'a> Large<'a> {
@@ -46,7 +48,7 @@ impl<'a> Large<'a> {
     }
 
     fn compare_all(&mut self, bytes: u64) -> anyhow::Result<Compared> {
-        let mut compared = Compared { is_same: false, has_groups: false };
+        let mut compared = Compared { is_same: false, is_silent: false };
         let kind = text(&self.ask_old(&["TYPE"])?);
         let length = match &*kind {
             "string" => "STRLEN",
@@ -55,7 +57,16 @@ impl<'a> Large<'a> {
             "zset" => "ZCARD",
             "hash" => "HLEN",
             "stream" => "XLEN",
-            // The key belongs to a module, or has just disappeared.
+            name if name == Kind::Json.name() => {
+                let (old, new) = (self.try_old(&["JSON.GET"])?, self.ask_new(&["JSON.GET"])?);
+                compared.is_same = are_equal_documents(&old, &new) && self.has_same_deadline()?;
+                return Ok(compared);
+            }
+            name if name == Kind::Bloom.name() => {
+                let is_same = self.has_same_chunks()? && self.has_same_deadline()?;
+                return Ok(Compared { is_same, is_silent: true });
+            }
+            // The key belongs to another module, or has just disappeared.
             _ => return Ok(compared),
         };
         let answer = self.ask_old(&[length])?;
@@ -71,7 +82,7 @@ impl<'a> Large<'a> {
             "list" => self.has_same_ranges("LRANGE", elements, count)?,
             "stream" => {
                 let groups = groups(&self.ask_old(&["XINFO", "GROUPS"])?);
-                compared.has_groups = !groups.is_empty();
+                compared.is_silent = !groups.is_empty();
                 groups == self::groups(&self.ask_new(&["XINFO", "GROUPS"])?) && self.has_same_entries()?
             }
             kind => self.has_same_elements(kind)?,
@@ -89,6 +100,12 @@ impl<'a> Large<'a> {
     fn ask_old(&mut self, words: &[&str]) -> anyhow::Result<Frame> {
         let command = self.command(words);
         self.old.ask(&command)
+    }
+
+    /// Asks the source, and returns an error reply like any other. The key may just have been removed.
+    fn try_old(&mut self, words: &[&str]) -> anyhow::Result<Frame> {
+        let command = self.command(words);
+        self.old.try_all(&[command])?.pop().context("the source has not answered")
     }
 
     /// Asks the cluster. An error reply is returned like any other, and then differs from the reply of the
@@ -116,6 +133,23 @@ impl<'a> Large<'a> {
             }
         }
         Ok(true)
+    }
+
+    /// Compares a Bloom filter. Some versions of Redis return shorter chunks than the cluster does.
+    fn has_same_chunks(&mut self) -> anyhow::Result<bool> {
+        let mut iterator = 0;
+        loop {
+            let words = ["BF.SCANDUMP", &iterator.to_string()];
+            let (old, new) = (self.try_old(&words)?, self.ask_new(&words)?);
+            let (Some((old_end, old)), Some((new_end, new))) = (chunk(&old), chunk(&new)) else {
+                return Ok(false);
+            };
+            let is_same = old.iter().zip(new).all(|(old, new)| old == new);
+            if !is_same || old_end.min(new_end) <= iterator {
+                return Ok(is_same && (old_end, new_end) == (0, 0));
+            }
+            iterator = old_end.min(new_end);
+        }
     }
 
     /// Compares the entries of a stream. Each part begins with the last entry of the previous part.
@@ -170,6 +204,13 @@ impl<'a> Large<'a> {
             }
         }
     }
+}
+
+/// The iterator and the chunk in a reply to `BF.SCANDUMP`.
+fn chunk(answer: &Frame) -> Option<(i64, &[u8])> {
+    let Frame::Array(parts) = answer else { return None };
+    let [Frame::Integer(iterator), Frame::Bulk(chunk)] = &parts[..] else { return None };
+    Some((*iterator, chunk))
 }
 
 /// Parses a score, because each server formats scores differently.

@@ -224,7 +224,7 @@ fn a_source_that_does_not_answer_is_named() {
 
 /// Waits until everything that has happened to the source has reached the cluster.
 #[track_caller]
-fn catch_up(old: &OldServer, ours: &mut Client) {
+pub(crate) fn catch_up(old: &OldServer, ours: &mut Client) {
     let end = format!("end{}", old.heard("").len());
     old.set("end", &end);
     let position = format!("\"to\":{},", old.position());

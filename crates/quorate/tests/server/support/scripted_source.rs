@@ -88,6 +88,18 @@ pub(crate) fn string(value: &str) -> Vec<u8> {
     payload
 }
 
+/// What the payload of a JSON document of Redis 8.8 begins with.
+const BINARY_JSON: &[u8] = b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x04\x05";
+
+/// A payload that claims to be a binary JSON document. It has a short text, which `JSON.GET` returns.
+pub(crate) fn binary_json(text: &str) -> Vec<u8> {
+    let mut payload = BINARY_JSON.to_vec();
+    put_text(&mut payload, text.as_bytes());
+    payload.push(0);
+    seal(&mut payload, 14);
+    payload
+}
+
 impl OldServer {
     pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -371,6 +383,10 @@ impl Connection {
             b"time" => return Frame::Array(vec![Frame::bulk("1800000000"), Frame::bulk("0")]),
             b"dump" => {
                 return state.keys.get(&key()).map_or(Frame::Null, |payload| Frame::bulk(payload.clone()));
+            }
+            b"json.get" if words.len() > 1 => {
+                let text = state.keys.get(&key()).and_then(|payload| payload.strip_prefix(BINARY_JSON));
+                return text.map_or(Frame::Null, |text| Frame::bulk(text[1..=usize::from(text[0])].to_vec()));
             }
             b"pttl" => return Frame::Integer(if state.keys.contains_key(&key()) { -1 } else { -2 }),
             b"exists" => return Frame::Integer(state.keys.contains_key(&key()).into()),
