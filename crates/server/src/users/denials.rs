@@ -76,7 +76,7 @@ pub(crate) struct Denials {
 }
 
 impl Denials {
-    /// The number of denials since the start, for each reason: login, command, key and channel.
+    /// The number of denials since the start, for each reason: login, command, key, channel and database.
     pub(crate) fn counts(&self) -> [u64; 5] {
         self.counts.get()
     }
