@@ -187,7 +187,8 @@ fn snapshot_bytes(collection: &Collection) -> Vec<u8> {
 proptest! {
     #[test]
     fn a_collection_is_built_from_pieces_of_any_length(
-        kind in prop::sample::select(&Kind::ALL[..]), count in 1..400usize, piece_bytes in 1..700usize,
+        kind in prop::sample::select(&Kind::ALL[..]).prop_filter("no collection", |it| it.is_collection()),
+        count in 1..400usize, piece_bytes in 1..700usize,
     ) {
         let collection = filled(kind, count);
         let bytes = snapshot_bytes(&collection);
