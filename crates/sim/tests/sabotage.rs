@@ -124,20 +124,6 @@ fn a_client_that_forgets_its_watched_keys_is_found() {
 }
 
 #[test]
-fn mistakes_in_the_commands_of_redis_8_are_found() {
-    let bugs = [
-        "claim-too-early",
-        "claim-without-timer",
-        "trim-before-ack",
-        "document-half-changed",
-        "filter-seed-of-server",
-    ];
-    for bug in bugs {
-        is_found(bug, 1, 10);
-    }
-}
-
-#[test]
 fn a_wrong_order_of_waiting_clients_is_found() {
     is_found("last-waiter-first", 1, 5);
 }

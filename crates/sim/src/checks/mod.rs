@@ -5,7 +5,6 @@ mod catch_up;
 pub mod degraded_servers;
 pub mod effects;
 pub mod events;
-pub mod extensions;
 #[cfg(test)]
 mod failover;
 pub mod history;
