@@ -140,10 +140,11 @@ fn numbers_strings_booleans_and_arrays_change_in_place() {
 }
 
 #[test]
-fn several_documents_are_set_together_or_not_at_all() {
+fn several_documents_are_set_in_one_step_and_an_error_sets_none() {
     check(
         r#"
-        json.mset a $ {} b $ [1] a $.x 1 a $.y.z 2 → OK
+        json.mset a $ {} b $ [1] a $.x 0 → OK
+        json.mset a $.y.z 2 a $.x 1 → nil
         json.mset a $.x 2 b $[5] 2 → (ERR array index out of range)
         json.mset a $.x 2 b → (ERR wrong number of arguments for 'json.mset' command)
         json.mget a b . → [{"x":1} [1]]

@@ -45,7 +45,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     row!(write 322 "json.mset" -4, writes::mset)
         .keys(Keys::range(1, -1, 3))
         .grows()
-        .about("key path json [key path json ...]", "Sets values in several documents, all or none."),
+        .about("key path json [key path json ...]", "Sets values in several documents in one step."),
     row!(read 323 "json.mget" -3, reads::mget)
         .keys(Keys::range(1, -2, 1))
         .about("key [key ...] path", "Returns the values at one path in several documents."),

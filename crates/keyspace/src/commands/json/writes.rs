@@ -139,22 +139,25 @@ pub(super) fn merge(edit: &mut Edit<'_>, args: &Args<'_>) -> JsonResult {
     put_and_store(edit, args, Mode::Merge)
 }
 
-/// Each value is set in the result of the earlier values. A key that is named twice is stored once.
+/// Each value is set in the result of the earlier values. A key that is named twice is stored once. As with
+/// `JSON.SET`, the reply is nil if a path has set nothing. The other values are set nevertheless.
 pub(super) fn mset(edit: &mut Edit<'_>, args: &Args<'_>) -> JsonResult {
     let (triples, []) = args.as_chunks::<3>() else { return Err(Failure::ArgumentCount) };
     let mut texts: BTreeMap<&[u8], NewText<'_>> = BTreeMap::new();
+    let mut is_complete = true;
     for triple @ [key, path, text] in triples {
         paid(charge_for(EARLIER_KEY_NS, 2 * key.len()) && charge_bytes(3 * VALUE_BYTES))?;
         let new = match texts.get(key) {
             Some(earlier) => put(edit.context, earlier.bytes(), [path, text], Mode::Set)?,
             None => put_in(edit, triple, Mode::Set)?,
         };
+        is_complete &= new.is_some();
         texts.extend(new.map(|new| (*key, new)));
     }
     for [key, ..] in triples {
         store(edit, key, texts.remove(key).as_ref().and_then(NewText::bytes))?;
     }
-    Ok(Reply::Ok)
+    Ok(if is_complete { Reply::Ok } else { Reply::Nil })
 }
 
 /// Fails if the key does not exist.
