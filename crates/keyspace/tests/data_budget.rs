@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use quorate_keyspace::view::{LEVEL_OF_DATA_BUDGETS, WORK_MAX};
+use quorate_keyspace::view::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, WORK_MAX};
 use quorate_keyspace::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply, Transaction, commands};
 
 const LIMITS: Limits =
@@ -216,4 +216,33 @@ fn long_replies_count_although_they_share_their_values() {
     let context = Context::new(LIMITS, 0, 1);
     let reply = data.keyspace.read(&Command::Single(call(&all)), &context);
     assert_eq!(reply, Reply::Error(ErrorText::TooMuchWork.into()));
+}
+
+/// A script keeps each collection that it replaces, so that it can be undone.
+#[test]
+fn a_command_that_stores_a_collection_pays_for_its_memory() {
+    const MEMBERS: usize = 50;
+    const MEMBER_BYTES: usize = 100_000;
+    /// The memory that a script may use for each unit of work.
+    const BYTES_FOR_WORK: u64 = 128;
+    let member = |at: usize| [number(at), vec![b'-'; MEMBER_BYTES]].concat();
+    let mut data = Data::new(LEVEL_OF_LARGE_COLLECTIONS);
+    data.fill("sadd set", MEMBERS, |at| vec![member(at)]);
+    data.fill("rpush list", MEMBERS, |at| vec![member(at)]);
+    data.fill("geoadd places", MEMBERS, |at| vec![number(1), number(1), member(at)]);
+    let lines = [
+        "sunionstore d set",
+        "sinterstore d set",
+        "zunionstore d 1 set",
+        "zdiffstore d 1 places",
+        "zrangestore d places 0 -1",
+        "sort list by nosort store d",
+        "geosearchstore d places fromlonlat 1 1 byradius 1 km",
+    ];
+    let is_too_cheap = |line: &&str| {
+        let (reply, work) = data.run(&Command::Single(call(&words(line))));
+        assert_eq!(reply, Reply::count(MEMBERS), "{line}");
+        work * BYTES_FOR_WORK < (MEMBERS * MEMBER_BYTES) as u64
+    };
+    assert_eq!(lines.into_iter().filter(is_too_cheap).collect::<Vec<_>>(), [""; 0]);
 }

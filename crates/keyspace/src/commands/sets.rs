@@ -8,7 +8,7 @@ use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{Context, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_REAL_WORK, View};
+use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;
@@ -198,10 +198,6 @@ fn store(edit: &mut Edit<'_>, args: &Args<'_>, combination: Combination) -> Comm
     let members: Vec<Vec<u8>> =
         combine(&edit.view(), &args[1..], combination, |all| all.into_iter().map(<[u8]>::to_vec).collect())?;
     let members: Vec<&[u8]> = members.iter().map(Vec::as_slice).collect();
-    if edit.context.has_level(LEVEL_OF_LARGE_COLLECTIONS) {
-        // The new set gets a copy of each member.
-        edit.context.charge_ns(members.iter().map(|member| member.len() as u64).sum::<u64>() / 2)?;
-    }
     let is_filled = edit.context.has_level(LEVEL_OF_REAL_WORK);
     edit.replace(args[0], Kind::Set, &members, |set| match is_filled {
         true => set.fill(&members),

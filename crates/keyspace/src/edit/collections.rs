@@ -226,6 +226,11 @@ impl Edit<'_> {
             self.remove(key)?;
             return Ok(());
         }
+        if self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS) {
+            // The new collection gets a copy of each item. The charge also limits the memory of a script that
+            // repeats the command, and keeps each old collection for undo.
+            self.context.charge_ns(items.iter().map(|item| item.len() as u64).sum())?;
+        }
         let mut new = Collection::new(kind, self.view().state()?.seed());
         fill(&mut new);
         self.change(key, |slot, version| slot.set_collection(new, Meta { version, deadline_ms: 0 }))
