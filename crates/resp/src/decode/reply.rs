@@ -20,9 +20,10 @@ pub struct ReplyLimits {
 }
 
 impl ReplyLimits {
-    /// The default limits of a client.
+    /// The default limits of a client. The depth allows for the 128 levels of a JSON document, which
+    /// `JSON.RESP` returns as nested arrays, inside the reply of a transaction or a script.
     pub const DEFAULT: Self =
-        Self { line_bytes_max: 64 << 10, reply_bytes_max: 64 << 20, elements_max: 1 << 20, depth_max: 16 };
+        Self { line_bytes_max: 64 << 10, reply_bytes_max: 64 << 20, elements_max: 1 << 20, depth_max: 160 };
 }
 
 const _: () = assert!(ReplyLimits::DEFAULT.line_bytes_max < ReplyLimits::DEFAULT.reply_bytes_max);

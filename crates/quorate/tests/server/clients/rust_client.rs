@@ -167,3 +167,16 @@ fn the_largest_value_and_a_long_transaction_pass() {
     transaction.atomic().exec(&mut db).unwrap();
     assert_eq!(redis::cmd("DBSIZE").query(&mut db), Ok(100_000));
 }
+
+#[test]
+fn the_deepest_document_arrives_as_nested_arrays() {
+    const LEVELS: usize = 128;
+    let cluster = Cluster::start(1);
+    let mut db = blocking::Redis::connect([format!("127.0.0.1:{}", cluster.plans[0].port)]).unwrap();
+    let document = ["[".repeat(LEVELS), "]".repeat(LEVELS)].concat();
+    let mut transaction = redis::pipe();
+    transaction.atomic().cmd("JSON.SET").arg(&["k", "$", &document]).ignore().cmd("JSON.RESP").arg("k");
+    let (reply,): (redis::Value,) = transaction.query(&mut db).unwrap();
+    let levels = std::iter::successors(reply.as_sequence(), |items| items.last()?.as_sequence());
+    assert_eq!(levels.count(), LEVELS);
+}
