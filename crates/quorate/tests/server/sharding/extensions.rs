@@ -36,3 +36,35 @@ fn a_proxy_routes_the_extensions_and_keeps_a_user_in_its_databases() {
     ];
     lines.into_iter().for_each(|line| answers(&mut client, &[line]));
 }
+
+#[test]
+fn a_proxy_routes_documents_and_filters() {
+    let machines = Machines::start(1, 2, &[]);
+    let proxy = machines.proxy(&[]);
+    let mut client = proxy.client();
+    let deepest = format!("json.set {{a}}deep $ {}{}", "[".repeat(128), "]".repeat(128));
+    let lines = [
+        ("json.set a $ [1]", "+OK"),
+        ("json.set b $ [2]", "+OK"),
+        ("json.numincrby a $[0] 1", "$3 [2]"),
+        ("json.mget a b $", "-CROSSSLOT"),
+        ("json.mset a $ 0 b $ 0", "-CROSSSLOT"),
+        ("json.mset a $[0] 3 {a}2 $ [4]", "+OK"),
+        ("json.mget a {a}2 $[0]", "*2 $3 [3] $3 [4]"),
+        ("json.debug memory a", ":3"),
+        ("json.debug memory b", ":3"),
+        ("json.debug help", "*"),
+        (&deepest, "+OK"),
+        ("json.resp {a}deep", "*2 +[ *2 +[ "),
+        ("multi", "+OK"),
+        ("json.arrappend b $ 5", "+QUEUED"),
+        ("bf.add {b}seen 5", "+QUEUED"),
+        ("exec", "*2 *1 :2 :1"),
+        ("bf.madd {a}seen 5 5", "*2 :1 :0"),
+        ("hello 3", "%"),
+        ("json.numincrby b $[*] 0.5", "*2 ,2.5 ,5.5"),
+        ("bf.mexists {b}seen 5 6", "*2 #t #f"),
+        ("dbsize", ":6"),
+    ];
+    lines.into_iter().for_each(|line| answers(&mut client, &[line]));
+}
