@@ -27,7 +27,10 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "`XNACK`",
         "In the payload of `DUMP`, and so after an export, released entries belong to a consumer with an empty name, because Redis before 8.8 needs a consumer.",
     ),
-    ("`XINFO STREAM`", "The numbers of radix tree nodes are estimates."),
+    (
+        "`XINFO STREAM`",
+        "The numbers of radix tree nodes are estimates. `FULL` lacks the `nacked-count` of Redis 8.8.",
+    ),
     (
         "commands for hashes, sets, sorted sets, lists and streams",
         "The arguments are checked first, so a wrong argument causes an error even if the key is missing or has another type.",
