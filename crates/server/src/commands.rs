@@ -202,11 +202,7 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// then, a client that tests for the type must get the same error from the servers of all versions.
 fn lacks_type(server: &Server, spec: &Spec) -> bool {
     // A new cluster begins below these format levels, and raises its level at once.
-    server
-        .replica
-        .status()
-        .level
-        .is_some_and(|level| (LEVEL_OF_RELEASE..spec.categories().level()).contains(&level))
+    server.replica.level().is_some_and(|level| (LEVEL_OF_RELEASE..spec.categories().level()).contains(&level))
 }
 
 /// Adapts the outcome of a command while the data directory is being loaded, and there is no replica to ask.

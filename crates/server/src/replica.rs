@@ -94,6 +94,11 @@ impl OwnReplica {
         self.get().as_ref().map_or_else(|| Status::loading(self.id), Replica::status)
     }
 
+    /// The format level of the cluster. Unlike the whole status, it is cheap enough to ask for each command.
+    pub(crate) fn level(&self) -> Option<u16> {
+        self.get().as_ref().and_then(Replica::level)
+    }
+
     /// How many entries each follower lacks, if this server leads.
     pub(crate) fn lags(&self) -> Vec<(NodeId, u64)> {
         let replica = self.get();
