@@ -31,17 +31,35 @@ pub(crate) struct Scan<'a> {
     escaped: u64,
 }
 
-/// One bit for each byte for which `is_wanted` holds. The compiler turns the first step into vector
-/// instructions.
+/// One bit for each byte for which `is_wanted` holds. The compiler turns the loop into vector instructions.
 #[inline(always)]
 fn bits(block: &[u8; BLOCK_BYTES], is_wanted: impl Fn(u8) -> bool) -> u64 {
     let mut flags = [0; BLOCK_BYTES];
     for (flag, byte) in flags.iter_mut().zip(block) {
-        *flag = u8::from(is_wanted(*byte));
+        *flag = if is_wanted(*byte) { 0xff } else { 0 };
     }
-    // The multiplication gathers the lowest bits of eight bytes in the highest byte.
-    let gathered =
-        |word: &[u8; 8]| u64::from_le_bytes(*word).wrapping_mul(0x0102_0408_1020_4080) & 0xff << 56;
+    gather(&flags)
+}
+
+/// The highest bit of each byte. The compiler does not find the instruction for this by itself.
+#[cfg(target_arch = "x86_64")]
+#[inline(always)]
+fn gather(flags: &[u8; BLOCK_BYTES]) -> u64 {
+    let gathered = |part: &[u8; 16]| safe_arch::move_mask_i8_m128i((*part).into()).cast_unsigned();
+    (0..).zip(flags.as_chunks().0).fold(0, |bits, (at, part)| bits | u64::from(gathered(part)) << (16 * at))
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+use gather_portably as gather;
+
+/// The highest bit of each byte, on any processor.
+#[cfg(any(test, not(target_arch = "x86_64")))]
+#[inline(always)]
+fn gather_portably(flags: &[u8; BLOCK_BYTES]) -> u64 {
+    // The multiplication gathers the highest bits of eight bytes in the highest byte.
+    let gathered = |word: &[u8; 8]| {
+        (u64::from_le_bytes(*word) & 0x8080_8080_8080_8080).wrapping_mul(0x0002_0408_1020_4081) & 0xff << 56
+    };
     flags.as_chunks().0.iter().fold(0, |bits, word| bits >> 8 | gathered(word))
 }
 
@@ -147,5 +165,21 @@ impl<'a> Scan<'a> {
         self.block_end += BLOCK_BYTES;
         let marks = (self.brackets | self.commas).count_ones() + escapes;
         self.meter.charge(BLOCK_NS + u64::from(marks) * MARK_NS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::proptest;
+
+    use super::{gather, gather_portably};
+
+    proptest! {
+        /// Servers with different processors must find the same values.
+        #[test]
+        fn every_processor_gathers_the_same_bits(bits: u64) {
+            let flags = std::array::from_fn(|at| if bits >> at & 1 == 1 { 0xff } else { 0 });
+            assert_eq!([gather(&flags), gather_portably(&flags)], [bits; 2]);
+        }
     }
 }
