@@ -25,6 +25,11 @@ pub(crate) fn is_connected() -> Option<bool> {
     is_on("element-for-the-gone").then_some(true)
 }
 
+/// Nothing wakes a consumer when a pending entry becomes idle.
+pub(crate) fn set_timer() -> Option<()> {
+    is_on("claim-without-timer").then_some(())
+}
+
 /// The last command of a client that had to wait runs first.
 pub(crate) fn next(arrived: &mut Arrived) -> Option<Option<SentCommand>> {
     is_on("last-command-first").then(|| arrived.commands.pop_back())

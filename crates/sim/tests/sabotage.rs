@@ -124,6 +124,18 @@ fn a_client_that_forgets_its_watched_keys_is_found() {
 }
 
 #[test]
+fn mistakes_in_the_commands_of_redis_8_are_found() {
+    for bug in ["claim-too-early", "trim-before-ack", "document-half-changed", "filter-seed-of-server"] {
+        is_found(bug, 1, 5);
+    }
+}
+
+#[test]
+fn a_consumer_that_no_timer_wakes_is_found() {
+    is_found("claim-without-timer", 1, 60);
+}
+
+#[test]
 fn a_wrong_order_of_waiting_clients_is_found() {
     is_found("last-waiter-first", 1, 5);
 }

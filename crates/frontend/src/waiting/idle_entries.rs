@@ -32,6 +32,7 @@ impl IdleTimers {
 
     /// Sets the timer of a stream, unless it ends earlier already.
     pub(super) fn set(&mut self, key: &Key, at: Duration) {
+        sabotage!(set_timer());
         if self.by_key.get(key).is_none_or(|known| at < *known) {
             self.cancel(key);
             self.by_key.insert(key.clone(), at);

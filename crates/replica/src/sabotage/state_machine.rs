@@ -230,6 +230,12 @@ pub(crate) fn run(
     if is_on("group-position-lost") {
         return read_again(machine, batch, caller, command, limits);
     }
+    if let Some(wrong) = wrong_extension(command) {
+        return Some(correctly(|| machine.run(batch, caller, &wrong, limits)));
+    }
+    if is_on("document-half-changed") {
+        return change_half(machine, batch, caller, command, limits);
+    }
     if is_on("script-budget-of-server") && command.runs_script() {
         // The server's seed identifies the server.
         let work_max = if SERVER.get().is_multiple_of(2) { 10 } else { WORK_MAX };
@@ -278,6 +284,49 @@ fn read_again(
         let key = call.spec.keys_in(&arguments).next()?;
         let again = Command::of(&[b"xgroup", b"setid", key, arguments[1], b"0"]).expect("a valid command");
         correctly(|| machine.run(batch, caller, &again, limits));
+    }
+    Some(reply)
+}
+
+/// The command that runs instead of a command of Redis 8.
+fn wrong_extension(command: &Command) -> Option<Command> {
+    let [call] = command.calls() else { return None };
+    let (name, mut arguments) = (call.spec.name, call.arguments().to_vec());
+    let place = |word: &[u8]| arguments.iter().position(|argument| *argument == word);
+    let item;
+    match name {
+        "xreadgroup" if is_on("claim-too-early") => {
+            let idle = place(b"claim")? + 1;
+            arguments[idle] = b"1";
+        }
+        "xadd" if is_on("trim-before-ack") => {
+            let option = place(b"acked")?;
+            arguments[option] = b"keepref";
+        }
+        "bf.add" if is_on("filter-seed-of-server") => {
+            item = [&SERVER.get().to_le_bytes(), arguments[1]].concat();
+            arguments[1] = &item;
+        }
+        _ => return None,
+    }
+    Command::of(&[&[name.as_bytes()], &arguments[..]].concat()).ok()
+}
+
+/// About every tenth `JSON.NUMINCRBY` has the right reply, but loses the change of the last member.
+fn change_half(
+    machine: &mut Machine,
+    batch: &mut Batch,
+    caller: &Caller,
+    command: &Command,
+    limits: &StateLimits,
+) -> Option<Reply> {
+    let call = command.calls().first().filter(|call| call.spec.name == "json.numincrby")?;
+    let (arguments, version) = (call.arguments(), machine.keyspace.version());
+    let reply = correctly(|| machine.run(batch, caller, command, limits));
+    if version.is_multiple_of(10) {
+        let last = [b"$[", arguments[1].rsplit(|byte| *byte == b',').next()?].concat();
+        let undo = Command::of(&[b"json.numincrby", arguments[0], &last, b"-1"]).expect("a valid command");
+        correctly(|| machine.run(batch, caller, &undo, limits));
     }
     Some(reply)
 }

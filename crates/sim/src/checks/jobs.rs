@@ -16,6 +16,15 @@ pub const LISTS: [&str; 2] = ["jobs.0", "jobs.1"];
 pub const STREAM: &str = "jobs.s";
 pub const GROUP: &str = "workers";
 
+/// Runs a command that only reads.
+pub(crate) fn read(keyspace: &Keyspace, words: &[&str]) -> Reply {
+    let limits =
+        Limits { key_bytes_max: u64::MAX, value_bytes_max: u64::MAX, memory_bytes_max: 0, other_bytes: 0 };
+    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+    let command = Command::of(&words).expect("a valid command");
+    keyspace.read(&command, &Context::new(limits, keyspace.now_ms(), 0))
+}
+
 fn text_of(reply: &Reply) -> Bytes {
     if let Reply::Value(value) = reply { Bytes::copy_from_slice(&value.to_bytes()) } else { Bytes::new() }
 }
@@ -81,17 +90,7 @@ impl Jobs {
     /// Checks at the end of a run that the jobs are accounted for.
     pub fn check(&self, keyspace: &Keyspace) -> Result<(), Violation> {
         let mut left = BTreeSet::new();
-        let limits = Limits {
-            key_bytes_max: u64::MAX,
-            value_bytes_max: u64::MAX,
-            memory_bytes_max: 0,
-            other_bytes: 0,
-        };
-        let read = |words: &[&str]| {
-            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            let read = Command::of(&words).expect("a valid command");
-            keyspace.read(&read, &Context::new(limits, keyspace.now_ms(), 0))
-        };
+        let read = |words: &[&str]| read(keyspace, words);
         for list in LISTS {
             let reply = read(&["lrange", list, "0", "-1"]);
             let Reply::Array(jobs) = reply else { return violation("lists", format!("{list}: {reply:?}")) };

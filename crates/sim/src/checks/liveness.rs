@@ -216,6 +216,7 @@ impl World {
         }
         transactions::check(machine.keyspace())?;
         self.jobs.check(machine.keyspace())?;
+        self.extensions.check(machine.keyspace())?;
         self.events.check(machine.keyspace())?;
         exactly_once::check(self.history.operations(), effects)?;
         connection_order::check(self.history.operations(), effects)?;

@@ -5,6 +5,7 @@ mod catch_up;
 pub mod degraded_servers;
 pub mod effects;
 pub mod events;
+pub mod extensions;
 #[cfg(test)]
 mod failover;
 pub mod history;

@@ -21,7 +21,8 @@ type Key = Vec<u8>;
 /// A key, as the reader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Known {
-    is_string: bool,
+    /// The command that returns the content.
+    reader: &'static str,
     content: Vec<u8>,
     expires: bool,
 }
@@ -57,9 +58,8 @@ fn list(reply: &Data) -> &[Data] {
     if let Data::Array(items) | Data::Keyed(items) = reply { items } else { &[] }
 }
 
-fn read(key: &[u8], is_string: bool) -> Call {
-    let name = String::from_utf8_lossy(key).into_owned();
-    call(&[if is_string { "get" } else { "dump" }, &name])
+fn read(key: &[u8], reader: &str) -> Call {
+    call(&[reader, &String::from_utf8_lossy(key)])
 }
 
 impl Follower {
@@ -71,7 +71,7 @@ impl Follower {
             return (Asked::Names, Command::Single(call(&["keys", "*"])));
         }
         if !unknown.is_empty() {
-            let reads = unknown.iter().flat_map(|key| [read(key, true), read(key, false)]).collect();
+            let reads = unknown.iter().flat_map(|key| [read(key, "get"), read(key, "dump")]).collect();
             return (Asked::Keys(unknown), transaction(Vec::new(), reads));
         }
         let count = prng.chance(0.3).then(|| prng.between(1, 9));
@@ -89,7 +89,7 @@ impl Follower {
             .filter_map(|(key, known)| Some((key, known.as_ref()?)));
         let compared: Vec<(&Key, &Known)> = compared.collect();
         let mut commands = vec![changes, call(&["keys", "*"])];
-        commands.extend(compared.iter().map(|(key, known)| read(key, known.is_string)));
+        commands.extend(compared.iter().map(|(key, known)| read(key, known.reader)));
         let compared = compared.into_iter().map(|(key, _)| key.clone()).collect();
         (Asked::Changes { compared, count }, transaction(Vec::new(), commands))
     }
@@ -103,15 +103,15 @@ impl Follower {
             Asked::Keys(keys) => {
                 for (key, found) in keys.into_iter().zip(list(reply).chunks(2)) {
                     let known = match found {
-                        [Data::Value(value), _] => Some((true, value)),
-                        [_, Data::Value(value)] => Some((false, value)),
+                        [Data::Value(value), _] => Some(("get", value)),
+                        [_, Data::Value(value)] => Some(("dump", value)),
                         _ => None,
                     };
                     match known {
-                        Some((is_string, value)) => {
+                        Some((reader, value)) => {
                             let content = value.to_bytes().into_owned();
                             // The key may have a TTL, which the change feed does not report again.
-                            self.keys.insert(key, Some(Known { is_string, content, expires: true }));
+                            self.keys.insert(key, Some(Known { reader, content, expires: true }));
                         }
                         None => drop(self.keys.remove(&key)),
                     }
@@ -150,11 +150,15 @@ impl Follower {
             // The entry has no value, because a later change of the key follows.
             None => {}
             Some(b"none") => drop(self.keys.remove(&key)),
-            Some(_) => {
-                let is_string = value.is_some();
+            Some(kind) => {
+                let reader = match kind {
+                    b"ReJSON-RL" => "json.get",
+                    _ if value.is_some() => "get",
+                    _ => "dump",
+                };
                 let dump = dump.map(|dump| BASE64.decode(dump).expect("a dump as text"));
                 let content = value.or(dump).expect("a small value");
-                self.keys.insert(key, Some(Known { is_string, content, expires }));
+                self.keys.insert(key, Some(Known { reader, content, expires }));
             }
         }
     }

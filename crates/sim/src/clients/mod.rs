@@ -11,6 +11,7 @@
 //! | `guests` | a user whose permissions are granted and revoked |
 //! | `visitors` | a Redis client without a session: blocking reads, subscriptions, caching and streams |
 //! | `regulars` | a Redis client with a session, which retries on other servers |
+//! | `extensions` | JSON, a Bloom filter and the other commands of Redis 8, in the sessions of `regulars` |
 //! | `relayed`, `relayed_connection` | an application behind the proxy, and its connection |
 //! | `messages` | the check of the messages that a subscriber receives |
 //! | `backups` | downloads of backups |
@@ -21,6 +22,7 @@
 pub mod archivists;
 pub mod backups;
 pub mod clerks;
+mod extensions;
 mod followers;
 pub mod guests;
 mod messages;

@@ -9,6 +9,7 @@ use quorate_resp::{
     CommandDecoder, CommandLimits, Frame, Incoming, ReplyDecoder, ReplyLimits, encode_command,
 };
 
+use super::extensions::{Extensions, Step};
 use super::transactions::SUMS;
 use super::visitors::number;
 use crate::checks::jobs::{GROUP, LISTS, STREAM};
@@ -43,6 +44,7 @@ pub struct Regular {
     /// Each row of `SUMS` names a pair of counters: a counter that all clients share, and the client's own.
     /// These are the values of the client's own counters; `None` if the client no longer knows a value.
     counted: [Option<i64>; SUMS.len()],
+    extensions: Extensions,
 }
 
 /// The purpose of the commands in flight.
@@ -62,6 +64,8 @@ enum Goal {
     Group,
     /// Reads the watched counter.
     Watch,
+    /// Uses a command of Redis 8.
+    Extension(Step),
 }
 
 /// The value in the only entry of the only stream.
@@ -75,7 +79,7 @@ pub(super) fn job_of(streams: &[Frame]) -> Option<&Bytes> {
     frame.as_text()
 }
 
-fn words(words: &[&str]) -> Vec<String> {
+pub(super) fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
 
@@ -95,6 +99,7 @@ impl Regular {
             jobs: 0,
             has_group: false,
             counted: [Some(0); SUMS.len()],
+            extensions: Extensions::default(),
         }
     }
 
@@ -126,6 +131,10 @@ impl Regular {
     }
 
     fn choose(&mut self, world: &mut World) -> (Goal, Vec<Vec<String>>) {
+        if world.options.workload.extensions && self.prng.chance(0.7) {
+            let (step, commands) = self.extensions.choose(self.client, &mut self.prng, world);
+            return (Goal::Extension(step), commands);
+        }
         let (counted, own) = SUMS[0];
         let own = format!("{own}{}", self.client);
         let list = LISTS[self.prng.below(LISTS.len() as u64) as usize];
@@ -295,7 +304,8 @@ impl Regular {
                     [&["multi"][..], &["set", common, &next.to_string()], &["incr", &own], &["exec"]];
                 self.ask(world, Goal::Count(1), &commands.map(words));
             }
-            (Goal::Nothing, _) | (Goal::Count(_), None) => {}
+            (Goal::Extension(step), Some(answer)) => self.extensions.answered(world, step, &answer)?,
+            (Goal::Nothing, _) | (Goal::Count(_) | Goal::Extension(_), None) => {}
         }
         Ok(())
     }
@@ -324,6 +334,7 @@ impl Regular {
         self.conversation.give_up();
         self.goal = Goal::Nothing;
         self.counted = [None; SUMS.len()];
+        self.extensions.forget_count();
     }
 
     fn hang_up(&mut self, world: &mut World) {

@@ -213,6 +213,9 @@ pub struct WorkloadOptions {
     /// Redis clients with sessions, which they continue on other connections.
     #[serde(default)]
     pub regulars: u32,
+    /// Those clients also use JSON, a Bloom filter and other commands of Redis 8.
+    #[serde(default)]
+    pub extensions: bool,
     /// Applications behind a relay.
     #[serde(default)]
     pub relayed: u32,

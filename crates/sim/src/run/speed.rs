@@ -72,6 +72,7 @@ pub fn setting() -> Options {
             transactions: 0,
             visitors: 0,
             regulars: 0,
+            extensions: false,
             relayed: 0,
             guests: 0,
             moves: false,

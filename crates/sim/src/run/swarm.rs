@@ -22,6 +22,7 @@ const MEMBERS: u64 = 0x6d65_6d62_6572;
 const LEAVES: u64 = 0x6c65_6176_6573;
 const FORGETS: u64 = 0x666f_7267_6574;
 const REGULARS: u64 = 0x7265_6775_6C61;
+const EXTENSIONS: u64 = 0x6578_7465_6e73;
 const RELAYED: u64 = 0x7265_6c61_7965;
 const VISITORS: u64 = 0x7669_7369_7421;
 const TRANSACTIONS: u64 = 0x7472_616e_7361;
@@ -77,6 +78,7 @@ impl Options {
         options.workload.transactions = Prng::new(prng.clone().draw() ^ TRANSACTIONS).between(0, 3) as u32;
         options.workload.visitors = Prng::new(prng.clone().draw() ^ VISITORS).below(5) as u32;
         options.workload.regulars = Prng::new(prng.clone().draw() ^ REGULARS).below(3) as u32;
+        options.workload.extensions = Prng::new(prng.clone().draw() ^ EXTENSIONS).chance(0.5);
         options.workload.relayed = Prng::new(prng.clone().draw() ^ RELAYED).below(3) as u32;
         options.workload.guests = Prng::new(prng.clone().draw() ^ GUESTS).below(3) as u32;
         let forgets = &mut Prng::new(prng.clone().draw() ^ FORGETS);
@@ -278,6 +280,7 @@ impl WorkloadOptions {
             transactions: 0,
             visitors: 0,
             regulars: 0,
+            extensions: false,
             relayed: 0,
             guests: 0,
             moves: false,

@@ -378,6 +378,23 @@ const PROTOCOLS: &[Sabotage] = &[
         "a consumer group forgets which entries it has received, as after a failover of Redis",
         conditions::regulars,
     ),
+    named("claim-too-early", "XREADGROUP CLAIM takes entries before they are idle", conditions::extensions),
+    named(
+        "claim-without-timer",
+        "a consumer waits on although an entry has become idle",
+        conditions::few_claimers,
+    ),
+    named("trim-before-ack", "XADD ACKED removes entries that are not acknowledged", conditions::extensions),
+    named(
+        "document-half-changed",
+        "a change of two values in a JSON document sometimes keeps only one",
+        conditions::extensions,
+    ),
+    named(
+        "filter-seed-of-server",
+        "each server hashes the items of a Bloom filter differently",
+        conditions::extensions,
+    ),
     named(
         "field-deadline-of-server",
         "fields of hashes expire by the clock of each server",

@@ -80,8 +80,10 @@ impl Sabotage {
     /// The options of a seed under the conditions of the bug, and the random stream for the rest of the run.
     pub fn swarm(&self, seed: u64) -> (Options, Prng) {
         let mut prng = Prng::new(seed);
-        // The conditions of some bugs switch membership changes and the zone for leaders on again.
+        // The conditions of some bugs switch membership changes, the zone for leaders and the commands of
+        // Redis 8 on again.
         let mut options = Options::swarm(&mut prng).without_changes();
+        options.workload.extensions = false;
         (self.conditions)(&mut options, &mut prng);
         (options, prng)
     }

@@ -23,6 +23,7 @@ use quorate_replica::{Machine, Standing};
 use quorate_resp::Protocol;
 
 use super::World;
+use super::claimers::Claimers;
 use super::client_links::Received;
 use super::network::HostIndex;
 use super::socket_thread::{Mailbox, check_gone};
@@ -36,6 +37,7 @@ pub struct ClientSide {
     /// The connections that wait for an element.
     turns: BTreeMap<ConnectionId, Turn>,
     arrivals: u64,
+    claimers: Claimers,
 }
 
 #[derive(Debug)]
@@ -51,6 +53,7 @@ struct Turn {
 impl ClientSide {
     pub(super) fn disconnected(&mut self, connection: ConnectionId) -> Output {
         self.turns.remove(&connection);
+        self.claimers.connections.remove(&connection);
         let mut output = Output::default();
         self.clients.step(Input::Disconnected(connection), &mut output);
         output
@@ -206,6 +209,9 @@ impl World {
             let is_over = side.clients.get(from).is_some_and(Client::repeats);
             side.turns.insert(from, Turn { arrival: side.arrivals, is_asking: false, is_over });
         }
+        if words.iter().any(|word| word == "claim") {
+            side.claimers.connections.insert(from);
+        }
         let (bytes, caller) = (bytes_of(words), &Caller::owner());
         let call =
             ClientCommand { from, order, name: "", arguments: words, bytes, caller, arrived: Duration::ZERO };
@@ -227,6 +233,7 @@ impl World {
         side.clients.step(input, &mut output);
         for done in &output.answered {
             side.turns.remove(done);
+            side.claimers.connections.remove(done);
         }
         side.check_order(host, &output)?;
         self.carry_out(host, output);
@@ -294,6 +301,9 @@ impl World {
         let look = Look { keyspace, sessions, changed, now, is_leaving: process.is_leaving, is_connected };
         side.clients.step(Input::Look(look), &mut output);
         check_gone(host, &idle, &output.requests)?;
+        // A server that shuts down gives no entry to its clients.
+        let keyspace = keyspace.filter(|_| !process.is_leaving);
+        side.claimers.check(host, (&side.clients, keyspace), self.schedule.now())?;
         side.check_order(host, &output)?;
         self.carry_out(host, output);
         self.run_commands(host)

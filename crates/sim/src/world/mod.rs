@@ -15,6 +15,7 @@
 //! | `inspection`, `subscribers` | the checks after each step of a server |
 
 mod bad_memory;
+mod claimers;
 pub mod client_links;
 pub mod client_side;
 pub mod corruption;
@@ -45,6 +46,7 @@ use quorate_replica::wire::PeerEnvelope;
 
 use crate::checks::effects::Effects;
 use crate::checks::events::Events;
+use crate::checks::extensions::ExtensionReplies;
 use crate::checks::history::History;
 use crate::checks::jobs::Jobs;
 use crate::checks::leases::Leases;
@@ -244,6 +246,7 @@ pub struct World {
     pub(crate) undecided: VecDeque<Entry>,
     pub(crate) leases: Leases,
     pub(crate) jobs: Jobs,
+    pub(crate) extensions: ExtensionReplies,
     pub(crate) events: Events,
     pub(crate) shown: Vec<Option<View>>,
     pub(crate) counts: Counts,
@@ -314,6 +317,7 @@ impl World {
             undecided: VecDeque::new(),
             leases: Leases::default(),
             jobs: Jobs::default(),
+            extensions: ExtensionReplies::default(),
             events: Events::default(),
             shown: vec![None; count],
             counts: Counts::default(),

@@ -122,6 +122,7 @@ fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
             transactions: 0,
             visitors: 0,
             regulars: 0,
+            extensions: false,
             relayed: 0,
             guests: 0,
             moves: false,

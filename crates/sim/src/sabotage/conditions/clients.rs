@@ -51,6 +51,18 @@ pub(in crate::sabotage) fn regulars(options: &mut Options, prng: &mut Prng) {
     options.workload.think_max = 100 * MS;
 }
 
+/// Clients with sessions that use JSON, a Bloom filter and claims, while leaders die.
+pub(in crate::sabotage) fn extensions(options: &mut Options, prng: &mut Prng) {
+    regulars(options, prng);
+    options.workload.extensions = true;
+}
+
+/// So few consumers that an idle entry is often the only reason to wake one.
+pub(in crate::sabotage) fn few_claimers(options: &mut Options, prng: &mut Prng) {
+    extensions(options, prng);
+    options.workload.regulars = 2;
+}
+
 /// Applications behind a relay, while leaders die and connections break.
 pub(in crate::sabotage) fn relayed(options: &mut Options, prng: &mut Prng) {
     regulars(options, prng);
