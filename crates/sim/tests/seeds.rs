@@ -428,3 +428,9 @@ fn a_restarted_server_catches_up_although_appends_are_tiny() {
 fn a_report_of_the_time_may_wait_on_a_slow_link() {
     passes([1_227_003_380]);
 }
+
+/// The reader of the change feed compared the dump of a document with the text that a change had brought.
+#[test]
+fn the_reader_of_changes_tells_the_dump_of_a_document_from_its_text() {
+    passes([1_232_000_283, 1_232_000_921]);
+}

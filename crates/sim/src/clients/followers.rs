@@ -41,9 +41,9 @@ pub(super) struct Follower {
 /// What the request in flight asks for.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
-    /// The changes, the names of all keys, and the values of the keys in `compared`. If `count` limits the
-    /// changes, more changes may remain.
-    Changes { compared: Vec<Key>, count: Option<u64> },
+    /// The changes, the names of all keys, and the values of the keys in `compared`, each with the command
+    /// that reads it. If `count` limits the changes, more changes may remain.
+    Changes { compared: Vec<(Key, &'static str)>, count: Option<u64> },
     /// The names of all keys, because changes were lost.
     Names,
     /// The values of these keys, which the reader no longer knows.
@@ -90,7 +90,7 @@ impl Follower {
         let compared: Vec<(&Key, &Known)> = compared.collect();
         let mut commands = vec![changes, call(&["keys", "*"])];
         commands.extend(compared.iter().map(|(key, known)| read(key, known.reader)));
-        let compared = compared.into_iter().map(|(key, _)| key.clone()).collect();
+        let compared = compared.into_iter().map(|(key, known)| (key.clone(), known.reader)).collect();
         (Asked::Changes { compared, count }, transaction(Vec::new(), commands))
     }
 
@@ -166,7 +166,7 @@ impl Follower {
     fn compare<'a>(
         &self,
         names: &Data,
-        values: impl Iterator<Item = (&'a Key, &'a Data)>,
+        values: impl Iterator<Item = (&'a (Key, &'static str), &'a Data)>,
     ) -> Result<(), Violation> {
         let names: BTreeSet<Key> = list(names).iter().map(bytes_of).collect();
         let wrong = |key: &Key, what: &str| {
@@ -180,8 +180,12 @@ impl Follower {
         if let Some((gone, _)) = lasting.into_iter().find(|(key, _)| !names.contains(*key)) {
             return wrong(gone, "does not exist, but its reader knows it");
         }
-        for (key, value) in values {
+        for ((key, reader), value) in values {
             let Some(Some(known)) = self.keys.get(key) else { continue };
+            // After lost changes, the reader knows the dump of a document, until a change brings its text.
+            if (*reader, known.reader) == ("dump", "json.get") {
+                continue;
+            }
             // The key may have changed its type, or may have expired.
             let is_other =
                 matches!(value, Data::Nil | Data::Error(CommandError::Plain(ErrorText::WrongType)));
