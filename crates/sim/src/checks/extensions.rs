@@ -103,7 +103,7 @@ impl ExtensionReplies {
     }
 
     /// Records that a consumer has received an entry. It has asked for an idle time of `least_idle_ms`.
-    pub fn delivered(&mut self, entry: Delivery, least_idle_ms: u64, times: Times) -> Result<(), Violation> {
+    pub fn delivered(&mut self, entry: &Delivery, least_idle_ms: u64, times: Times) -> Result<(), Violation> {
         let wrong = |what: &str| violation("redelivery", format!("{entry:?} {what}"));
         if entry.earlier > 0 && entry.idle_ms < least_idle_ms.cast_signed() {
             return wrong(&format!("was claimed before it was idle for {least_idle_ms} ms"));
@@ -123,8 +123,8 @@ impl ExtensionReplies {
     }
 
     /// Records that an acknowledgement has found its entry pending.
-    pub fn acknowledged(&mut self, id: String, times: Times) -> Result<(), Violation> {
-        match self.acknowledged.insert(id.clone(), times.1) {
+    pub fn acknowledged(&mut self, id: &str, times: Times) -> Result<(), Violation> {
+        match self.acknowledged.insert(id.to_owned(), times.1) {
             None => Ok(()),
             Some(_) => violation("redelivery", format!("two clients have acknowledged {id}")),
         }
@@ -133,9 +133,10 @@ impl ExtensionReplies {
     /// Checks the keys at the end of a run.
     pub fn check(&self, keyspace: &Keyspace) -> Result<(), Violation> {
         let end = (Micros::MAX, Micros::MAX);
-        match read(keyspace, &["json.get", DOCUMENT]) {
-            Reply::Value(text) => self.document_read(&text.to_bytes(), end)?,
-            _ => self.check_current(DOCUMENT, 0, end)?,
+        if let Reply::Value(text) = read(keyspace, &["json.get", DOCUMENT]) {
+            self.document_read(&text.to_bytes(), end)?;
+        } else {
+            self.check_current(DOCUMENT, 0, end)?;
         }
         for item in self.items.keys() {
             if read(keyspace, &["bf.exists", FILTER, &item.to_string()]) != Reply::Bool(true) {

@@ -164,11 +164,11 @@ impl Extensions {
             (Step::Claim(idle_ms), Frame::Array(_), _) => {
                 let Some(delivery) = delivery(reply) else { return unexpected() };
                 self.held = Some(delivery.id.clone());
-                all.delivered(delivery, idle_ms, times)?;
+                all.delivered(&delivery, idle_ms, times)?;
             }
             (Step::Acknowledge(id), Frame::Integer(1), _)
             | (Step::Acknowledge(id), _, [Frame::Integer(1)]) => {
-                all.acknowledged(id, times)?;
+                all.acknowledged(&id, times)?;
             }
             // The item is in the filter, another client was faster, or the entry is given back.
             (Step::FindItem(_) | Step::Acknowledge(_) | Step::Release, Frame::Integer(_), _)

@@ -69,6 +69,39 @@ pub(crate) struct LogLimits {
     pub(crate) ever: u64,
 }
 
+/// The script adds clients and decides what they do.
+fn workload(delay_max: Micros, lost: f64) -> WorkloadOptions {
+    WorkloadOptions {
+        clerks: 0,
+        pipelined_clients: 0,
+        backups: 0,
+        transactions: 0,
+        visitors: 0,
+        regulars: 0,
+        extensions: false,
+        relayed: 0,
+        guests: 0,
+        moves: false,
+        archives: false,
+        pipeline_depth: 1,
+        operations_max: None,
+        think_max: 0,
+        append_keys: 1,
+        mixed_keys: 1,
+        impatient: 0.0,
+        reads: 0.0,
+        readers: 0,
+        padding_max: 0,
+        connection_cut: None,
+        delay_min: WAY,
+        delay_max,
+        death: None,
+        // Clients use TCP, so a message that the course would lose breaks the connection instead.
+        request_loss: lost,
+        answer_loss: lost,
+    }
+}
+
 fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
     let (delay_max, lost) = if is_unreliable { (WAY + DELAY_MAX, LOST) } else { (WAY, 0.0) };
     // Tests with snapshots use small segments. A restarted leader can send all entries from the start of its
@@ -114,36 +147,7 @@ fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
             gateway_ttl_ms: 60_000,
         },
         faults: FaultOptions::default(),
-        // The script adds clients and decides what they do.
-        workload: WorkloadOptions {
-            clerks: 0,
-            pipelined_clients: 0,
-            backups: 0,
-            transactions: 0,
-            visitors: 0,
-            regulars: 0,
-            extensions: false,
-            relayed: 0,
-            guests: 0,
-            moves: false,
-            archives: false,
-            pipeline_depth: 1,
-            operations_max: None,
-            think_max: 0,
-            append_keys: 1,
-            mixed_keys: 1,
-            impatient: 0.0,
-            reads: 0.0,
-            readers: 0,
-            padding_max: 0,
-            connection_cut: None,
-            delay_min: WAY,
-            delay_max,
-            death: None,
-            // Clients use TCP, so a message that the course would lose breaks the connection instead.
-            request_loss: lost,
-            answer_loss: lost,
-        },
+        workload: workload(delay_max, lost),
     }
 }
 
