@@ -103,8 +103,12 @@ function stopTransaction(relay, commands) {
  */
 function stop(relay) {
   const commands = relay.commands.toArray();
-  const last = commands.findLastIndex((command) => command.crashes >= CRASHES_MAX && !isStopped(command));
+  let last = commands.findLastIndex((command) => command.crashes >= CRASHES_MAX && !isStopped(command));
   if (last < 0) return false;
+  if (commands.slice(0, last + 1).some(({ role }) => role === Role.WATCH)) {
+    // A transaction must not be sent without its `WATCH`, even if it has seen fewer crashes.
+    last = Math.max(last, commands.findLastIndex(({ role }) => role === Role.EXEC));
+  }
   for (let place = 0; place <= last; place += 1) {
     const command = commands[place];
     if (command.role === Role.MULTI) {

@@ -434,3 +434,10 @@ fn a_report_of_the_time_may_wait_on_a_slow_link() {
 fn the_reader_of_changes_tells_the_dump_of_a_document_from_its_text() {
     passes([1_232_000_283, 1_232_000_921]);
 }
+
+/// Two servers crashed during a `WATCH`, and one during the transaction behind it. The relay stopped only the
+/// `WATCH`, and retried the transaction without its watched keys.
+#[test]
+fn a_transaction_is_stopped_together_with_its_watch() {
+    passes([1_233_000_925]);
+}

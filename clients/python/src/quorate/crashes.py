@@ -64,8 +64,13 @@ def stop(relay: RelayState) -> bool:
     ]
     if not found:
         return False
-    place = 0
-    while place <= found[-1]:
+    place, end = 0, found[-1] + 1
+    if any(command.role is Role.WATCH for command in commands[:end]):
+        # A transaction must not be sent without its `WATCH`, even if it has seen fewer crashes.
+        commands[end:] = [one for command in commands[end:] for one in command.singles()]
+        relay.commands = deque(commands)
+        end = max([end, *(at + 1 for at, command in enumerate(commands) if command.role is Role.EXEC)])
+    while place < end:
         first = commands[place]
         if first.role is not Role.MULTI:
             if first.role not in STOPPED_ROLES + SETTINGS:

@@ -66,9 +66,17 @@ impl Relay {
         self.lost(false, out);
         let must_stop = |command: &Command| command.crashes >= CRASHES_MAX && !command.is_stopped();
         if let Some(last) = self.commands.iter().rposition(must_stop) {
-            self.stop(last);
+            self.stop(self.with_watched_transactions(last));
             self.send(out);
         }
+    }
+
+    /// Moves `last`, the index of the last command to stop, to the last `EXEC` if a `WATCH` is stopped. A
+    /// transaction must not be sent without its `WATCH`, even if it has seen fewer crashes.
+    fn with_watched_transactions(&self, last: usize) -> usize {
+        let stops_watch = self.commands.range(..=last).any(|command| command.request.role == Role::Watch);
+        let exec = self.commands.iter().rposition(|command| command.request.role == Role::Exec);
+        exec.filter(|_| stops_watch).map_or(last, |exec| exec.max(last))
     }
 
     /// Stops the commands of the queue up to and including `last`. A transaction is sent as a whole, so it is
