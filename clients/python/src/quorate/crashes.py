@@ -69,7 +69,8 @@ def stop(relay: RelayState) -> bool:
         # A transaction must not be sent without its `WATCH`, even if it has seen fewer crashes.
         commands[end:] = [one for command in commands[end:] for one in command.singles()]
         relay.commands = deque(commands)
-        end = max([end, *(at + 1 for at, command in enumerate(commands) if command.role is Role.EXEC)])
+        ends = [at + 1 for at, command in enumerate(commands) if command.role is Role.EXEC]
+        end = max([end, *ends])
     while place < end:
         first = commands[place]
         if first.role is not Role.MULTI:
