@@ -291,24 +291,18 @@ fn read_again(
 /// The command that runs instead of a command of Redis 8.
 fn wrong_extension(command: &Command) -> Option<Command> {
     let [call] = command.calls() else { return None };
-    let (name, mut arguments) = (call.spec.name, call.arguments().to_vec());
-    let place = |word: &[u8]| arguments.iter().position(|argument| *argument == word);
-    let item;
-    match name {
-        "xreadgroup" if is_on("claim-too-early") => {
-            let idle = place(b"claim")? + 1;
-            arguments[idle] = b"1";
-        }
-        "xadd" if is_on("trim-before-ack") => {
-            let option = place(b"acked")?;
-            arguments[option] = b"keepref";
-        }
+    let place = |word: &[u8]| call.arguments().iter().position(|argument| *argument == word);
+    let name = call.spec.name;
+    let (at, wrong) = match name {
+        "xreadgroup" if is_on("claim-too-early") => (place(b"claim")? + 1, b"1".to_vec()),
+        "xadd" if is_on("trim-before-ack") => (place(b"acked")?, b"keepref".to_vec()),
         "bf.add" if is_on("filter-seed-of-server") => {
-            item = [&SERVER.get().to_le_bytes(), arguments[1]].concat();
-            arguments[1] = &item;
+            (1, [&SERVER.get().to_le_bytes(), call.arguments()[1]].concat())
         }
         _ => return None,
-    }
+    };
+    let mut arguments = call.arguments().to_vec();
+    arguments[at] = &wrong;
     Command::of(&[&[name.as_bytes()], &arguments[..]].concat()).ok()
 }
 
