@@ -55,3 +55,8 @@ pub(crate) fn is_overtaken() -> Option<bool> {
 pub(crate) fn is_split_write() -> Option<bool> {
     is_on("split-command-probed").then_some(false)
 }
+
+/// After two crashes, the relay stops a `WATCH`, but retries the transaction behind it.
+pub(crate) fn with_watched_transactions(last: usize) -> Option<usize> {
+    is_on("watch-stopped-alone").then_some(last)
+}

@@ -124,6 +124,11 @@ fn a_client_that_forgets_its_watched_keys_is_found() {
 }
 
 #[test]
+fn a_transaction_that_is_retried_without_its_watch_is_found() {
+    is_found("watch-stopped-alone", 45, 60);
+}
+
+#[test]
 fn mistakes_in_the_commands_of_redis_8_are_found() {
     for bug in ["claim-too-early", "trim-before-ack", "document-half-changed", "filter-seed-of-server"] {
         is_found(bug, 1, 5);
@@ -335,6 +340,7 @@ fn the_code_knows_every_bug_by_name() {
         include_str!("../../replica/src/sabotage/state_machine.rs"),
         include_str!("../../storage/src/sabotage.rs"),
         include_str!("../../frontend/src/sabotage.rs"),
+        include_str!("../../client/src/sabotage.rs"),
         include_str!("../src/clients/regulars.rs"),
         include_str!("../src/clients/relayed_connection.rs"),
         include_str!("../src/clients/relayed.rs"),

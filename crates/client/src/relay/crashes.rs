@@ -74,6 +74,7 @@ impl Relay {
     /// Moves `last`, the index of the last command to stop, to the last `EXEC` if a `WATCH` is stopped. A
     /// transaction must not be sent without its `WATCH`, even if it has seen fewer crashes.
     fn with_watched_transactions(&self, last: usize) -> usize {
+        sabotage!(with_watched_transactions(last));
         let stops_watch = self.commands.range(..=last).any(|command| command.request.role == Role::Watch);
         let exec = self.commands.iter().rposition(|command| command.request.role == Role::Exec);
         exec.filter(|_| stops_watch).map_or(last, |exec| exec.max(last))

@@ -359,6 +359,11 @@ const PROTOCOLS: &[Sabotage] = &[
         conditions::relayed,
     ),
     named(
+        "watch-stopped-alone",
+        "after two crashes, a relay stops a WATCH, and retries its transaction without it",
+        conditions::short_connections,
+    ),
+    named(
         "dead-servers-blamed",
         "a relay believes that a command has made servers close the connection, although they have died",
         conditions::relayed,

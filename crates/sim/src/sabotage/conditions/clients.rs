@@ -72,6 +72,13 @@ pub(in crate::sabotage) fn relayed(options: &mut Options, prng: &mut Prng) {
     options.workload.answer_loss = 0.02;
 }
 
+/// Connections of relays break so often that one command often loses two of them.
+pub(in crate::sabotage) fn short_connections(options: &mut Options, prng: &mut Prng) {
+    relayed(options, prng);
+    options.workload.think_max = 10 * MS;
+    options.workload.connection_cut = Some(prng.between(2, 10) * MS);
+}
+
 /// Clients with sessions that pause for a while, and servers that are cut off with commands in progress.
 pub(in crate::sabotage) fn slow_regulars(options: &mut Options, prng: &mut Prng) {
     regulars(options, prng);
