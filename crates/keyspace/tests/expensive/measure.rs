@@ -13,8 +13,9 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::{HAS_OPTIMISATIONS, MEMORY};
 
 pub(crate) const MIB: u64 = 1 << 20;
-/// A case that takes longer, with its preparation, is ended.
-const PROCESS_SECONDS_MAX: u64 = if HAS_OPTIMISATIONS { 3 } else { 60 };
+/// A case that takes longer, with its preparation, counts as endless. This limit does not judge the time of a
+/// command: on a slow machine, preparing the data alone can take several seconds.
+const PROCESS_SECONDS_MAX: u64 = if HAS_OPTIMISATIONS { 20 } else { 60 };
 /// The most memory of a process that runs a case.
 const PROCESS_MEMORY_MAX: u64 = 4 << 30;
 /// The line with the result begins like this.
