@@ -90,8 +90,9 @@ pub(crate) struct Flags {
 #[derive(Clone, Default)]
 pub struct Scripts {
     by_name: BTreeMap<Name, Known>,
-    /// The libraries, by name.
-    libraries: BTreeMap<Arc<str>, Arc<Library>>,
+    /// The libraries, sorted by name. Each change of a library copies all of them, and copying a map takes
+    /// longer than [`COPIED_NS`] allows.
+    libraries: Vec<Arc<Library>>,
     /// Maps the name of each function, in lower case, to the name of its library. Cloning a `Tree` copies no
     /// data.
     functions: Tree,
@@ -262,7 +263,12 @@ impl Scripts {
 
     /// All libraries of functions.
     pub(crate) fn libraries(&self) -> impl Iterator<Item = &Arc<Library>> {
-        self.libraries.values()
+        self.libraries.iter()
+    }
+
+    /// The index of the library with this name, or else the index at which to insert it.
+    fn find_library(&self, name: &str) -> Result<usize, usize> {
+        self.libraries.binary_search_by(|library| library.name.as_str().cmp(name))
     }
 
     /// The texts of all libraries of functions.
@@ -273,7 +279,7 @@ impl Scripts {
     /// The function with this name, and its library.
     pub(crate) fn function(&self, name: &[u8]) -> Option<(&Arc<Library>, &Function)> {
         let library = std::str::from_utf8(self.functions.value(&name.to_ascii_lowercase())?).ok()?;
-        let library = self.libraries.get(library)?;
+        let library = &self.libraries[self.find_library(library).ok()?];
         Some((library, library.function(name)?))
     }
 
@@ -324,12 +330,15 @@ impl Scripts {
                 self.functions.insert(place, (name, library.name.as_bytes()));
             }
         }
-        self.libraries.insert(library.name.as_str().into(), Arc::new(library));
+        match self.find_library(&library.name) {
+            Ok(place) => self.libraries[place] = Arc::new(library),
+            Err(place) => self.libraries.insert(place, Arc::new(library)),
+        }
     }
 
     /// Removes a library.
     pub(crate) fn take_library(&mut self, name: &str) -> Option<Arc<Library>> {
-        let library = self.libraries.remove(name)?;
+        let library = self.libraries.remove(self.find_library(name).ok()?);
         for name in library.function_names() {
             if let Ok(place) = self.functions.find(name) {
                 self.functions.remove(place);
@@ -349,7 +358,7 @@ impl Scripts {
     /// Removes all libraries.
     pub(crate) fn forget_libraries(&mut self) {
         self.functions = Tree::default();
-        for library in std::mem::take(&mut self.libraries).into_values() {
+        for library in std::mem::take(&mut self.libraries) {
             self.forget_sums(&library);
         }
     }
@@ -441,7 +450,7 @@ impl Scripts {
             if mark == LIBRARY_MARK || mark == TEXT_MARK {
                 let is_known = mark == LIBRARY_MARK;
                 let library = if is_known { Library::parse(text, &mut bytes)? } else { Library::run(text)? };
-                if scripts.libraries.contains_key(library.name.as_str()) {
+                if scripts.find_library(&library.name).is_ok() {
                     return None;
                 }
                 scripts.put_library(library);

@@ -302,6 +302,13 @@ pub(crate) const CASES: &[Case] = &[
             command(&["function", "load", "#!lua name=l\nredis.register_function('f', function() end)"]);
         transaction((0..10_000).flat_map(|_| [load.clone(), command(&["function", "delete", "l"])]))
     }),
+    Case("FUNCTION RESTORE that replaces 15,000 libraries", |store| {
+        store.load_libraries(15_000);
+        let quorate_keyspace::Reply::Value(payload) = store.run(&["function", "dump"]) else {
+            panic!("no payload")
+        };
+        command(&[&b"function"[..], b"restore", &payload.to_bytes(), b"replace"])
+    }),
     Case("SCRIPT EXISTS with many names", |_| {
         command(&words(
             &["script", "exists"],
