@@ -19,6 +19,11 @@ from django.conf import settings
 PORT, *CA = sys.argv[1:]
 ROUNDS = 30
 
+if CA:
+    # Otherwise redis-py loads all authorities of the system for each connection. That blocks the event loop, so
+    # ten connections at once can exceed the connect timeout on a busy machine.
+    os.environ["SSL_CERT_FILE"] = CA[0]
+
 
 def url(database):
     database = database or os.environ.get("FIRST_DATABASE", "0")
