@@ -441,3 +441,10 @@ fn the_reader_of_changes_tells_the_dump_of_a_document_from_its_text() {
 fn a_transaction_is_stopped_together_with_its_watch() {
     passes([1_233_000_925]);
 }
+
+/// Two of three servers were removed and kept running. The simulated proxy chose a server at random for each
+/// attempt, and never the only member. The real proxy finds that member with its health checks.
+#[test]
+fn a_relay_finds_the_only_member_among_removed_servers() {
+    passes([1_237_000_303]);
+}

@@ -31,6 +31,8 @@ pub struct Regular {
     client: ClientIndex,
     prng: Prng,
     hosts: u64,
+    /// The server of the latest connection.
+    host: u64,
     connection: Option<u64>,
     decoder: ReplyDecoder,
     input: BytesMut,
@@ -89,6 +91,7 @@ impl Regular {
             client,
             prng,
             hosts: options.hosts(),
+            host: 0,
             connection: None,
             decoder: ReplyDecoder::new(ReplyLimits::default()),
             input: BytesMut::new(),
@@ -116,8 +119,14 @@ impl Regular {
                 self.ask(world, goal, &commands);
             }
             None => {
-                let host = self.prng.below(self.hosts) as HostIndex;
-                self.connection = Some(world.dial(self.client, host));
+                // At the end of a run, the last commands must finish in time. The client then tries the
+                // servers in turn, as a real client does, so that each removed server delays it only once.
+                self.host = if world.phase == Phase::Draining {
+                    (self.host + 1) % self.hosts
+                } else {
+                    self.prng.below(self.hosts)
+                };
+                self.connection = Some(world.dial(self.client, self.host as HostIndex));
                 let mut output = BytesMut::new();
                 self.conversation.connected(&mut output);
                 self.say(world, output);

@@ -97,7 +97,7 @@ impl RelayedConnection {
             answers = self.lost(connection);
         }
         if self.connection.is_none() && self.relay.needs_connection() {
-            let host = self.prng.below(self.hosts) as HostIndex;
+            let host = self.choose_server(world);
             self.connection = Some(world.dial(self.client, host));
             let mut out = Output::default();
             self.relay.connected(&[], &mut out);
@@ -111,6 +111,18 @@ impl RelayedConnection {
             answers.extend(self.send(world, out));
         }
         answers
+    }
+
+    /// Chooses any server, so that the relay meets all kinds of failures. At the end of a run, the last
+    /// commands must finish in time. Then only members are chosen, because no other server passes the health
+    /// check of the real proxy.
+    fn choose_server(&mut self, world: &World) -> HostIndex {
+        let members: Vec<HostIndex> = world.living_members().map(|(host, _)| host).collect();
+        if world.phase == Phase::Draining && !members.is_empty() {
+            members[self.prng.below(members.len() as u64) as usize]
+        } else {
+            self.prng.below(self.hosts) as HostIndex
+        }
     }
 
     /// Gives up the open commands, because the application waits no longer.

@@ -14,6 +14,7 @@ use crate::clients::redis_clients::{
     IOREDIS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, REDIS_PY,
     cluster_for_applications, node_packages, python_packages, run_application, script,
 };
+use crate::cluster::members::cases::done;
 use crate::support::ports::free_port;
 use crate::support::{Client, Cluster, Plan, SOON, Server, bulk, ok, pause, quorate, run, text, wait_for};
 
@@ -178,18 +179,37 @@ fn sidekiq_runs_each_job_once() {
     run_unchanged(sidekiq);
 }
 
+/// The server that the proxy chose when it started.
+fn first_server_of(proxy: &Server, cluster: &Cluster) -> usize {
+    wait_for("the server in use", || {
+        let text = proxy.log();
+        (0..3).find(|at| text.contains(&format!("cluster behind 127.0.0.1:{}", cluster.plans[*at].port)))
+    })
+}
+
 #[test]
-fn a_waiting_command_leaves_a_server_that_hangs() {
+fn a_waiting_command_finds_the_only_member_among_removed_servers() {
     let cluster = Cluster::start(3);
-    // Only one server at first, so the test knows which one.
     let proxy = start(&cluster.addresses(), &[]);
     let mut worker = proxy.client();
     assert_eq!(worker.call(&["SET", "a", "1"]), ok());
     worker.send(&["BLPOP", "jobs", "0"]);
-    let address = wait_for("the server in use", || {
-        let text = proxy.log();
-        (0..3).find(|at| text.contains(&format!("cluster behind 127.0.0.1:{}", cluster.plans[*at].port)))
-    });
+    let used = first_server_of(&proxy, &cluster);
+    for removed in [used, (used + 1) % 3] {
+        done(&cluster, &["remove", &cluster.plans[removed].id.to_string()]);
+    }
+    assert_eq!(proxy.client().call(&["RPUSH", "jobs", "first"]), Frame::Integer(1));
+    assert_eq!(worker.receive(), Some(Frame::Array(vec![bulk("jobs"), bulk("first")])));
+}
+
+#[test]
+fn a_waiting_command_leaves_a_server_that_hangs() {
+    let cluster = Cluster::start(3);
+    let proxy = start(&cluster.addresses(), &[]);
+    let mut worker = proxy.client();
+    assert_eq!(worker.call(&["SET", "a", "1"]), ok());
+    worker.send(&["BLPOP", "jobs", "0"]);
+    let address = first_server_of(&proxy, &cluster);
     wait_for("the worker", || (cluster.server(address).info("blocked_clients") == "1").then_some(()));
     cluster.server(address).signal(Signal::STOP);
     wait_for("another server", || proxy.log().contains("continuing on").then_some(()));

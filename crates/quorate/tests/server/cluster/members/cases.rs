@@ -35,7 +35,7 @@ pub(super) const VOTE: usize = 2;
 pub(super) const ADDRESS: usize = 7;
 
 #[track_caller]
-pub(super) fn done(cluster: &Cluster, words: &[&str]) -> String {
+pub(crate) fn done(cluster: &Cluster, words: &[&str]) -> String {
     let (status, out, notes) = members(cluster, words);
     assert_eq!((status, out.lines().last()), (0, Some("done")), "{words:?}: {out}{notes}");
     out
