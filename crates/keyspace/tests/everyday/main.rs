@@ -2,7 +2,7 @@
 //! server.
 //!
 //! Each is a quarter larger than what must work. `cargo test --profile expensive -p quorate-keyspace --test
-//! everyday -- --nocapture` shows how much time they take.
+//! everyday -- --nocapture --test-threads 1` shows how much time they take.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 #![allow(clippy::print_stdout, reason = "the figures are for people")]
@@ -233,13 +233,33 @@ fn context() -> Context {
     Context::new(LIMITS, 1_700_000_000_000, 1)
 }
 
-#[test]
-fn large_everyday_commands_run() {
+/// Runs every fourth case. All cases together would take too long for one test.
+fn run_quarter(first: usize) {
     let mut refused = Vec::new();
-    for Case(name, prepare) in CASES {
+    for Case(name, prepare) in CASES.iter().skip(first).step_by(4) {
         let mut store = Store::new();
         let command = prepare(&mut store);
         refused.extend(run(name, &mut store.keyspace, &command).map(|error| format!("{name}: {error}")));
     }
     assert!(refused.is_empty(), "{} are refused:\n{}", refused.len(), refused.join("\n"));
+}
+
+#[test]
+fn large_everyday_commands_run_part_1() {
+    run_quarter(0);
+}
+
+#[test]
+fn large_everyday_commands_run_part_2() {
+    run_quarter(1);
+}
+
+#[test]
+fn large_everyday_commands_run_part_3() {
+    run_quarter(2);
+}
+
+#[test]
+fn large_everyday_commands_run_part_4() {
+    run_quarter(3);
 }
