@@ -16,6 +16,8 @@ pub(crate) const MIB: u64 = 1 << 20;
 /// A case that takes longer, with its preparation, counts as endless. This limit does not judge the time of a
 /// command: on a slow machine, preparing the data alone can take several seconds.
 const PROCESS_SECONDS_MAX: u64 = if HAS_OPTIMISATIONS { 20 } else { 60 };
+/// If a command takes longer, a slow machine is no excuse: its time is not corrected.
+const CORRECTED_TIME_MAX: Duration = Duration::from_secs(3);
 /// The most memory of a process that runs a case.
 const PROCESS_MEMORY_MAX: u64 = 4 << 30;
 /// The line with the result begins like this.
@@ -99,6 +101,9 @@ pub(crate) fn least(cost: impl Fn() -> Cost, is_too_high: impl Fn(&Cost) -> bool
         let cost = cost();
         if !is_too_high(&cost) {
             return Ok(cost);
+        }
+        if cost.time > CORRECTED_TIME_MAX {
+            return Err(cost);
         }
         let cost = Cost { time: cost.time.div_f64(slowness()), ..cost };
         if is_too_high(&cost) { Err(cost) } else { Ok(cost) }
