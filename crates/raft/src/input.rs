@@ -25,6 +25,9 @@ pub struct Reader {
 pub enum Input {
     /// The caller's timer has ticked.
     Tick,
+    /// The caller was too busy to deliver one or more ticks. No timeout advances, but a leader sends its
+    /// heartbeats now, because the timeouts of its followers have kept running.
+    TicksMissed,
     /// A message has arrived. The caller has verified its sender.
     Message {
         /// The sender.

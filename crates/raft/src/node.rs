@@ -115,6 +115,7 @@ impl Node {
             Input::Persisted { write } => self.persisted(write),
             Input::Propose { payload } => self.propose(payload),
             Input::ApplyMore => self.state.applies_later = false,
+            Input::TicksMissed => self.heartbeat_now(),
             Input::ApplyLater => self.apply_later(),
             Input::Read { token } => self.read(token, None),
             Input::ReadFor { token, reader } => self.read(token, Some(&reader)),
@@ -173,6 +174,10 @@ impl Node {
 
     fn apply_later(&mut self) {
         self.state.applies_later = true;
+        self.heartbeat_now();
+    }
+
+    fn heartbeat_now(&mut self) {
         if let RoleState::Leader(leader) = &mut self.role {
             leader.heartbeat_everyone(&mut self.state);
         }

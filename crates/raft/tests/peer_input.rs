@@ -88,6 +88,7 @@ enum Event {
     Install,
     ApplyMore,
     ApplyLater,
+    TicksMissed,
     Unreachable {
         node: u64,
     },
@@ -122,6 +123,7 @@ fn event() -> impl Strategy<Value = Event> {
         2 => Just(Event::Install),
         2 => Just(Event::ApplyMore),
         2 => Just(Event::ApplyLater),
+        2 => Just(Event::TicksMissed),
         2 => (1..=5_u64).prop_map(|node| Event::Unreachable { node }),
         1 => Just(Event::Withdraw),
         2 => proptest::option::of(0..3_u64).prop_map(|more| Event::ApplyUntil { more }),
@@ -230,6 +232,7 @@ fn input(node: &Node, event: Event, token: u64, fetch: Option<Fetch>) -> Option<
         Event::Read => Input::Read { token: ReadToken(token) },
         Event::ApplyMore => Input::ApplyMore,
         Event::ApplyLater => Input::ApplyLater,
+        Event::TicksMissed => Input::TicksMissed,
         Event::Unreachable { node } => Input::Unreachable { node: node_id(node) },
         Event::Withdraw => Input::Withdraw,
         Event::ApplyUntil { more } => {

@@ -38,6 +38,8 @@ pub struct Now {
 pub enum Event {
     /// [`TICK_MS`] milliseconds have passed.
     Tick,
+    /// The last tick was late by [`TICK_MS`] or more. The ticks of that time are never delivered.
+    TicksMissed,
     /// A request of a client. Do not send more requests while [`Replica::has_room`](crate::Replica::has_room)
     /// is false.
     Request(Request),

@@ -247,6 +247,11 @@ impl Group {
         self.report_reads(out);
     }
 
+    pub(crate) fn ticks_missed(&mut self, out: &mut Outbox) {
+        sabotage!(ticks_missed());
+        self.step(Input::TicksMissed, out);
+    }
+
     pub(crate) fn link_up(&mut self, node: NodeId, out: &mut Outbox) {
         self.tell_skipped(node, out);
         if self.node.leader() == Some(node) && !self.is_leader() {

@@ -217,6 +217,7 @@ impl Replica {
         for event in events.drain(..) {
             match event {
                 Event::Tick => self.tick(),
+                Event::TicksMissed => self.with_member(|member, out| member.group.ticks_missed(out)),
                 Event::Peer(envelope) => self.receive(envelope),
                 Event::Arriving { from, message_ms } => {
                     self.with_member(|member, out| member.group.bytes_arrive(from, message_ms, out));

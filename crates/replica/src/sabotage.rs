@@ -176,6 +176,11 @@ pub(crate) fn note_work() -> Option<()> {
     is_on("long-writes-together").then_some(())
 }
 
+/// A leader sends heartbeats only at every fifth tick, however late its ticks are.
+pub(crate) fn ticks_missed() -> Option<()> {
+    is_on("heartbeat-behind-late-ticks").then_some(())
+}
+
 /// A server is ready as soon as it hears a leader.
 pub(crate) fn has_caught_up(replica: &Replica) -> Option<bool> {
     is_on("ready-before-replay").then(|| replica.raft().is_some_and(|node| node.leader().is_some()))

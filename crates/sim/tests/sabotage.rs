@@ -246,6 +246,20 @@ fn a_transfer_to_one_that_lags_is_found() {
 }
 
 #[test]
+fn a_heartbeat_that_waits_for_late_ticks_is_found() {
+    is_found("heartbeat-behind-late-ticks", 1, 10);
+}
+
+#[test]
+fn a_leader_whose_ticks_are_late_stays_leader() {
+    let conditions = Sabotage::named("heartbeat-behind-late-ticks").expect("a bug of the list");
+    for seed in 1..=5 {
+        let report = conditions.run_without(seed, quorate_sim::report::trace::Trace::default());
+        assert!(report.violation.is_none(), "seed {seed}: {:?}", report.violation);
+    }
+}
+
+#[test]
 fn a_heartbeat_that_waits_for_a_disk_is_found() {
     is_found("heartbeat-behind-sync", 1, 10);
     is_found("echo-behind-sync", 1, 10);

@@ -63,7 +63,11 @@ impl Ticks {
                 events.extend((0..=std::mem::take(&mut self.owed)).map(|_| Event::Tick));
                 self.quiet = self.quiet.saturating_add(1);
                 let now = Instant::now();
-                (now - std::mem::replace(&mut self.last, now)).saturating_sub(TICK)
+                let late = (now - std::mem::replace(&mut self.last, now)).saturating_sub(TICK);
+                if late >= TICK {
+                    events.push(Event::TicksMissed);
+                }
+                late
             });
         };
         let (is_leader, passed) = (rest == LEADER_TICKS, self.last.elapsed());
@@ -132,4 +136,20 @@ fn settled(replica: &Replica) -> Option<(Role, Index)> {
         && followers.all(|(_, progress)| progress.match_index() == last)
         && machine.keyspace().next_deadline_ms().is_none_or(is_expiry_far);
     is_settled.then(|| (node.role(), last))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_late_tick_counts_once_and_reports_the_missed_ticks() {
+        let (mut ticks, mut events) = (Ticks::new(false), Vec::new());
+        ticks.last -= 6 * TICK;
+        poll_fn(|context| ticks.poll(context, &mut events).map_or(Poll::Pending, Poll::Ready)).await;
+        assert!(matches!(events[..], [Event::Tick, Event::TicksMissed]), "{events:?}");
+    }
 }

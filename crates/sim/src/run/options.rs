@@ -82,6 +82,9 @@ pub struct HostOptions {
     /// How long a server is busy with a script. Every second script takes 50 % longer.
     #[serde(default, with = "duration")]
     pub script_lasts: Micros,
+    /// How late each tick of a leader is, because clients keep its main loop busy.
+    #[serde(default, with = "duration")]
+    pub leader_tick_delay: Micros,
     /// How far a clock can be off at the start, in milliseconds.
     pub clock_offset_ms: u64,
     /// How much a clock can drift, in microseconds per second.
@@ -317,7 +320,7 @@ impl HostOptions {
     /// These options without faults, except that the clocks keep their offset and drift.
     #[must_use]
     pub fn without_faults(&self) -> Self {
-        Self { slow_sync: 0.0, crash_at_effect: 0.0, ..self.clone() }
+        Self { slow_sync: 0.0, leader_tick_delay: 0, crash_at_effect: 0.0, ..self.clone() }
     }
 }
 

@@ -49,6 +49,7 @@ pub fn setting() -> Options {
             wake_max: 150,
             read_unit: 0,
             script_lasts: 0,
+            leader_tick_delay: 0,
             clock_offset_ms: 500,
             clock_drift_ppm: 10_000,
             crash_at_effect: 0.000_02,

@@ -171,6 +171,7 @@ impl HostOptions {
             wake_max: prng.between(10, 300),
             read_unit: 0,
             script_lasts: 0,
+            leader_tick_delay: 0,
             clock_offset_ms: if prng.chance(0.3) { 10_000_000 } else { 500 },
             clock_drift_ppm: prng.between(0, 20_000),
             crash_at_effect: intensity(prng, 0.4, 0.000_02, 0.000_2),

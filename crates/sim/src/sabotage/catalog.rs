@@ -119,6 +119,11 @@ const PROTOCOLS: &[Sabotage] = &[
         conditions::slow_votes,
     ),
     named("heartbeat-behind-sync", "heartbeats wait for the leader's disk", conditions::slow_syncs),
+    named(
+        "heartbeat-behind-late-ticks",
+        "the heartbeats of a busy leader become as rare as its ticks",
+        conditions::busy_leader,
+    ),
     named("echo-behind-sync", "replies to heartbeats wait for the follower's disk", conditions::slow_syncs),
     named(
         "campaign-for-broken-way",

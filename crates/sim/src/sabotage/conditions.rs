@@ -152,6 +152,15 @@ pub(super) fn slow_syncs(options: &mut Options, prng: &mut Prng) {
     options.host.sync_slow = prng.between(500, 1_500) * MS;
 }
 
+/// The leader is so busy that five of its ticks take about as long as an election timeout. Its clients cause
+/// few messages to the followers.
+pub(super) fn busy_leader(options: &mut Options, prng: &mut Prng) {
+    calm(options, prng);
+    quiet(options);
+    options.workload.think_max = 3 * SECOND;
+    options.host.leader_tick_delay = prng.between(50, 120) * MS;
+}
+
 /// A cluster of one server, whose disk needs longer than a tick.
 pub(super) fn alone(options: &mut Options, prng: &mut Prng) {
     calm(options, prng);

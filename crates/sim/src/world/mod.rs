@@ -430,7 +430,7 @@ impl World {
         match what {
             ProcessEvent::Tick => {
                 let interval = self.hosts[host].clock.stretched(quorate_replica::replica::TICK_MS * MS);
-                self.schedule.after(interval, SimEvent::Process { host, life, what });
+                self.schedule.after(interval + self.tick_delay(host), SimEvent::Process { host, life, what });
                 self.ticks(host)
             }
             ProcessEvent::Wake => self.wake(host),

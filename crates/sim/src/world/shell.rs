@@ -10,7 +10,7 @@ use quorate_keyspace::Published;
 use quorate_raft::Role;
 use quorate_raft::sabotage::correctly;
 use quorate_replica::event::{ChangedKey, Heard};
-use quorate_replica::replica::{Actions, Answer, Event, Notice, PeerReport, Replica, Request};
+use quorate_replica::replica::{Actions, Answer, Event, Notice, PeerReport, Replica, Request, TICK_MS};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
 use quorate_replica::transfer::snapshot_worker;
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage, ServiceMessage};
@@ -24,6 +24,7 @@ use crate::run::options::SLOW_WAKE_MAX;
 use crate::world::client_links::Received;
 use crate::world::host::{FolderCopy, Host, Process, host_of, node_id};
 use crate::world::network::{Flight, HostIndex};
+use crate::world::schedule::{MS, Micros};
 use crate::world::slow_links::LARGE_WRITER;
 use crate::world::{ProcessEvent, SimEvent, World};
 
@@ -187,6 +188,12 @@ impl World {
         }
     }
 
+    /// How late the ticks of this server are.
+    pub(crate) fn tick_delay(&self, host: HostIndex) -> Micros {
+        let is_leader = self.shown[host].is_some_and(|view| view.role == Role::Leader);
+        if is_leader { self.options.host.leader_tick_delay } else { 0 }
+    }
+
     pub(crate) fn ticks(&mut self, host: HostIndex) -> Result<(), Violation> {
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         process.ticks += 1;
@@ -195,6 +202,9 @@ impl World {
         }
         let ticks = process.ticks;
         self.give(host, Event::Tick);
+        if self.tick_delay(host) >= TICK_MS * MS {
+            self.give(host, Event::TicksMissed);
+        }
         if ticks % LOOK_TICKS == 0 {
             self.look_at_room(host);
         }

@@ -131,6 +131,7 @@ fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
             wake_max: WAKE,
             read_unit: 0,
             script_lasts: 0,
+            leader_tick_delay: 0,
             clock_offset_ms: 500,
             clock_drift_ppm: 0,
             crash_at_effect: 0.0,
