@@ -274,6 +274,11 @@ impl Replica {
                 Event::Persisted(write) => self.with_member(|member, out| member.group.persisted(write, out)),
             }
         }
+        self.finish_step()
+    }
+
+    /// Does what the events of a step have made necessary, and returns the actions of that step.
+    fn finish_step(&mut self) -> Actions {
         if self.is_leaving {
             // Unless this is a member, there is nothing to finish.
             self.outbox.actions.left = Some(Shutdown::Clean);
