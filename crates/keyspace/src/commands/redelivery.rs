@@ -6,7 +6,7 @@
 use super::consumer_groups::{
     admit_delivery, announce, assign, find_group, idle, no_group, release, seen, times_max,
 };
-use super::references::{COMPARED_ID_NS, counted_ids};
+use super::references::counted_ids;
 use super::streams::{Room, entries, write};
 use super::{integer, is_word};
 use crate::collection::{Collection, Group, Id, Kind, Pending};
@@ -23,6 +23,8 @@ const BUSY_ENTRIES_MAX: usize = 100_000;
 /// `CLAIM` stops its search when it has found this many more idle entries than it delivers. It delivers
 /// those that have been idle longest.
 const SPARE_ENTRIES_MAX: usize = 1_000;
+/// The cost of decoding a pending entry and checking whether it is idle.
+const EXAMINED_NS: u64 = 120;
 
 pub(super) static COMMANDS: &[Spec] = &[write(303, "xnack", -7, xnack)
     .fast()
@@ -123,7 +125,7 @@ fn idle_entries(
         if found.len() == count + SPARE_ENTRIES_MAX {
             return Ok((sorted(context, found)?, 0));
         }
-        context.charge_ns(COMPARED_ID_NS)?;
+        context.charge_ns(EXAMINED_NS)?;
         if pending.is_idle(context.clock_ms, least_idle_ms) {
             found.extend(stream.entry_place(id).map(|place| IdleEntry { id, place, pending }));
             continue;

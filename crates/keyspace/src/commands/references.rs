@@ -19,7 +19,9 @@ use crate::spec::{Args, CommandResult, Spec, WRITES};
 use crate::view::Context;
 
 /// The cost of decoding an id and comparing it with another one.
-pub(super) const COMPARED_ID_NS: u64 = 40;
+const COMPARED_ID_NS: u64 = 40;
+/// The cost of looking for an id among the pending entries of one group, besides [`FOUND_NS`].
+const LOOKUP_NS: u64 = 250;
 /// The cost of parsing an id of the arguments, of remembering it, and of its reply.
 const GIVEN_ID_NS: u64 = 400;
 /// The time and the memory for a consumer group that a command looks at, besides its name.
@@ -191,6 +193,7 @@ impl Deletion {
             References::Delete | References::Respect => ConsumerGroups::all(context, stream)?,
         };
         let lookups = (count as u64).saturating_mul(groups.0.len() as u64);
+        context.charge_ns(lookups.saturating_mul(LOOKUP_NS))?;
         require(lookups.saturating_mul(FOUND_NS))?;
         context.charge(lookups.saturating_mul(ITEM_WORK))?;
         Ok(Self { references, groups, entries: BTreeSet::new() })

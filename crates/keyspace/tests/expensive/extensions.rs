@@ -78,7 +78,8 @@ pub(crate) const CASES: &[Case] = &[
     Case("XDELEX ACKED of many entries with many groups", |store| {
         fill_groups(store);
         store.run(&["xgroup", "destroy", "x", "g"]);
-        with_ids(&["xdelex", "x", "acked", "ids"], 350)
+        // Almost the most ids for which the budget suffices. With more, the command fails at once.
+        with_ids(&["xdelex", "x", "acked", "ids"], 140)
     }),
     Case("XDELEX DELREF with many groups in a script", |store| {
         fill_groups(store);
