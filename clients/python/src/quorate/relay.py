@@ -70,6 +70,9 @@ class Relay(RelayState):
             # Neither `last` nor these commands were sent, so they can be merged.
             last.parts.append((data, count))
             last.count += count
+            if self.state is ConnectionState.DISCONNECTED:
+                # An earlier command may need no server.
+                send(self)
         elif (
             last.sends == 1
             and last.crashes == 0

@@ -11,17 +11,20 @@ mod scenario;
 mod server;
 
 use std::io::Write as _;
-use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// The default number of scenarios.
 const SEEDS: u64 = 3_000;
+/// These scenarios always run, because they need the steps between commands or replies that Python handles
+/// together. In the first, the replies to `WATCH` and `UNWATCH` arrive at once in an old session. In the
+/// second, a command arrives without a connection, behind an `EXEC` that the relay answers itself.
+const RARE_SEEDS: [u64; 2] = [4_739, 13_965];
 
-fn seeds() -> Range<u64> {
+fn seeds() -> impl Iterator<Item = u64> {
     let number = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().expect(name));
     let first = number("QUORATE_RELAY_SEEDS_FROM", 1);
-    first..first + number("QUORATE_RELAY_SEEDS", SEEDS)
+    (first..first + number("QUORATE_RELAY_SEEDS", SEEDS)).chain(RARE_SEEDS)
 }
 
 /// Gives the scenarios to `script`, which replays them with the client library in `clients/<package>`.
