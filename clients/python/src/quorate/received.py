@@ -197,7 +197,7 @@ def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) 
                 relay, command.role, error is not None, reply in (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
             )
             if count and relay.answered < relay.sent < len(relay.commands):
-                # What is sent must not depend on whether the replies have arrived together.
+                # The next step must not depend on whether the replies have arrived together.
                 send(relay)
         reply = others
     return None
