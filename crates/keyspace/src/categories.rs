@@ -1,7 +1,7 @@
 //! The ACL categories of commands, by which users get permissions. The categories are those of Redis.
 
 use crate::commands::is_word;
-use crate::view::LEVEL_OF_MODULE_TYPES;
+use crate::levels::LEVEL_OF_MODULE_TYPES;
 
 /// A set of categories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

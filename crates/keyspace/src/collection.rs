@@ -86,7 +86,7 @@ impl Kind {
 }
 
 /// The most bytes that a collection may have below
-/// [`LEVEL_OF_LARGE_COLLECTIONS`](crate::view::LEVEL_OF_LARGE_COLLECTIONS).
+/// [`LEVEL_OF_LARGE_COLLECTIONS`](crate::levels::LEVEL_OF_LARGE_COLLECTIONS).
 pub const COLLECTION_BYTES_MAX: u64 = 256 << 20;
 /// At the same format levels, the most bytes of a stream together with the pending entries of its consumer
 /// groups. This limit is higher, so that consumers can still read a full stream.

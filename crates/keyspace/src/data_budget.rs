@@ -23,7 +23,7 @@ use crate::view::{WORK_MAX, WORK_NS};
 /// The most work of one command or transaction. The largest commands in real use need up to two thirds of
 /// this (`tests/everyday`).
 const WORK_NS_MAX: u64 = 600_000_000;
-/// The most work at format levels below [`LEVEL_OF_REAL_WORK`](crate::view::LEVEL_OF_REAL_WORK). It equals
+/// The most work at format levels below [`LEVEL_OF_REAL_WORK`](crate::levels::LEVEL_OF_REAL_WORK). It equals
 /// the limit for the commands' own estimates.
 const OLD_WORK_NS_MAX: u64 = WORK_MAX * WORK_NS;
 /// The factor by which a read outside of the log may do more work than a write. Such a read runs on a thread

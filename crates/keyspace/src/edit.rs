@@ -26,7 +26,7 @@ use crate::discarded::Discarded;
 use crate::error::{CommandError, ErrorText};
 use crate::history::Mark;
 use crate::keyspace::Keyspace;
-use crate::long_strings::LEVEL_OF_LARGE_VALUES;
+use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES};
 use crate::news::{Events, Message, Route};
 use crate::record::Record;
 use crate::reply::Reply;
@@ -35,7 +35,7 @@ use crate::slot::{Slot, is_copied};
 use crate::spec::{CommandResult, Spec};
 use crate::value::large::CHUNK_BYTES;
 use crate::value::{Meta, Value};
-use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, View};
+use crate::view::{Context, View};
 pub(crate) use collections::ITEM_WORK;
 pub(crate) use plain_bytes::Flips;
 

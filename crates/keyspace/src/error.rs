@@ -5,7 +5,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::view::{Context, LEVEL_OF_REAL_WORK};
+use crate::levels::LEVEL_OF_REAL_WORK;
+use crate::view::Context;
 
 /// Why a command changed nothing. Displays as the error reply, which begins with its class, such as `ERR` or
 /// `WRONGTYPE`.

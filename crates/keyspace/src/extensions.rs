@@ -8,11 +8,8 @@
 use std::cell::Cell;
 
 use crate::commands::is_word;
+use crate::levels::LEVEL_OF_EXTENSIONS;
 use crate::view::Context;
-
-/// From this format level on, there are the extensions, such as `DELEX`, `SET … IFNE`, the name `server` in
-/// Lua, and the ACL rule `db=`.
-pub const LEVEL_OF_EXTENSIONS: u16 = 12;
 
 /// Whether a command may use extensions.
 #[derive(Debug)]

@@ -28,8 +28,9 @@
 //! | `command` | A command or transaction, and its encoding in the log |
 //! | `spec`, `flags`, `categories` | One row of the command table |
 //! | `commands` | The command table, with one file for each family of commands |
-//! | `view` | The interface for reading, the limits and the format levels |
-//! | `extensions` | The format level of the commands and options that come from Redis 8 and Valkey |
+//! | `view` | The interface for reading, and the limits |
+//! | `levels` | All format levels, and what each of them changed |
+//! | `extensions` | Whether a command may use the options that come from Redis 8 and Valkey |
 //! | `edit` | The interface for writing, with undo |
 //! | `reply`, `error` | Replies and errors, and their stored encoding |
 //! | `data_budget`, `costs` | The budget of a command, and what access to data costs |
@@ -79,6 +80,7 @@ pub mod history;
 mod hyperloglog;
 mod key_table;
 pub mod keyspace;
+pub mod levels;
 pub mod load;
 pub mod long_strings;
 pub mod news;
@@ -104,7 +106,6 @@ pub use collection::{Collection, Kind};
 pub use command::{Call, Command, Malformed, Transaction, WatchedKey};
 pub use database_set::DatabaseSet;
 pub use error::{CommandError, ErrorText};
-pub use extensions::LEVEL_OF_EXTENSIONS;
 pub use flags::Flags;
 pub use followers::Followers;
 pub use glob::{beginning, matches, steps_max, steps_per_byte};
@@ -115,7 +116,6 @@ pub use prefixes::Prefixes;
 pub use quorate_lua::REDIS_VERSION;
 pub use record::Record;
 pub use reply::Reply;
-pub use sizes::LEVEL_OF_REAL_MEMORY;
 pub use slots::{Home, Placement};
 pub use spec::{Access, Keys, Spec};
 pub use value::{Meta, Value, mix};

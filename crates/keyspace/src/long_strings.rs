@@ -7,12 +7,9 @@ use std::borrow::Cow;
 
 use crate::costs::paid;
 use crate::error::CommandError;
+use crate::levels::{LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_WORK};
 use crate::record::Record;
-use crate::view::{BYTES_PER_WORK, Context, ESTIMATED_BYTES_MAX, LEVEL_OF_REAL_WORK};
-
-/// From this format level on, the limits of this file apply, and a write is refused if its session cannot
-/// store the reply.
-pub const LEVEL_OF_LARGE_VALUES: u16 = 12;
+use crate::view::{BYTES_PER_WORK, Context, ESTIMATED_BYTES_MAX};
 
 /// The most bytes of a value in a command. Its log entry must fit into one record of the log.
 pub const VALUE_BYTES_MAX: u64 = 30 << 20;

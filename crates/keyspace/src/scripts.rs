@@ -24,9 +24,10 @@ use sha1::{Digest, Sha1};
 
 use crate::data_budget::{charge_ns, is_exceeded};
 use crate::error::CommandError;
+use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 use crate::tree::Tree;
 use crate::value::mix;
-use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
+use crate::view::Context;
 pub use inside::is_for_server;
 use libraries::Library;
 

@@ -12,12 +12,8 @@
 use std::ops::{Add, Sub};
 
 use crate::collection::{Collection, Kind};
+use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_MEMORY};
 use crate::record::{Content, Record};
-use crate::view::LEVEL_OF_DATA_BUDGETS;
-
-/// From this format level on, the accounted memory follows the memory that the data really needs.
-/// `scripts/memory` compares the two.
-pub const LEVEL_OF_REAL_MEMORY: u16 = 11;
 
 /// The accounted size of a key and of a deadline below [`LEVEL_OF_REAL_MEMORY`], besides the bytes of key and
 /// value.

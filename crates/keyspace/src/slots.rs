@@ -15,6 +15,7 @@ use crate::data_budget::charge_ns;
 use crate::error::{CommandError, ErrorText};
 use crate::feed::Feed;
 use crate::flags::Flags;
+pub use crate::levels::LEVEL_OF_SPLIT_COMMANDS;
 use crate::spec::{Args, Spec};
 
 /// The number of slots in Redis Cluster.
@@ -26,8 +27,6 @@ pub const IMPORT_RECORD: &str = "quorate:import";
 /// An import builds a large value under a temporary key: this name, or this name followed by the final key.
 /// In the second case, both keys have the same slot.
 pub const IMPORT_PART: &str = "quorate:import:";
-/// From this format level on, a single command with [`Flags::SPLITS`] may use several slots of one group.
-pub const LEVEL_OF_SPLIT_COMMANDS: u16 = 12;
 /// The cost of finding the slot of a key, for each of its bytes. Part of the log format.
 const SLOT_NS_PER_BYTE: u64 = 3;
 

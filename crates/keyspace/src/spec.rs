@@ -9,13 +9,13 @@ use crate::commands::{is_word, read_options, timeout_ms};
 use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::CommandError;
-use crate::extensions::LEVEL_OF_EXTENSIONS;
 use crate::feed::Feed;
 use crate::flags::Flags;
 use crate::keyspace::Keyspace;
+use crate::levels::{LEVEL_OF_EXTENSIONS, LEVEL_OF_RELEASE};
 use crate::news::Route;
 use crate::reply::Reply;
-use crate::view::{LEVEL_OF_RELEASE, View};
+use crate::view::View;
 
 /// The arguments of a command without its name (and without the name of its subcommand).
 pub type Args<'a> = [&'a [u8]];

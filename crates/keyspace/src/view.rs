@@ -24,9 +24,12 @@ use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, paid};
 use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
-use crate::extensions::{Extensions, LEVEL_OF_EXTENSIONS};
+use crate::extensions::Extensions;
 use crate::keyspace::Keyspace;
-use crate::long_strings::LEVEL_OF_LARGE_VALUES;
+pub use crate::levels::{
+    LEVEL_OF_DATA_BUDGETS, LEVEL_OF_EXTENSIONS, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES,
+    LEVEL_OF_MODULE_TYPES, LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE,
+};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::slots::Touched;
@@ -103,34 +106,6 @@ pub struct Context {
     /// `None` if a script may do everything.
     permissions: Option<Arc<dyn Permissions>>,
 }
-
-/// The format level of Quorate 0.1.0. Before that version, only format level 1 was in use.
-///
-/// From this format level on, the log can contain scripts, streams, geospatial commands, `HyperLogLog`s,
-/// `SORT` and `RESTORE`. Snapshots contain the history of changes, and sorted sets have the results of Redis.
-pub const LEVEL_OF_RELEASE: u16 = 9;
-
-/// From this format level on, the data budget (`data_budget.rs`) stops commands that use too much work or
-/// memory.
-///
-/// This format level also corrects results: a key exists until the end of its last millisecond, scripts have
-/// the results of Redis in more cases, and other commands have the results of Redis 7.4.2 in more cases.
-pub const LEVEL_OF_DATA_BUDGETS: u16 = 10;
-
-/// From this format level on, the work that a command really does decides whether it exceeds its budget. Its
-/// estimate of work no longer does.
-pub const LEVEL_OF_REAL_WORK: u16 = 11;
-
-/// From this format level on, only the memory limits the size of a collection, and removing a collection
-/// costs the same at every size.
-pub const LEVEL_OF_LARGE_COLLECTIONS: u16 = 12;
-
-/// From this format level on, `SCAN` and `RANDOMKEY` look at a part of a key table, so they cost the same at
-/// every size.
-pub const LEVEL_OF_SHORT_SCANS: u16 = 12;
-
-/// From this format level on, keys can be JSON documents and Bloom filters, which Redis has as modules.
-pub const LEVEL_OF_MODULE_TYPES: u16 = 12;
 
 impl Context {
     /// A context for a command outside of the log. `seed` determines all random choices of the command.

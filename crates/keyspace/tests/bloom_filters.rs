@@ -7,7 +7,7 @@ mod common;
 use bytes::BytesMut;
 use common::text;
 use proptest::prelude::*;
-use quorate_keyspace::view::LEVEL_OF_MODULE_TYPES;
+use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
 use quorate_keyspace::{
     Categories, Command, Context, ErrorText, Events, Keyspace, Limits, Reply, Transaction, Wanted, commands,
 };

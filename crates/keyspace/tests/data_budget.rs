@@ -2,7 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use quorate_keyspace::view::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, WORK_MAX};
+use quorate_keyspace::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS};
+use quorate_keyspace::view::WORK_MAX;
 use quorate_keyspace::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply, Transaction, commands};
 
 const LIMITS: Limits =

@@ -9,7 +9,8 @@ mod common;
 
 use checked::{LIMITS, check, command, run, run_command};
 use common::text;
-use quorate_keyspace::{Command, Context, Keyspace, LEVEL_OF_EXTENSIONS, Reply};
+use quorate_keyspace::levels::LEVEL_OF_EXTENSIONS;
+use quorate_keyspace::{Command, Context, Keyspace, Reply};
 
 fn of_words(words: &[&str]) -> Command {
     Command::of(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).unwrap()

@@ -9,7 +9,7 @@ mod common;
 
 use bytes::BytesMut;
 use checked::{LIMITS, command, run, run_command};
-use quorate_keyspace::view::LEVEL_OF_MODULE_TYPES;
+use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
 use quorate_keyspace::{
     Command, Context, ErrorText, Events, Keyspace, Limits, Reply, Transaction, Wanted, commands,
 };

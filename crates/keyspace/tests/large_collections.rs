@@ -4,8 +4,8 @@
 
 use peak_alloc::PeakAlloc;
 use quorate_keyspace::dump::{Dialect, write_in_pieces};
+use quorate_keyspace::levels::{LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_REAL_WORK};
 use quorate_keyspace::load::KeyLoader;
-use quorate_keyspace::view::{LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_REAL_WORK};
 use quorate_keyspace::{Command, CommandError, Context, Keyspace, Kind, Limits, Meta, Reply};
 
 #[global_allocator]

@@ -3,7 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, STRING_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_keyspace::levels::LEVEL_OF_LARGE_VALUES;
+use quorate_keyspace::long_strings::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_keyspace::{Command, CommandError, Context, ErrorText, Keyspace, Limits, Reply, Transaction};
 
 const LIMITS: Limits =

@@ -4,7 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use peak_alloc::PeakAlloc;
-use quorate_keyspace::{Command, Context, Keyspace, LEVEL_OF_REAL_MEMORY, Limits, Reply};
+use quorate_keyspace::levels::LEVEL_OF_REAL_MEMORY;
+use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;

@@ -5,7 +5,7 @@
 
 use proptest::prelude::*;
 use quorate_keyspace::dump::{self, Dialect, FOOTER_BYTES, ModuleType};
-use quorate_keyspace::view::LEVEL_OF_MODULE_TYPES;
+use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
 use quorate_keyspace::{Command, Context, ErrorText, Keyspace, Kind, Limits, Reply};
 
 const LIMITS: Limits =

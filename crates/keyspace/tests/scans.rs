@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_keyspace::view::LEVEL_OF_SHORT_SCANS;
+use quorate_keyspace::levels::LEVEL_OF_SHORT_SCANS;
 use quorate_keyspace::{Command, Context, KEY_TABLES, Keyspace, Limits, Reply};
 
 const LIMITS: Limits =

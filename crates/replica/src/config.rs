@@ -11,10 +11,10 @@ use quorate_raft::{ENTRY_OVERHEAD_BYTES, NodeId};
 use quorate_storage::{Incarnation, Past, QuarantinedWrites};
 
 use crate::cluster::checks::CHECK_INTERVAL_MS;
-use crate::cluster::versions::LEVEL_MAX;
 use crate::eviction_policy::EvictionPolicy;
 use crate::machine::entry::StateLimits;
 use crate::write_marks::{NoMarks, WriteMarks};
+use quorate_keyspace::levels::LEVEL_MAX;
 
 /// The settings of a replica. Everything else comes from its disk.
 #[derive(Clone, Debug)]
@@ -131,7 +131,7 @@ const ENTRY_BYTES_MAX: usize = (32 << 20) - (64 << 10);
 /// The most bytes of one encoded write: the largest command of a client, and some reserve.
 pub const WRITE_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + (512 << 10);
 /// The most bytes of one encoded write below
-/// [`LEVEL_OF_LARGE_VALUES`](quorate_keyspace::long_strings::LEVEL_OF_LARGE_VALUES). A leader of an older
+/// [`LEVEL_OF_LARGE_VALUES`](quorate_keyspace::levels::LEVEL_OF_LARGE_VALUES). A leader of an older
 /// version drops a larger write, and the later writes of its gateway would wait forever.
 pub(crate) const OLD_WRITE_BYTES_MAX: usize = 10 << 20;
 /// The most bytes of the items in one message from a gateway: the largest write, with its user and the head

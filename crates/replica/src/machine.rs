@@ -25,12 +25,11 @@ use std::sync::Arc;
 
 use quorate_keyspace::history::{Chunk, History};
 use quorate_keyspace::keyspace::PREFETCHED_MAX;
-use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
+use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_MIGRATIONS};
 use quorate_keyspace::{Command, Context, Keyspace, Limits, mix};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position};
 use quorate_storage::{ClusterId, WritePlace};
 
-use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_MIGRATIONS};
 use crate::command::{Reply, ReplyError, Seq, SessionId, SessionKey};
 use crate::machine::archive::ArchiveMark;
 pub(crate) use crate::machine::batch::Batch;

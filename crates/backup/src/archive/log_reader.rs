@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use quorate_basis::address::Address;
+use quorate_keyspace::levels::LEVEL_OF_ARCHIVES;
 use quorate_raft::{Index, Position, Term};
-use quorate_replica::cluster::versions::LEVEL_OF_ARCHIVES;
 use quorate_resp::Frame;
 use quorate_storage::ClusterId;
 use quorate_tool::Access;

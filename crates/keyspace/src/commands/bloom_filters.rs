@@ -9,10 +9,11 @@ use crate::costs::paid;
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_MODULE_TYPES;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::{LEVEL_OF_MODULE_TYPES, View};
+use crate::view::View;
 
 /// The numbers of the commands that check the number of their arguments themselves.
 const RESERVE: u16 = 360;

@@ -8,9 +8,10 @@ use crate::costs::{SORTED_KEY_NS, paid};
 use crate::data_budget::is_exceeded;
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
+use crate::view::{Context, View};
 
 /// The cost of sorting a member twice: by name to find it in the other sets, and by score for the result.
 const MAPPED_NS: u64 = 2 * SORTED_KEY_NS;

@@ -8,7 +8,7 @@ use twox_hash::XxHash3_64;
 use super::is_word;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
-use crate::extensions::LEVEL_OF_EXTENSIONS;
+use crate::levels::LEVEL_OF_EXTENSIONS;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};

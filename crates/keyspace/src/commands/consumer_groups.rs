@@ -11,9 +11,10 @@ use crate::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Ki
 use crate::costs::{CHANGED_SCORE_NS, require};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText, shown};
+use crate::levels::LEVEL_OF_LARGE_COLLECTIONS;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::{Context, LEVEL_OF_LARGE_COLLECTIONS, View};
+use crate::view::{Context, View};
 
 /// The most bytes that the record of a pending entry takes.
 const PENDING_BYTES: usize = 64;

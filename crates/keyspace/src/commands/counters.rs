@@ -5,10 +5,11 @@ use quorate_resp::parse_integer;
 use super::integer;
 use crate::edit::{Deadline, Edit};
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{Context, LEVEL_OF_REAL_WORK};
+use crate::view::Context;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(20, "incr", 2, Keys::FIRST, |edit, args| add(edit, args[0], 1))

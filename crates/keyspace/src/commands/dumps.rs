@@ -7,10 +7,11 @@ use crate::data_budget::charge_ns;
 use crate::dump::{self, Content, Fault, ModuleValue};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
+use crate::levels::{LEVEL_OF_MODULE_TYPES, LEVEL_OF_RELEASE};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
 use crate::value::Value;
-use crate::view::{LEVEL_OF_MODULE_TYPES, LEVEL_OF_RELEASE, View};
+use crate::view::View;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::read(268, "dump", 2, Keys::FIRST, dump)

@@ -4,9 +4,10 @@ use super::{integer, is_word};
 use crate::collection::{Collection, DEADLINE_MS_MAX, Kind};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_RELEASE;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{LEVEL_OF_RELEASE, View};
+use crate::view::View;
 
 const fn of_fields(spec: Spec) -> Spec {
     spec.group("hash").since("7.4.0").level(LEVEL_OF_RELEASE).fast()

@@ -10,9 +10,9 @@ use super::{integer, is_word, syntax};
 use crate::collection::{Collection, DEADLINE_MS_MAX, Kind};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_DATA_BUDGETS;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::LEVEL_OF_DATA_BUDGETS;
 
 // The numbers of commands whose errors contain their name.
 const HSETEX: u16 = 294;

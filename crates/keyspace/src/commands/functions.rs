@@ -11,6 +11,7 @@ use crate::data_budget::charge_ns;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText, shown};
 use crate::glob::{matches, steps_per_byte};
+use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::reply::Reply;
 use crate::scripts::inside::Data;
 use crate::scripts::libraries::Library;
@@ -18,7 +19,7 @@ use crate::scripts::libraries::flags_of;
 use crate::scripts::run::{self, Given, STEPS_PER_WORK, Start, left_of, run};
 use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump, edition_of};
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
+use crate::view::{Context, View};
 
 /// The fixed cost of loading a library, in units of `WORK_NS`. Compiling and running its text cost extra.
 const LIBRARY_WORK: u64 = 100;

@@ -8,9 +8,10 @@ use crate::collection::{self, Collection, Kind};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::geohash::{Place, Shape};
+use crate::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{Context, LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE, View};
+use crate::view::{Context, View};
 
 /// The estimated work (`Context::charge`) of computing one distance.
 const PLACE_WORK: u64 = 2;

@@ -4,10 +4,11 @@ use crate::categories::Categories;
 use crate::edit::{Deadline, Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::hyperloglog::{DENSE_BYTES, Registers, dense_place, is_dense, is_valid, place_of};
+use crate::levels::LEVEL_OF_RELEASE;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{LEVEL_OF_RELEASE, View};
+use crate::view::View;
 
 const fn counts(spec: Spec) -> Spec {
     spec.group("hyperloglog").since("2.8.9").level(LEVEL_OF_RELEASE).also(Categories::HYPERLOGLOG)

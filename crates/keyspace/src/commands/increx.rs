@@ -7,7 +7,7 @@ use super::expiry::{Unit, deadline};
 use super::{is_word, syntax};
 use crate::edit::{Deadline, Edit};
 use crate::error::{CommandError, ErrorText};
-use crate::extensions::LEVEL_OF_EXTENSIONS;
+use crate::levels::LEVEL_OF_EXTENSIONS;
 use crate::news::Events;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};

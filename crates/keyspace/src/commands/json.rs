@@ -18,9 +18,10 @@ use quorate_json::{Arithmetic, JsonError, Meter, Path};
 use crate::collection::Kind;
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::error::{CommandError, ErrorText, shown};
+use crate::levels::LEVEL_OF_MODULE_TYPES;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{Context, LEVEL_OF_MODULE_TYPES, View};
+use crate::view::{Context, View};
 
 /// A row of the table for a function that returns a [`JsonResult`]. Redis has these commands in its core
 /// since version 8.

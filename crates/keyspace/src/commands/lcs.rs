@@ -4,10 +4,11 @@ use super::{integer, is_word, syntax};
 use crate::costs::paid;
 use crate::data_budget::charge_bytes;
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{LEVEL_OF_REAL_WORK, View};
+use crate::view::View;
 
 pub(super) static COMMANDS: &[Spec] = &[Spec::read(18, "lcs", -3, Keys::range(1, 2, 1), lcs)
     .group("string")

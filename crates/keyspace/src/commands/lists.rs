@@ -7,9 +7,10 @@ use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_LARGE_COLLECTIONS;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{Context, LEVEL_OF_LARGE_COLLECTIONS, View};
+use crate::view::{Context, View};
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;

@@ -3,6 +3,7 @@
 
 use crate::edit::Edit;
 use crate::error::CommandError;
+use crate::levels::LEVEL_OF_SHARD_CHANNELS;
 use crate::news::Route;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
@@ -20,7 +21,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(111, "spublish", 3, Keys::NONE, |edit, args| publish(edit, args, Route::Shard))
         .fast()
         .since("7.0.0")
-        .level(4)
+        .level(LEVEL_OF_SHARD_CHANNELS)
         .group("pubsub")
         .sends(Route::Shard)
         .about("shardchannel message", "Sends a message to all subscribers of a sharded channel."),

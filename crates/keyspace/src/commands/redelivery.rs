@@ -13,7 +13,7 @@ use crate::collection::{Collection, Group, Id, Kind, Pending};
 use crate::costs::SORTED_KEY_NS;
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText, shown};
-use crate::extensions::LEVEL_OF_EXTENSIONS;
+use crate::levels::LEVEL_OF_EXTENSIONS;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Spec, WRITES};
 use crate::view::Context;

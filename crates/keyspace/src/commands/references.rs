@@ -13,7 +13,7 @@ use crate::costs::{FOUND_NS, charge_for, paid, require};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
-use crate::extensions::LEVEL_OF_EXTENSIONS;
+use crate::levels::LEVEL_OF_EXTENSIONS;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Spec, WRITES};
 use crate::view::Context;

@@ -19,10 +19,11 @@ use crate::database::is_expired;
 use crate::error::CommandError;
 use crate::glob::{matches, steps_max};
 use crate::key_table::{KeyTable, POSITIONS};
+use crate::levels::LEVEL_OF_SHORT_SCANS;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
-use crate::view::{LEVEL_OF_SHORT_SCANS, View};
+use crate::view::View;
 
 /// `RANDOMKEY` chooses among this number of keys after a random position. With only one key, a key after a
 /// wide gap would be chosen much more often than the others.

@@ -7,22 +7,20 @@ use super::collection_commands::copy;
 use super::{EVAL_RO, EVALSHA_RO, integer, is_word};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
-use crate::extensions::LEVEL_OF_EXTENSIONS;
 use crate::flags::Flags;
+use crate::levels::{
+    LEVEL_OF_EXTENSIONS, LEVEL_OF_RELEASE, LEVEL_OF_REMEMBERED_SCRIPTS, LEVEL_OF_SCRIPT_SCOPES,
+};
 use crate::reply::Reply;
 use crate::scripts::inside::Data;
 use crate::scripts::run::{Given, Start, run};
-use crate::scripts::scope::{LEVEL_OF_SCRIPT_SCOPES, WHOLE_GROUP};
+use crate::scripts::scope::WHOLE_GROUP;
 use crate::scripts::{SCRIPT_BYTES_MAX, Script, edition_of, name_of, name_text, parse_name};
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{Context, LEVEL_OF_RELEASE, View};
+use crate::view::{Context, View};
 
 /// Compiling one byte of a script costs as much as copying this number of bytes.
 const COMPILED_COST: usize = 100;
-
-/// From this format level on, the log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the
-/// groups of a sharded cluster that have not run it.
-const LEVEL_OF_REMEMBERED_SCRIPTS: u16 = 12;
 
 const KEYS: Keys = Keys::NONE.counted_by(2);
 const SYNTAX: &str = "script numkeys [key [key ...]] [arg [arg ...]]";

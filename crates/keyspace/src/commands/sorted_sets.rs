@@ -15,9 +15,10 @@ use super::{collection_commands, integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind, Portion, score_from_bytes};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
+use crate::view::{Context, View};
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;

@@ -11,10 +11,11 @@ use crate::costs::{ITEM_NS, paid};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
+use crate::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE, View};
+use crate::view::View;
 
 const fn sorts(spec: Spec) -> Spec {
     spec.level(LEVEL_OF_RELEASE)

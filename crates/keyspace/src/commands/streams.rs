@@ -15,11 +15,12 @@ use crate::error::{CommandError, ErrorText};
 use crate::feed::{Feed, read_feeds};
 use crate::flags::Flags;
 use crate::keyspace::Keyspace;
+use crate::levels::LEVEL_OF_RELEASE;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::tree::put_length;
-use crate::view::{Context, LEVEL_OF_RELEASE, View};
+use crate::view::{Context, View};
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;

@@ -6,10 +6,11 @@ use super::{integer, is_word, range, syntax};
 use crate::edit::{Deadline, Edit};
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
+use crate::levels::LEVEL_OF_DATA_BUDGETS;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{LEVEL_OF_DATA_BUDGETS, View};
+use crate::view::View;
 
 // The numbers of commands whose errors contain their name.
 const SET: u16 = 2;

@@ -8,9 +8,9 @@ use crate::collection::Kind;
 use crate::costs::SORTED_KEY_NS;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
-use crate::view::LEVEL_OF_REAL_WORK;
 
 /// The fewest members for which a new sorted set is built by sorting them all at once, instead of inserting
 /// them one by one. **Part of the log format:** the two ways have different costs.

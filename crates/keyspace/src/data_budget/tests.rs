@@ -2,8 +2,9 @@ use std::cell::Cell;
 
 use super::*;
 use crate::edit::{Deadline, Edit};
+use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK, View};
+use crate::view::View;
 use crate::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply};
 
 const LIMITS: Limits =

@@ -12,10 +12,11 @@ use crate::data_budget::{charge_bytes, charge_ns};
 use crate::database::Hashed;
 use crate::discarded::Discarded;
 use crate::error::CommandError;
+use crate::levels::LEVEL_OF_LARGE_COLLECTIONS;
 use crate::record::{Held, Record};
 use crate::spec::Args;
 use crate::value::{Meta, Value};
-use crate::view::{EXPIRED_WORK, LEVEL_OF_LARGE_COLLECTIONS, WORK_NS};
+use crate::view::{EXPIRED_WORK, WORK_NS};
 
 /// The estimated work of changing one item of a collection.
 pub(crate) const ITEM_WORK: u64 = 10;

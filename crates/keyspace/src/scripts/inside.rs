@@ -5,7 +5,7 @@ use quorate_resp::parse_integer;
 
 use super::replies::{cost_ns, reply_for_script};
 use super::run::{self, STEPS_PER_WORK, left_of};
-use super::scope::{LEVEL_OF_SCRIPT_SCOPES, Scope};
+use super::scope::Scope;
 use super::trace;
 use crate::DATABASES;
 use crate::commands::{self, is_word};
@@ -15,9 +15,10 @@ use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::keyspace::check_keys;
+use crate::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_SCRIPT_SCOPES};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Function, Keys, Spec};
-use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
+use crate::view::{Context, View};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 /// The bytes of arguments and replies are charged this many times, because they are copied. A reply is copied

@@ -11,9 +11,10 @@ use super::replies::reply_of;
 use super::scope::Scope;
 use super::{Flags, Script, edition_of, name_text};
 use crate::error::ErrorText;
+use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
-use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK, WORK_MAX};
+use crate::view::{Context, WORK_MAX};
 
 /// The number of steps (Lua instructions) of a script that count as one unit of work (`WORK_NS`).
 pub(crate) const STEPS_PER_WORK: u64 = 8;

@@ -10,8 +10,7 @@ use crate::flags::Flags;
 use crate::slots::tag_of;
 use crate::spec::{Args, Spec};
 
-/// From this format level on, the rules of this module hold, and [`WHOLE_GROUP`] is accepted.
-pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
+pub use crate::levels::LEVEL_OF_SCRIPT_SCOPES;
 
 /// In place of the number of keys, this word says that a script has no keys, and is meant for all keys of the
 /// group that runs it. A proxy sends this word for clients of Redis Cluster, which run such a script on each

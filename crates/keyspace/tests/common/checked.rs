@@ -1,6 +1,6 @@
 //! Runs lines of commands, and checks their replies.
 
-use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
+use quorate_keyspace::levels::LEVEL_OF_DATA_BUDGETS;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 
 use crate::common::text;

@@ -16,7 +16,7 @@ mod store;
 
 use measure::{MIB, measure};
 use peak_alloc::PeakAlloc;
-use quorate_keyspace::view::LEVEL_OF_REAL_WORK;
+use quorate_keyspace::levels::LEVEL_OF_REAL_WORK;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 use store::{Case, Store, command, script, transaction, words};
 

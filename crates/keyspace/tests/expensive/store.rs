@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_keyspace::command::{Call, Transaction};
-use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
+use quorate_keyspace::levels::LEVEL_OF_LARGE_VALUES;
+use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_keyspace::scripts::Scripts;
 use quorate_keyspace::spec::Args;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Patterns, Permissions, Reply, Spec};

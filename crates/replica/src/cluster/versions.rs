@@ -1,7 +1,8 @@
 //! The versions of the servers' binaries, and the format level at which the cluster works.
 //!
-//! A **format level** is a version of the contents of the log and of snapshots. Each binary supports a range
-//! of levels, so that servers can be upgraded one after the other. The level is part of the replicated state.
+//! Each binary supports a range of [format levels](quorate_keyspace::levels), so that servers can be upgraded
+//! one after the other. The level is part of the replicated state.
+//!
 //! A new cluster begins at the newest format level that all its members support. After that, the level rises
 //! only if the operator asks for it ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a
 //! server can be downgraded to the older binary.
@@ -11,40 +12,7 @@ use std::collections::BTreeMap;
 use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
 
-/// The newest format level that this binary supports. Only these format levels were ever in use: 1,
-/// [`LEVEL_OF_RELEASE`] (version 0.1.0), 10, 11 and 12. A new level needs a new version number of the binary,
-/// which a test in `tidy` enforces.
-pub const LEVEL_MAX: u16 = 12;
-/// The oldest format level that this binary supports.
-pub const LEVEL_MIN: u16 = 1;
-
-/// From this format level on, `SESSION USE` works. Also, a session keeps all replies that fit into its limit,
-/// and a command that waits for an element can be retried with the same sequence number.
-pub use quorate_keyspace::view::LEVEL_OF_RELEASE;
-
-/// From this format level on, a session does not expire while its client waits, and a refusal is final for a
-/// command that got its sequence number from a server.
-pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
-
-/// From this format level on, the state records the progress of migrations.
-pub const LEVEL_OF_MIGRATIONS: u16 = 11;
-
-/// From this format level on, the state records that the cluster has an archive, and how far the archive
-/// reaches.
-pub const LEVEL_OF_ARCHIVES: u16 = 12;
-
-/// From this format level on, only the current run of a migration (one execution of `quorate import`) can
-/// write the users that the migration copies, and the state records their names.
-pub const LEVEL_OF_COPIED_USERS: u16 = 12;
-
-/// From this format level on, a source has at most one migration. That migration stays known even after other
-/// migrations have taken over all its databases.
-pub const LEVEL_OF_UNIQUE_MIGRATIONS: u16 = 12;
-
-/// The format level of a state that does not record a format level.
-pub(crate) const LEVEL_FIRST: u16 = 1;
-
-const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_MAX);
+pub use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN, LEVEL_OF_COPIED_USERS, LEVEL_OF_RELEASE};
 
 /// The most servers whose greetings (handshake messages) are remembered: all members, and room for servers
 /// that want to join.

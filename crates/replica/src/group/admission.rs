@@ -7,7 +7,8 @@
 
 use bytes::Bytes;
 use quorate_keyspace::Command;
-use quorate_keyspace::view::{FULL_DISK, LEVEL_OF_RELEASE};
+use quorate_keyspace::levels::LEVEL_OF_RELEASE;
+use quorate_keyspace::view::FULL_DISK;
 
 use super::Group;
 use crate::config::{BUNDLE_BYTES_MAX, ITEMS_BYTES_MAX};

@@ -3,10 +3,10 @@
 use quorate_raft::{Input, Term};
 
 use super::Group;
-use crate::cluster::versions::LEVEL_FIRST;
 use crate::config::{Config, check_placement};
 use crate::event::Outbox;
 use crate::machine::entry::{self, FoundingEntry};
+use quorate_keyspace::levels::LEVEL_FIRST;
 
 /// A log with fewer entries than this number belongs to a cluster that is just being founded.
 const NEW_CLUSTER_ENTRIES: u64 = 100;

@@ -1,11 +1,11 @@
 //! Checks the writes of clients, and converts them to their form in the log.
 
-use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
+use quorate_keyspace::levels::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_LARGE_VALUES};
+use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_keyspace::{Command, CommandError, Context, Keyspace, Reply as Data};
 use quorate_storage::ClusterId;
 
 use super::Group;
-use crate::cluster::versions::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS};
 use crate::command::{Reply, ReplyError};
 use crate::config::{OLD_WRITE_BYTES_MAX, WRITE_BYTES_MAX};
 use crate::event::ConnectionId;

@@ -4,8 +4,8 @@
 use quorate_keyspace::mix;
 
 use super::Machine;
-use crate::cluster::versions::LEVEL_OF_ARCHIVES;
 use crate::command::Reply;
+use quorate_keyspace::levels::LEVEL_OF_ARCHIVES;
 
 /// Records up to which time the archive is complete. `stored_ms` and `forgotten_ms` only grow, so a
 /// duplicated or late write changes nothing.

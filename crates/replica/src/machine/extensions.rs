@@ -1,7 +1,8 @@
 //! The reply for a command, option or ACL rule that the format level does not have yet, see
 //! [`LEVEL_OF_EXTENSIONS`].
 
-use quorate_keyspace::{Command, Context, LEVEL_OF_EXTENSIONS};
+use quorate_keyspace::levels::LEVEL_OF_EXTENSIONS;
+use quorate_keyspace::{Command, Context};
 
 use super::Machine;
 use super::users::{UserChange, has_database_rule};

@@ -1,6 +1,7 @@
 //! Accounted memory: the size of the state, by a formula that gives the same result on all servers.
 
-use quorate_keyspace::view::{FULL_DISK, LEVEL_OF_DATA_BUDGETS};
+use quorate_keyspace::levels::LEVEL_OF_DATA_BUDGETS;
+use quorate_keyspace::view::FULL_DISK;
 use quorate_keyspace::{CommandError, Reply};
 
 use crate::command::{Seq, SessionKey};

@@ -18,12 +18,12 @@ use quorate_keyspace::{Call, Command, Reply as Data, Value, commands, mix};
 
 use super::{Batch, Machine};
 use crate::bytes_read::Malformed;
-use crate::cluster::versions::LEVEL_OF_UNIQUE_MIGRATIONS;
 use crate::command::{Reply, ReplyError, SessionKey};
 use crate::machine::entry::StateLimits;
 use crate::machine::users::Caller;
 pub(crate) use encoding::MIGRATIONS_BYTES_MAX;
 use exit::Exit;
+use quorate_keyspace::levels::LEVEL_OF_UNIQUE_MIGRATIONS;
 pub use users::UserCopy;
 
 /// Milliseconds without a write after which a run counts as ended.

@@ -7,8 +7,8 @@ use super::Machine;
 use super::disk_shortage::DiskShortage;
 use super::entry::{OnceName, StateLimits};
 use super::session::Admission;
-use crate::cluster::versions::{LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_RELEASE};
 use crate::command::{Reply, ReplyError, SessionKey};
+use quorate_keyspace::levels::{LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_RELEASE};
 
 impl Machine {
     /// Runs a command of a client's session, unless it has already run, or the user has no permission.
@@ -104,8 +104,8 @@ mod tests {
     use crate::machine::Batch;
     use crate::machine::entry::{LoggedWrite, UserWrite};
     use crate::machine::users::Caller;
-    use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
-    use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
+    use quorate_keyspace::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_VALUES};
+    use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
     use quorate_keyspace::{Call, Transaction, commands};
     use quorate_raft::Index;
     use quorate_storage::ClusterId;

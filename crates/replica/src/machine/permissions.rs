@@ -65,7 +65,7 @@ impl Machine {
 
 #[cfg(test)]
 mod tests {
-    use quorate_keyspace::view::LEVEL_OF_MODULE_TYPES;
+    use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
     use quorate_storage::ClusterId;
 
     use super::*;

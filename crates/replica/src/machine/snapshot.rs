@@ -73,7 +73,6 @@ pub use load_worker::LoadWorker;
 pub use loader::{LoadError, Loader};
 pub use splitter::{Keys, Splitter};
 
-use crate::cluster::versions::LEVEL_OF_EXTENDED_SESSIONS;
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::Clients;
@@ -82,6 +81,7 @@ use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::GatewaySession;
 use crate::machine::users::Users;
+use quorate_keyspace::levels::LEVEL_OF_EXTENDED_SESSIONS;
 
 /// The version of the format. The next version must be 3, because binaries from before the first format used
 /// 2.

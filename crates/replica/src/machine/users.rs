@@ -22,9 +22,9 @@ pub use rules::{RuleError, inside, joined};
 pub(crate) use rules::{has_database_rule, level_of_categories};
 pub(crate) use snapshot::USERS_BYTES_MAX;
 
-use crate::cluster::versions::LEVEL_MAX;
 use crate::machine::entry::LoggedWrite;
 use crate::machine::migrations::MigrationStep;
+use quorate_keyspace::levels::LEVEL_MAX;
 use selector::Selector;
 
 /// The user of all connections that have not logged in.

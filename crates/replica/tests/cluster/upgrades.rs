@@ -1,8 +1,8 @@
 //! The format level rises only when the operator asks for it. Until then, a server can be downgraded to the
 //! older binary.
 
-use quorate_keyspace::LEVEL_OF_REAL_MEMORY;
-use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
+use quorate_keyspace::levels::{LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_MEMORY};
+use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_replica::cluster::members::{ChangeStage, MembersAsk, MembersCall, MembersReply, Neighbour};
 use quorate_replica::cluster::versions::Greeted;
 

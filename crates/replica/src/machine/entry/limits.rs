@@ -5,7 +5,8 @@
 //! read them, and has the same limits as long as the format level stays.
 
 use quorate_keyspace::Limits;
-use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
+use quorate_keyspace::levels::LEVEL_OF_LARGE_VALUES;
+use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 
 use crate::bytes_read::{Malformed, Reader};
 

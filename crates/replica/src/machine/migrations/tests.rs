@@ -3,9 +3,9 @@ use quorate_raft::Index;
 use quorate_storage::ClusterId;
 
 use super::*;
-use crate::cluster::versions::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_MIGRATIONS};
 use crate::command::{Seq, SessionId};
 use crate::machine::entry::{self, LoggedWrite, UserWrite};
+use quorate_keyspace::levels::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_MIGRATIONS};
 
 /// A cluster whose entries come one by one.
 struct Cluster {

@@ -35,15 +35,14 @@ use std::vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use quorate_keyspace::history::Chunk;
+use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_RELEASE};
 use quorate_keyspace::load::DatabaseHead;
-use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
 use super::key_walk::KeyWalk;
 use super::{
     HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
     MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
 };
-use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES};
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, ClientTable};

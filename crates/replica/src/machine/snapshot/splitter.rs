@@ -22,7 +22,6 @@ use super::{
     HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
     MACHINE_SNAPSHOT_FORMAT, MEMBERSHIP_BYTES_MAX,
 };
-use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MIGRATIONS};
 use crate::command::{Seq, SessionKey};
 use crate::machine::Machine;
 use crate::machine::archive::ArchiveMark;
@@ -31,6 +30,7 @@ use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::Sessions;
 use crate::machine::users::Users;
+use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MIGRATIONS};
 
 /// The most bytes of one chunk of the change feed. A chunk ends as soon as it is full, so a larger chunk is
 /// malformed.

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_keyspace::view::LEVEL_OF_REAL_WORK;
-use quorate_keyspace::{Context, ErrorText, Keyspace, LEVEL_OF_EXTENSIONS, Limits, Reply};
+use quorate_keyspace::levels::{LEVEL_OF_EXTENSIONS, LEVEL_OF_REAL_WORK};
+use quorate_keyspace::{Context, ErrorText, Keyspace, Limits, Reply};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::*;

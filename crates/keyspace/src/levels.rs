@@ -1,0 +1,83 @@
+//! All format levels, and what each of them changed.
+//!
+//! A **format level** is a version of the contents of the log and of snapshots, and of the effect of log
+//! entries. The code keeps the behaviour of every lower level, because old archives are replayed, and a
+//! cluster stays at its level until the operator finishes an upgrade. Only these levels were ever in use:
+//!
+//! | format level | first written by |
+//! |---|---|
+//! | 1 | early builds of version 0.1.0 |
+//! | 9 | version 0.1.0 |
+//! | 10 | early builds of version 0.2.0 |
+//! | 11 | version 0.2.0 |
+//! | 12 | version 0.3.0 |
+//!
+//! Each constant `LEVEL_OF_…` is the format level at which the described behaviour begins. A change to the
+//! effect of a log entry needs such a constant, with a level that no released version has written.
+
+/// The oldest format level that this binary supports.
+pub const LEVEL_MIN: u16 = 1;
+/// The newest format level that this binary supports, at which a new cluster begins. A new level needs a new
+/// version number of the binary, which a test in `tidy` enforces.
+pub const LEVEL_MAX: u16 = 12;
+
+const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_MAX);
+
+/// The format level of a state that does not record a format level.
+pub const LEVEL_FIRST: u16 = 1;
+
+/// The log can contain `SPUBLISH`. No cluster ran at this level, so the command arrived with level 9.
+pub const LEVEL_OF_SHARD_CHANNELS: u16 = 4;
+
+/// The log can contain scripts, streams, geospatial commands, `HyperLogLog`s, `SORT` and `RESTORE`. Snapshots
+/// contain the history of changes, and sorted sets have the results of Redis.
+///
+/// `SESSION USE` works. A session keeps all replies that fit into its limit, and a command that waits for an
+/// element can be retried with the same sequence number.
+pub const LEVEL_OF_RELEASE: u16 = 9;
+
+/// The data budget (`data_budget.rs`) stops commands that use too much work or memory.
+///
+/// This format level also corrects results: a key exists until the end of its last millisecond, scripts have
+/// the results of Redis in more cases, and other commands have the results of Redis 7.4.2 in more cases.
+pub const LEVEL_OF_DATA_BUDGETS: u16 = 10;
+/// A session does not expire while its client waits, and a refusal is final for a command that got its
+/// sequence number from a server.
+pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
+
+/// The state records the progress of migrations.
+pub const LEVEL_OF_MIGRATIONS: u16 = 11;
+/// The accounted memory follows the memory that the data really needs. `scripts/memory` compares the two.
+pub const LEVEL_OF_REAL_MEMORY: u16 = 11;
+/// The work that a command really does decides whether it exceeds its budget. Its estimate of work no longer
+/// does.
+pub const LEVEL_OF_REAL_WORK: u16 = 11;
+
+/// The state records that the cluster has an archive, and how far the archive reaches.
+pub const LEVEL_OF_ARCHIVES: u16 = 12;
+/// Only the current run of a migration (one execution of `quorate import`) can write the users that the
+/// migration copies, and the state records their names.
+pub const LEVEL_OF_COPIED_USERS: u16 = 12;
+/// There are the extensions from Redis 8 and Valkey, such as `DELEX`, `SET … IFNE`, the name `server` in Lua,
+/// and the ACL rule `db=`.
+pub const LEVEL_OF_EXTENSIONS: u16 = 12;
+/// Only the memory limits the size of a collection, and removing a collection costs the same at every size.
+pub const LEVEL_OF_LARGE_COLLECTIONS: u16 = 12;
+/// The limits in [`long_strings`](crate::long_strings) apply, and a write is refused if its session cannot
+/// store the reply.
+pub const LEVEL_OF_LARGE_VALUES: u16 = 12;
+/// Keys can be JSON documents and Bloom filters, which Redis has as modules.
+pub const LEVEL_OF_MODULE_TYPES: u16 = 12;
+/// The log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the groups of a sharded cluster
+/// that have not run it.
+pub const LEVEL_OF_REMEMBERED_SCRIPTS: u16 = 12;
+/// In a sharded cluster, the rules in [`scope`](crate::scripts::scope) limit the commands of a script on whole
+/// databases, and [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP) is accepted.
+pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
+/// `SCAN` and `RANDOMKEY` look at a part of a key table, so they cost the same at every size.
+pub const LEVEL_OF_SHORT_SCANS: u16 = 12;
+/// A single command with [`Flags::SPLITS`](crate::Flags::SPLITS) may use several slots of one group.
+pub const LEVEL_OF_SPLIT_COMMANDS: u16 = 12;
+/// A source has at most one migration. That migration stays known even after other migrations have taken over
+/// all its databases.
+pub const LEVEL_OF_UNIQUE_MIGRATIONS: u16 = 12;
