@@ -7,7 +7,7 @@ mod common;
 use bytes::BytesMut;
 use common::text;
 use proptest::prelude::*;
-use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_MODULE_TYPES};
 use quorate_keyspace::{
     Categories, Command, Context, ErrorText, Events, Keyspace, Limits, Reply, Transaction, Wanted, commands,
 };
@@ -16,7 +16,7 @@ const LIMITS: Limits =
     Limits { key_bytes_max: 100, value_bytes_max: 30 << 20, memory_bytes_max: 0, other_bytes: 0 };
 
 fn context() -> Context {
-    Context::new(LIMITS, 1, 1).at_level(LEVEL_OF_MODULE_TYPES)
+    Context::new(LIMITS, 1, 1).at_level(LEVEL_MAX)
 }
 
 fn command(line: &str) -> Command {
@@ -164,8 +164,7 @@ fn a_filter_has_the_limit_of_a_string() {
 
 #[test]
 fn a_huge_filter_must_fit_into_the_memory() {
-    let context =
-        Context::new(Limits { memory_bytes_max: 100 << 20, ..LIMITS }, 1, 1).at_level(LEVEL_OF_MODULE_TYPES);
+    let context = Context::new(Limits { memory_bytes_max: 100 << 20, ..LIMITS }, 1, 1).at_level(LEVEL_MAX);
     let mut keyspace = Keyspace::new(7);
     let reply = keyspace.write(&command("bf.reserve f 0.01 100000000"), &context);
     assert!(text(&reply).starts_with("(OOM") && keyspace.keys() == 0, "{reply:?}");

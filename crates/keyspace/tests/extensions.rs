@@ -9,7 +9,7 @@ mod common;
 
 use checked::{LIMITS, check, command, run, run_command};
 use common::text;
-use quorate_keyspace::levels::LEVEL_OF_EXTENSIONS;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_EXTENSIONS};
 use quorate_keyspace::{Command, Context, Keyspace, Reply};
 
 fn of_words(words: &[&str]) -> Command {
@@ -318,7 +318,7 @@ fn in_a_session_a_claimed_entry_leaves_a_large_new_entry_for_the_next_call() {
     run(&mut keyspace, "xnack s g fail ids 1 1");
     run(&mut keyspace, &format!("xadd s 2 a {}", "x".repeat(8_000)));
     for id in ["1-0", "2-0"] {
-        let context = Context::new(LIMITS, 0, 1).at_level(LEVEL_OF_EXTENSIONS).storing(Some(10_000));
+        let context = Context::new(LIMITS, 0, 1).at_level(LEVEL_MAX).storing(Some(10_000));
         let entries = text(&keyspace.write(&command("xreadgroup group g d claim 99 streams s >"), &context));
         assert!(entries.contains(id) && entries.matches("-0").count() == 1, "{entries:.60}");
     }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction};
 
 const LIMITS: Limits =
@@ -56,7 +57,7 @@ fn a_command_that_proxies_split_may_use_several_slots_only_by_itself() {
         assert_eq!(run(&mut second(), &[&script]), "CROSSSLOT", "{line}");
         let command = Command::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
         let context = || Context::new(LIMITS, 0, 0);
-        for context in [context().at_level(11), context().at_level(12).wrapped(true)] {
+        for context in [context().at_level(11), context().at_level(LEVEL_MAX).wrapped(true)] {
             assert!(matches!(second().write(&command, &context), Reply::Error(_)), "{line}");
         }
     }

@@ -8,6 +8,7 @@ mod common;
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::load::KeyLoader;
 use quorate_keyspace::{Command, CommandError, ErrorText, Keyspace, Limits, Reply, Transaction};
 
@@ -448,7 +449,7 @@ proptest! {
         let mut loaded = KeyLoader::join(loaders, state, snapshot.heads).unwrap();
         prop_assert_eq!(loaded.digest(), keyspace.digest());
         prop_assert_eq!((loaded.keys(), loaded.data_bytes()), (keyspace.keys(), keyspace.data_bytes()));
-        prop_assert_eq!([9, 10, 11].map(|level| loaded.used_bytes(level)), [9, 10, 11].map(|level| keyspace.used_bytes(level)));
+        prop_assert_eq!([9, 10, 11, LEVEL_MAX].map(|level| loaded.used_bytes(level)), [9, 10, 11, LEVEL_MAX].map(|level| keyspace.used_bytes(level)));
         prop_assert_eq!(loaded.next_deadline_ms(), keyspace.next_deadline_ms());
         for (line, _) in &steps {
             prop_assert_eq!(run(&mut loaded, line), run(&mut keyspace, line));

@@ -4,7 +4,7 @@
 
 use peak_alloc::PeakAlloc;
 use quorate_keyspace::dump::{Dialect, write_in_pieces};
-use quorate_keyspace::levels::{LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_REAL_WORK};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_REAL_WORK};
 use quorate_keyspace::load::KeyLoader;
 use quorate_keyspace::{Command, CommandError, Context, Keyspace, Kind, Limits, Meta, Reply};
 
@@ -31,7 +31,7 @@ fn context(level: u16) -> Context {
 }
 
 fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
-    run_in(keyspace, line, &context(LEVEL_OF_LARGE_COLLECTIONS))
+    run_in(keyspace, line, &context(LEVEL_MAX))
 }
 
 fn item(number: usize) -> String {
@@ -105,7 +105,7 @@ fn collections_above_256_mib() {
         (&["ltrim k -20 -1"], 39),
     ] {
         let mut keyspace = Keyspace::new(7);
-        (0..1_280).for_each(|number| drop(add(&mut keyspace, ADDING[0], number, LEVEL_OF_LARGE_COLLECTIONS)));
+        (0..1_280).for_each(|number| drop(add(&mut keyspace, ADDING[0], number, LEVEL_MAX)));
         is_freed_later(keyspace, lines, freed_mib);
     }
     a_trim_above_the_budget_names_a_count_that_fits();
@@ -123,7 +123,7 @@ fn is_freed_later(mut keyspace: Keyspace, lines: &[&str], freed_mib: usize) {
     drop(keyspace.take_discarded());
     let before = MEMORY.current_usage();
     for line in lines {
-        let context = context(LEVEL_OF_LARGE_COLLECTIONS);
+        let context = context(LEVEL_MAX);
         match *line {
             "@advance" => keyspace.advance(10, 1),
             "@evict" => assert!(keyspace.evict(0, b"k", keyspace.version())),
@@ -175,7 +175,7 @@ fn a_sorted_set_is_consumed(mut keyspace: Keyspace) {
 fn a_copy_must_fit_into_memory(mut keyspace: Keyspace) {
     let mut copy = |memory_bytes_max| {
         let context = Context::new(Limits { memory_bytes_max, ..LIMITS }, 0, 1);
-        run_in(&mut keyspace, "copy k other", &context.at_level(LEVEL_OF_LARGE_COLLECTIONS))
+        run_in(&mut keyspace, "copy k other", &context.at_level(LEVEL_MAX))
     };
     assert!(matches!(copy(500 << 20), Reply::Error(CommandError::OutOfMemory { .. })));
     assert_eq!(copy(700 << 20), Reply::Integer(1));

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use quorate_keyspace::levels::LEVEL_OF_LARGE_VALUES;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_LARGE_VALUES};
 use quorate_keyspace::long_strings::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_keyspace::{Command, CommandError, Context, ErrorText, Keyspace, Limits, Reply, Transaction};
 
@@ -27,7 +27,7 @@ fn transaction(lines: &[&str]) -> Command {
 }
 
 fn context(limits: Limits) -> Context {
-    Context::new(limits, 1, 1).at_level(LEVEL_OF_LARGE_VALUES)
+    Context::new(limits, 1, 1).at_level(LEVEL_MAX)
 }
 
 fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
@@ -171,7 +171,7 @@ fn a_write_whose_reply_cannot_be_stored_changes_nothing() {
 fn a_consumer_in_a_session_gets_its_backlog_in_parts() {
     let mut keyspace = with_large_keys();
     let mut elements =
-        |line| in_session(&mut keyspace, &command(line), LEVEL_OF_LARGE_VALUES).value_bytes() / ELEMENT_BYTES;
+        |line| in_session(&mut keyspace, &command(line), LEVEL_MAX).value_bytes() / ELEMENT_BYTES;
     assert_eq!([(); 3].map(|()| elements("xreadgroup group new me streams stream >")), [1, 1, 0]);
     assert_eq!(elements("xreadgroup group new me streams stream 0"), 1);
     assert_eq!(elements("xreadgroup group new me streams stream 1-1"), 1);

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use peak_alloc::PeakAlloc;
-use quorate_keyspace::levels::LEVEL_OF_REAL_MEMORY;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 
 #[global_allocator]
@@ -33,7 +33,7 @@ const COLLECTIONS: [(&str, usize); 7] = [
 
 fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     let words: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
-    keyspace.write(&Command::of(&words).unwrap(), &Context::new(LIMITS, 0, 0).at_level(LEVEL_OF_REAL_MEMORY))
+    keyspace.write(&Command::of(&words).unwrap(), &Context::new(LIMITS, 0, 0).at_level(LEVEL_MAX))
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn small_collections_need_little_more_memory_than_in_redis() {
             ));
         }
         let needed = (MEMORY.current_usage() - before) / KEYS;
-        let counted = keyspace.used_bytes(LEVEL_OF_REAL_MEMORY).iter().sum::<u64>() as usize / KEYS;
+        let counted = keyspace.used_bytes(LEVEL_MAX).iter().sum::<u64>() as usize / KEYS;
         for bytes in [needed, counted] {
             assert!(
                 bytes * 10 <= in_redis * 11,

@@ -5,7 +5,7 @@
 
 use proptest::prelude::*;
 use quorate_keyspace::dump::{self, Dialect, FOOTER_BYTES, ModuleType};
-use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_MODULE_TYPES};
 use quorate_keyspace::{Command, Context, ErrorText, Keyspace, Kind, Limits, Reply};
 
 const LIMITS: Limits =
@@ -30,7 +30,7 @@ fn sealed(content: &[u8]) -> Vec<u8> {
 }
 
 fn send(keyspace: &mut Keyspace, words: &[&[u8]]) -> Reply {
-    keyspace.write(&Command::of(words).unwrap(), &Context::new(LIMITS, 1, 1).at_level(LEVEL_OF_MODULE_TYPES))
+    keyspace.write(&Command::of(words).unwrap(), &Context::new(LIMITS, 1, 1).at_level(LEVEL_MAX))
 }
 
 fn restored(content: &[u8]) -> Result<Keyspace, Reply> {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_keyspace::levels::LEVEL_OF_SHORT_SCANS;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_SHORT_SCANS};
 use quorate_keyspace::{Command, Context, KEY_TABLES, Keyspace, Limits, Reply};
 
 const LIMITS: Limits =
@@ -13,7 +13,7 @@ const LIMITS: Limits =
 /// Returns the reply and the work.
 fn run(keyspace: &mut Keyspace, line: &str, seed: u64) -> (Reply, u64) {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    let context = Context::new(LIMITS, 0, seed).at_level(LEVEL_OF_SHORT_SCANS);
+    let context = Context::new(LIMITS, 0, seed).at_level(LEVEL_MAX);
     (keyspace.write(&Command::of(&words).unwrap(), &context), context.paid().0)
 }
 
@@ -33,7 +33,7 @@ fn scan(keyspace: &mut Keyspace, cursor: &str) -> (String, Vec<String>) {
 /// An empty keyspace, and names that all belong to its first key table.
 fn crowd(count: usize) -> (Keyspace, Vec<String>) {
     let mut keyspace = Keyspace::new(7);
-    keyspace.set_level(LEVEL_OF_SHORT_SCANS);
+    keyspace.set_level(LEVEL_MAX);
     let is_first = |key: &String| ((keyspace.hash(key.as_bytes()) >> 32) as usize).is_multiple_of(KEY_TABLES);
     let names = (0u64..).map(|number| number.to_string()).filter(is_first).take(count).collect();
     (keyspace, names)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
 use quorate_keyspace::Command;
-use quorate_keyspace::levels::LEVEL_OF_RELEASE;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::view::WORK_MAX;
 use quorate_raft::{Entry, NodeId, Payload, Position, Term};
 use quorate_replica::Machine;
@@ -104,7 +104,7 @@ fn apply(bencher: Bencher<'_, '_>, mut state: State, keys: u64) {
 #[divan::bench(args = KEYS)]
 fn apply_entries_of_a_stream(bencher: Bencher<'_, '_>, entries: u64) {
     let mut state = State::with_keys(1);
-    state.apply(entry::level(LEVEL_OF_RELEASE));
+    state.apply(entry::level(LEVEL_MAX));
     let add = || LoggedWrite::Plain(Command::of(&[&b"xadd"[..], b"s", b"*", b"f", b"xxxxxxxxxx"]).unwrap());
     let writes: Vec<LoggedWrite> = (0..BATCH).map(|_| add()).collect();
     for _ in 0..entries / BATCH {

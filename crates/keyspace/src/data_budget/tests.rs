@@ -2,7 +2,7 @@ use std::cell::Cell;
 
 use super::*;
 use crate::edit::{Deadline, Edit};
-use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
+use crate::levels::{LEVEL_MAX, LEVEL_OF_DATA_BUDGETS};
 use crate::spec::{Args, CommandResult, Keys, Spec};
 use crate::view::View;
 use crate::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply};

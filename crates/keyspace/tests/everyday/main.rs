@@ -16,7 +16,7 @@ mod store;
 
 use measure::{MIB, measure};
 use peak_alloc::PeakAlloc;
-use quorate_keyspace::levels::LEVEL_OF_REAL_WORK;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 use store::{Case, Store, command, script, transaction, words};
 
@@ -205,7 +205,7 @@ const CASES: &[Case] = &[
 /// Runs a write at the newest format level, or a read outside of the log. Returns the error.
 fn run(name: &str, keyspace: &mut Keyspace, command: &Command) -> Option<String> {
     let (kind, before) = (if command.is_write() { "write" } else { "read" }, context());
-    let context = if command.is_write() { context().at_level(LEVEL_OF_REAL_WORK) } else { context() };
+    let context = if command.is_write() { context().at_level(LEVEL_MAX) } else { context() };
     let check = || command.calls().iter().try_for_each(|call| Keyspace::check(call, &before));
     let (reply, time, memory) = measure(|| {
         if let Err(error) = check() {

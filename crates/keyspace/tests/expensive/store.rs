@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_keyspace::command::{Call, Transaction};
-use quorate_keyspace::levels::LEVEL_OF_LARGE_VALUES;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_keyspace::scripts::Scripts;
 use quorate_keyspace::spec::Args;
@@ -45,7 +45,7 @@ impl Store {
 
     fn context(&self) -> Context {
         let permissions = self.keys.clone().map(|keys| keys as Arc<dyn Permissions>);
-        Context::new(LIMITS, 1_700_000_000_000, 1).at_level(LEVEL_OF_LARGE_VALUES).permitted(permissions)
+        Context::new(LIMITS, 1_700_000_000_000, 1).at_level(LEVEL_MAX).permitted(permissions)
     }
 
     /// Runs a command that prepares data.

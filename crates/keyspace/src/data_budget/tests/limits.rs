@@ -237,15 +237,15 @@ fn of(words: &[Vec<u8>]) -> Call {
 }
 
 fn context() -> Context {
-    Context::new(LIMITS, 50, 1).at_level(LEVEL_OF_REAL_WORK)
+    Context::new(LIMITS, 50, 1).at_level(LEVEL_MAX)
 }
 
 fn with_data() -> Keyspace {
     let mut keyspace = Keyspace::new(7);
     keyspace.advance(1, 0);
     for line in DATA {
-        let reply = keyspace
-            .write(&Command::Single(call(line)), &Context::new(LIMITS, 1, 1).at_level(LEVEL_OF_REAL_WORK));
+        let reply =
+            keyspace.write(&Command::Single(call(line)), &Context::new(LIMITS, 1, 1).at_level(LEVEL_MAX));
         assert!(!matches!(reply, Reply::Error(_) | Reply::OtherError(_)), "{line}: {reply:?}");
     }
     // Some fields have expired, but are not removed yet.

@@ -1,5 +1,6 @@
 use super::*;
 use crate::error::ErrorText;
+use crate::levels::LEVEL_MAX;
 use crate::load::KeyLoader;
 use crate::{Command, Context, Keyspace, Limits, Reply, commands};
 
@@ -10,7 +11,7 @@ const KINDS: [Kind; 2] = [Kind::Json, Kind::Bloom];
 const LENGTHS: [usize; 3] = [2, 1_000, 100_000];
 
 fn context() -> Context {
-    Context::new(LIMITS, 1, 1).at_level(12)
+    Context::new(LIMITS, 1, 1).at_level(LEVEL_MAX)
 }
 
 fn run(keyspace: &mut Keyspace, line: &str) -> Reply {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_keyspace::dump::dump;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Call, Command, Transaction, commands};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position, Term};
 use quorate_storage::snapshot::BLOCK_BYTES_MAX;
@@ -522,7 +523,7 @@ fn a_large_value_spans_several_blocks() {
 #[test]
 fn long_collections_are_written_and_loaded_in_pieces() {
     let mut history = History::new(&StateLimits::default());
-    history.step(Step::Level(12));
+    history.step(Step::Level(LEVEL_MAX));
     history.step(Step::OpenGateway(1, 1));
     let script = "for i = 1, 3000 do
         local text = ('x'):rep(i % 200) .. i

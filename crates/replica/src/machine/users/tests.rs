@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_keyspace::levels::{LEVEL_OF_EXTENSIONS, LEVEL_OF_REAL_WORK};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_EXTENSIONS};
 use quorate_keyspace::{Context, ErrorText, Keyspace, Limits, Reply};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -83,7 +83,7 @@ fn a_script_pays_for_the_comparison_with_each_pattern_of_its_user() {
     let too_much = Reply::Error(ErrorText::ScriptSteps.into());
     for (rules, expected) in [("~a", Reply::Integer(1)), (&many.join(" "), too_much)] {
         let user = Arc::new(user(&format!("on +@all {rules}")));
-        let context = Context::new(limits, 0, 1).at_level(LEVEL_OF_REAL_WORK).permitted(Some(user));
+        let context = Context::new(limits, 0, 1).at_level(LEVEL_MAX).permitted(Some(user));
         assert_eq!(Keyspace::new(1).write(&command, &context), expected);
     }
 }
