@@ -5,7 +5,7 @@
 //! exceeds its budget, and so whether a log entry changes the data. After a change, a server that replays the
 //! log could refuse a write that was accepted, or accept a write that was refused. Do not adjust a cost
 //! because the code has become faster or slower: keep the cost for the existing format levels, and change it
-//! only for a new format level. `tests/old_levels.rs` replays the lower format levels.
+//! only for a new format level. The test `old_levels` replays the lower format levels.
 //!
 //! Unless its comment says otherwise, a constant is the cost of the action or item that the comment names.
 

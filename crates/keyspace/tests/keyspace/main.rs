@@ -1,0 +1,23 @@
+//! Commands on a keyspace, through the public interface of the crate. The tests that measure memory have
+//! their own allocator, so they are programs of their own.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+mod bloom_filters;
+mod checked;
+mod common;
+mod corrections;
+mod data_budget;
+mod extensions;
+mod feeds;
+mod fields;
+mod groups;
+mod json;
+mod keyspace;
+mod long_strings;
+mod module_payloads;
+mod old_levels;
+mod scans;
+mod script_limits;
+mod scripts;
+mod streams;
