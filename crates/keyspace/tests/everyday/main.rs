@@ -17,15 +17,12 @@ mod store;
 use measure::{MIB, measure};
 use peak_alloc::PeakAlloc;
 use quorate_keyspace::levels::LEVEL_MAX;
-use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
-use store::{Case, Store, command, script, transaction, words};
+use quorate_keyspace::{Command, Context, Keyspace, Reply};
+use store::{Case, LIMITS, Store, command, script, transaction, words};
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 const HAS_OPTIMISATIONS: bool = !cfg!(debug_assertions);
-
-const LIMITS: Limits =
-    Limits { key_bytes_max: 64 << 10, value_bytes_max: 8 << 20, memory_bytes_max: 0, other_bytes: 0 };
 
 /// 100,000 and a quarter.
 const MANY: usize = 125_000;

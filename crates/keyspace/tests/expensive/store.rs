@@ -11,7 +11,7 @@ use quorate_keyspace::{Command, Context, Keyspace, Limits, Patterns, Permissions
 
 use crate::measure::{Cost, measure};
 
-const LIMITS: Limits =
+pub(crate) const LIMITS: Limits =
     Limits { key_bytes_max: 64 << 10, value_bytes_max: VALUE_BYTES_MAX, memory_bytes_max: 0, other_bytes: 0 };
 /// Characters of a reply that are shown.
 const SHOWN: usize = 100;
