@@ -11,7 +11,7 @@ use std::mem::{replace, swap};
 use std::sync::PoisonError;
 use std::task::{Poll, Waker};
 
-// `tests/mailbox.rs` provides the `Arc` and `Mutex` of `loom` instead.
+// The test `mailbox` provides the `Arc` and `Mutex` of `loom` instead.
 use super::sync::{Arc, Mutex};
 
 /// A batch with this many items leaves at the next opportunity, so that both threads work at the same time.
