@@ -1,0 +1,82 @@
+# shellcheck shell=bash
+# ./check --lint: formatting, linters and type checkers. It runs no test.
+
+ruff_version=0.17.8
+mypy_version=2.5.0
+redis_py_version=8.1.0
+eslint_version=10.17.0
+
+# The profile of the tests lets them reuse the build scripts and macros. The only default feature is jemalloc, whose C code
+# would take a third of the time, for two lines of Rust.
+lint_options=(--profile test --no-default-features --locked)
+
+lint_workspace() {
+    step fmt
+    cargo fmt --all --check
+
+    step clippy
+    cargo clippy --workspace --all-targets "${lint_options[@]}" -- -D warnings
+}
+
+lint_python() {
+    local tools=$target/ruff-$ruff_version-mypy-$mypy_version
+    local typed=(scripts/comparison/large.py scripts/{disks,distance,documents,footprint,groups,guide,harness,idle,instructions})
+    typed+=(scripts/{large_values,machines,manual,memory,migrating,migration,outages,pods,queues,s3,size,small})
+    typed+=(scripts/{test-deploy,test-release,threads,upgrade})
+    step "lint the Python files"
+    if [ ! -x "$tools/bin/ruff" ]; then
+        download python3 -m pip install --quiet --no-compile --disable-pip-version-check --target "$tools" \
+            "ruff==$ruff_version" "mypy==$mypy_version" "redis==$redis_py_version"
+    fi
+    "$tools/bin/ruff" check --no-cache crates/quorate/tests/clients clients/python "${typed[@]}"
+    PYTHONPATH=$tools MYPYPATH=scripts python3 -m mypy --cache-dir=/dev/null --config-file clients/python/pyproject.toml \
+        --scripts-are-modules --follow-imports=silent clients/python/src "${typed[@]}"
+}
+
+lint_javascript() {
+    local tools=$target/eslint-$eslint_version
+    step "lint the package for JavaScript"
+    if [ ! -x "$tools/node_modules/.bin/eslint" ]; then
+        download npm install --loglevel=error --no-audit --no-fund --prefix "$tools" "eslint@$eslint_version" @eslint/js@10.0.1
+    fi
+    NODE_PATH=$tools/node_modules "$tools/node_modules/.bin/eslint" \
+        --config clients/javascript/eslint.config.cjs clients/javascript crates/quorate/tests/clients/machine_*.cjs
+}
+
+# Needs cargo-deny.
+lint_dependencies() {
+    step "licenses and sources of the dependencies"
+    cargo deny --locked check licenses bans sources
+    if cargo deny --locked fetch db >/dev/null 2>&1; then
+        cargo deny --locked check advisories
+    else
+        echo "advisories: skipped, because their database cannot be reached from here"
+    fi
+}
+
+check_lint() {
+    install_commands python3 npm shellcheck
+
+    step "lint the checks"
+    shellcheck --external-sources --check-sourced check checks/rustc
+
+    lint_python
+    lint_javascript
+    lint_workspace
+
+    # Together with the simulator, cargo turns on features that the product does not have.
+    step "clippy for the product alone"
+    cargo clippy "${lint_options[@]}" -- -D warnings
+
+    # Compiling fuzz/ takes minutes, so only --long does that. The test fuzz_smoke runs the code of its targets.
+    step "fuzz/Cargo.lock is current (to repair it: cargo update --workspace --manifest-path fuzz/Cargo.toml)"
+    download cargo tree --quiet --locked --manifest-path fuzz/Cargo.toml >/dev/null
+
+    step doc
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps "${lint_options[@]}"
+
+    if cargo deny --version >/dev/null 2>&1; then lint_dependencies; fi
+
+    print_times
+    echo "The linters have passed."
+}

@@ -1,0 +1,144 @@
+# shellcheck shell=bash
+# ./check --long: what takes too long for each change. Each part can run alone, and needs at most an hour on two cores.
+
+deny_version=0.20.2
+
+parts=(release packaging kubernetes frameworks scripts costs bugs seeds faults fuzzing mutations licenses)
+
+describe_parts() {
+    cat <<'END'
+  release      the tests with servers, against the static binary that scripts/release builds
+  packaging    all files of a release, the manual on bare Debian, HAProxy and Prometheus
+  kubernetes   the container image and the Helm chart; needs micromamba
+  frameworks   other projects' frameworks, such as Celery, Django, BullMQ and Sidekiq
+  scripts      every measurement and test in scripts/, at a small size; needs micromamba
+  costs        the processor time and memory of every command in the worst case
+  bugs         a search for every deliberate bug
+  seeds        all numbered seeds, and QUORATE_LONG_SEEDS fresh ones (500) from QUORATE_LONG_SEEDS_FROM (random)
+  faults       QUORATE_FAULT_RUNS runs (34) of the fault test for each way to reach Quorate
+  fuzzing      libFuzzer, for QUORATE_FUZZ_SECONDS (240) with each target
+  mutations    random changes of the fuzz targets' inputs, for QUORATE_FUZZ_SECONDS (2400) with all targets at once
+  licenses     the licenses, sources and advisories of all dependencies
+END
+}
+
+is_part() {
+    [[ " ${parts[*]} " == *" $1 "* && $1 != *" "* ]]
+}
+
+# Builds the files of a release around the static binary. The Debian package is not tested here, and gets the same binary
+# as the tests, because another optimised build would take a quarter of an hour.
+build_static_release() {
+    step "build the static binary"
+    QUORATE_BINARY=$target/debug/quorate scripts/release "$target/static-release"
+}
+
+part_release() {
+    build_tests
+    build_static_release
+    tar --extract --file "$target"/static-release/quorate-*-linux-x86_64.tar.gz --directory "$target/static-release" --strip-components 1
+    step "the tests with servers, against the static binary"
+    # A static binary loads no libraries.
+    QUORATE_TEST_BINARY=$target/static-release/quorate run_tests '(binary(server) | binary(faults)) - test(/_needs_preloading$/)'
+}
+
+part_packaging() {
+    build_tests prometheus haproxy debootstrap
+    step "bare Debian, HAProxy and Prometheus"
+    run_tests 'binary(server) & test(/^packaging::/)' --ignore-default-filter
+    step "build the files of a release"
+    scripts/release "$target/release-files"
+    step "try the files of the release"
+    as_root scripts/test-release "$target/release-files"
+}
+
+part_kubernetes() {
+    local tools=$target/kubernetes
+    install_commands python3 npm make haproxy ip:iproute2 openssl pgrep:procps prometheus
+    if [ ! -x "$tools/bin/helm" ]; then
+        step "install Kubernetes"
+        download micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge \
+            kubernetes-server kubernetes-client etcd kubernetes-helm seaweedfs
+    fi
+    step "build a binary for the Debian package"
+    cargo build --locked
+    build_static_release
+    step "the chart and the other files for Kubernetes"
+    as_root scripts/test-deploy "$target"/static-release/quorate-*-linux-x86_64-image.tar --tools "$tools/bin"
+}
+
+part_frameworks() {
+    ruby -e 'require "sidekiq"' 2>/dev/null || install_packages ruby-sidekiq
+    build_tests
+    step "other projects' frameworks"
+    run_tests 'binary(server) & test(/^frameworks::/)' --ignore-default-filter
+}
+
+part_scripts() {
+    install_commands python3 npm make
+    step "build Quorate with optimisations"
+    cargo build --release --locked -p quorate -p quorate-bench
+    step "every script at a small size"
+    scripts/small
+}
+
+part_costs() {
+    step "what commands cost at most"
+    cargo test --profile expensive --locked -p quorate-keyspace --test expensive
+}
+
+part_bugs() {
+    step "build the simulator with optimisations"
+    cargo build --release --locked -p quorate-sim
+    step "simulator: every deliberate bug is found"
+    "$target/release/quorate-sim" sabotage --all
+}
+
+part_seeds() {
+    local count=${QUORATE_LONG_SEEDS:-500}
+    step "simulator: all numbered seeds, and an hour at a distance of 100 ms"
+    QUORATE_ALL_SEEDS=1 QUORATE_DISTANCE_SECONDS=3600 cargo test --release --locked -p quorate-sim --test sim
+    step "simulator: $count fresh seeds of each simulation"
+    scripts/seeds "$count" ${QUORATE_LONG_SEEDS_FROM:+"$QUORATE_LONG_SEEDS_FROM"}
+    step "simulator: every order of events around a read"
+    "$target/release/quorate-sim" explore --reads
+}
+
+part_faults() {
+    local faults=$target/debug/quorate-faults status=0
+    build_tests
+    step "fault test: Quorate has no violation"
+    as_root "$faults" run quorate quorate-proxy quorate-sharded --runs "${QUORATE_FAULT_RUNS:-34}" --seed "$(date +%s)"
+    step "fault test: the deliberate bug is found"
+    as_root "$faults" run quorate-with-bug --runs 6 || status=$?
+    [ "$status" = 1 ]
+}
+
+part_fuzzing() {
+    install_commands g++
+    step "libFuzzer"
+    scripts/fuzz "${QUORATE_FUZZ_SECONDS:-240}"
+}
+
+part_mutations() {
+    step "random changes of the inputs"
+    # With more threads than targets, all targets share the time.
+    QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-2400} \
+        cargo test --release --locked -p quorate-sim --test sim -- fuzz_smoke:: --test-threads 32
+}
+
+part_licenses() {
+    if ! cargo deny --version >/dev/null 2>&1; then
+        step "install cargo-deny"
+        download cargo install --quiet --locked "cargo-deny@$deny_version"
+    fi
+    lint_dependencies
+}
+
+check_long() {
+    local part
+    if [ $# = 0 ]; then set -- "${parts[@]}"; fi
+    for part; do "part_$part"; done
+    print_times
+    echo "These parts have passed: $*"
+}
