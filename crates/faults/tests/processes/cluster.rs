@@ -8,11 +8,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_faults::connection::Connection;
+use quorate_harness::free_port;
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Violation;
-use crate::ports::free_port;
 
 /// Time limit for everything that should be quick. Other tests may keep the machine busy.
 pub(crate) const SOON: Duration = Duration::from_secs(30);

@@ -15,8 +15,6 @@ mod clients;
 mod cluster;
 mod faults;
 mod plan;
-#[path = "../../../quorate/tests/server/support/ports.rs"]
-mod ports;
 mod relay;
 mod run;
 mod speed;

@@ -17,13 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
+use quorate_harness::{Client, Plan, SOON, Server, free_ports, ok, pause, quorate, run, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
-
-use crate::support::ports::free_ports;
-use crate::support::{Client, Plan, Server, ok, quorate, run, wait_for};
 
 /// A database in each of the first two groups.
 const DATABASES: [&str; 2] = ["2", "1"];
@@ -169,7 +167,7 @@ impl Fleet {
     /// Waits until the output of a command contains this text, and returns the output.
     #[track_caller]
     fn says(&self, on: usize, line: &str, text: &str) -> String {
-        let deadline = std::time::Instant::now() + crate::support::SOON;
+        let deadline = std::time::Instant::now() + SOON;
         loop {
             let (_, said) = self.run(on, line);
             if said.contains(text) {
@@ -180,7 +178,7 @@ impl Fleet {
                 "{line} does not say '{text}':\n{said}\n{}",
                 self.logs()
             );
-            crate::support::pause();
+            pause();
         }
     }
 
@@ -244,7 +242,7 @@ impl Shop {
                     assert_eq!(client.call(&["INCR", "paid"]), Frame::Integer(next.cast_signed()));
                 }
                 count.store(next, Ordering::Relaxed);
-                crate::support::pause();
+                pause();
             }
         });
         let shop = Self { paid, is_over, thread, proxy };
@@ -275,6 +273,6 @@ impl Shop {
 fn payments(client: &mut Client) -> [String; 2] {
     DATABASES.map(|database| {
         assert_eq!(client.call(&["SELECT", database]), ok());
-        crate::support::text(&client.call(&["GET", "paid"]))
+        quorate_harness::text(&client.call(&["GET", "paid"]))
     })
 }

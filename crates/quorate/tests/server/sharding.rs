@@ -18,14 +18,13 @@ mod tools;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use quorate_harness::{Client, Plan, Server, bulk, free_ports, ok, quorate, run, text, wait_for};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::clients::proxy;
-use crate::support::ports::free_ports;
-use crate::support::{Client, Plan, Server, bulk, ok, quorate, run, text, wait_for};
 
 /// Machines that each run one server of every group.
 struct Machines {

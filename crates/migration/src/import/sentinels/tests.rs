@@ -11,9 +11,6 @@ use quorate_tool::Access;
 use super::*;
 use crate::pause;
 
-#[path = "../../../../quorate/tests/server/support/ports.rs"]
-mod ports;
-
 /// `redis-server`, which can also be a Sentinel.
 struct Redis {
     child: Child,
@@ -23,7 +20,7 @@ struct Redis {
 
 impl Redis {
     fn start(login: &str, settings: &str) -> Self {
-        let (port, folder) = (ports::free_port(), TempDir::new().unwrap());
+        let (port, folder) = (quorate_harness::free_port(), TempDir::new().unwrap());
         let path = folder.path().join("redis.conf");
         fs::write(&path, format!("port {port}\nbind 127.0.0.1\nsave \"\"\n{settings}")).unwrap();
         let mut command = Command::new("redis-server");

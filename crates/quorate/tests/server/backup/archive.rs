@@ -1,17 +1,15 @@
 //! `quorate backup --continuous`, and point-in-time recovery.
 
-use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use quorate_client::blocking::Clerk;
+use quorate_harness::{Client, Cluster, Server, bulk, ok, quorate, run, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, ok, quorate, run, wait_for};
 
 /// How long a write may take.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -84,7 +82,7 @@ fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
         assert_eq!(status, 0, "{err}");
         cluster.restart(at);
     }
-    cluster.servers.iter().flatten().for_each(crate::support::Server::serving);
+    cluster.servers.iter().flatten().for_each(Server::serving);
     cluster
 }
 
@@ -289,14 +287,14 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     assert_eq!(call("EXISTS user:1"), Frame::Integer(0));
     let shown = restore(&["--yes", "--missing"]);
     assert!(shown.contains("1 key changed since then, to be kept: user:2"), "{shown}");
-    assert_eq!(call("GET user:1"), crate::support::bulk("one"));
+    assert_eq!(call("GET user:1"), bulk("one"));
     assert_eq!(call("LLEN user:2"), Frame::Integer(3));
     assert!(restore(&["--missing"]).contains("nothing is to be done"));
     call("DEL user:1");
     restore(&["--yes"]);
-    assert_eq!(call("GET user:1"), crate::support::bulk("one"));
+    assert_eq!(call("GET user:1"), bulk("one"));
     assert_eq!(call("LLEN user:2"), Frame::Integer(2));
-    assert_eq!(call("GET order:1"), crate::support::bulk("y"));
+    assert_eq!(call("GET order:1"), bulk("y"));
     assert_eq!(call("EXISTS user:4"), Frame::Integer(1));
     restore(&["--yes", "--delete"]);
     assert_eq!(call("EXISTS user:4"), Frame::Integer(0));

@@ -3,12 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_harness::{Cluster, Plan, Preload, Server, free_port, ok, run, run_suggested, wait_for};
 use quorate_resp::Frame;
 
 use crate::backup::archive::{Keeper, folder, history};
 use crate::operation::http::ask;
-use crate::support::ports::free_port;
-use crate::support::{Cluster, Plan, Server, ok, run, run_suggested, wait_for};
 
 fn address(plan: &Plan) -> String {
     format!("127.0.0.1:{}", plan.port)
@@ -86,7 +85,7 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
     let (clock, http) = (folder.path().join("ahead"), free_port());
     fs::write(&clock, "3600").unwrap();
     third.flags.extend(["--http-listen".to_owned(), format!("127.0.0.1:{http}")]);
-    let three = third.start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock));
+    let three = third.start_with(Preload::SkewedClock(&clock));
     let late = status_becomes(&third, "Degraded");
     assert!(late.contains("archive-late: the newest copy in the archive is 6"), "{late}");
     let metrics = ask(http, "/metrics").1;
@@ -108,7 +107,7 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
     run_suggested(last_suggested(&late));
     status_becomes(&third, "Healthy");
     three.kill();
-    let three = third.start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock));
+    let three = third.start_with(Preload::SkewedClock(&clock));
     three.serving();
     assert_eq!(three.info("quorate_archive_expected"), "0");
     assert_eq!(three.client().call(&["BACKUP", "FORGET"]), Frame::Integer(0));

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use jiff::Timestamp;
+use quorate_harness::{Client, Cluster, ok, quorate, run, wait_for};
 use tempfile::TempDir;
 
 use crate::backup::archive::{Keeper, folder, history, position};
 use crate::backup::series::Store;
 use crate::limits::capacity::{Mounted, NOT_TRIED};
-use crate::support::{Client, Cluster, ok, quorate, run, wait_for};
 
 /// Waits until the archiver has printed this text.
 #[track_caller]

@@ -4,10 +4,10 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
+use quorate_harness::{Plan, Server, ok, quorate, run};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::{python_packages, script};
-use crate::support::{Plan, Server, ok, quorate, run};
 
 /// Python packages of a store with the interface of S3. Later versions of moto do not accept `?uploads=1`, as
 /// S3 does.

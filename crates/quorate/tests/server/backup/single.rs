@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
+use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, Plan, bulk, ok, quorate, run, text, wait_for};
 
 /// Sets keys to their number, many at a time.
 fn fill(client: &mut Client, numbers: std::ops::Range<usize>) {
@@ -515,7 +514,7 @@ fn the_tool_writes_a_complete_file_or_none() {
     let out = folder.path().join("backup");
     std::fs::write(&out, b"yesterday's").unwrap();
     std::fs::write(folder.path().join("backup.part"), vec![1; 1 << 20]).unwrap();
-    let nobody = format!("127.0.0.1:{}", crate::support::ports::free_port());
+    let nobody = format!("127.0.0.1:{}", free_port());
     let short = ["--timeout", "300ms"];
     let arguments = [&["backup", "--servers", &nobody, "--out", path(&out)][..], &short].concat();
     let (status, said, err) = run(&arguments, b"");

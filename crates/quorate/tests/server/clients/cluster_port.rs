@@ -2,14 +2,13 @@
 
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, bulk, free_port, ok, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
 use crate::clients::redis_clients::{
     IOREDIS, REDIS_PY, node_packages, python_packages, run_application, script,
 };
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, bulk, ok, text, wait_for};
 
 /// A cluster whose servers have such a port, and these ports.
 fn cluster_with_ports() -> (Cluster, Vec<u16>) {

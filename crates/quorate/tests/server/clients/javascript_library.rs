@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use quorate_harness::{Cluster, ok, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -9,7 +10,6 @@ use crate::clients::redis_clients::{
     node_packages, package, run, run_application, run_while_all_servers_die, script,
 };
 use crate::security::client_tls::Certificates;
-use crate::support::{Cluster, ok, wait_for};
 
 const OLDEST: &str = "ioredis@5.4.0";
 const NEWEST: &str = "ioredis@6.2.0";

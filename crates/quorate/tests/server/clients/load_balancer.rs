@@ -8,10 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Plan, free_port, pause, wait_for};
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Client, Plan, pause, wait_for};
 
 /// After this time without an address, `HAProxy` gives up a server, unless its settings say otherwise.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);

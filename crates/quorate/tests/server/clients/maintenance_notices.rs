@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
+use quorate_harness::{Client, Cluster, Plan, Server, free_port, ok, quorate, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -10,8 +11,6 @@ use crate::clients::proxy;
 use crate::clients::redis_clients::{
     NODE_REDIS, REDIS_PY, node_packages, python_packages, run_application, script,
 };
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, Server, ok, quorate, text, wait_for};
 
 const ASK: [&str; 5] = ["CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-ip"];
 

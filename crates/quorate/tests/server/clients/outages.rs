@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use quorate_client::upstream::IDLE_AFTER;
 use quorate_client::{Config, Login, blocking};
+use quorate_harness::{Client, Cluster, SOON, Server, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
 use redis::Commands as _;
 use rustix::process::Signal;
 
 use crate::clients::proxy::{self, node, wait_until};
 use crate::clients::redis_clients::{IOREDIS, REDIS_PY, package, python_packages, python_with, run, script};
-use crate::support::{Client, Cluster, SOON, Server, bulk, ok, text, wait_for};
 
 const HIREDIS: &str = "hiredis==3.5.0";
 /// These times must equal those in `outages.py` and `outages.cjs`.

@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::{Pipeline, Unanswered};
+use quorate_harness::{
+    Client, Cluster, Plan, SOON, Server, bulk, free_port, ok, pause, quorate, run, text, wait_for,
+};
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
@@ -15,8 +18,6 @@ use crate::clients::redis_clients::{
     cluster_for_applications, node_packages, python_packages, run_application, script,
 };
 use crate::cluster::members::cases::done;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, SOON, Server, bulk, ok, pause, quorate, run, text, wait_for};
 
 /// A proxy of a cluster.
 pub(crate) fn start(servers: &str, flags: &[&str]) -> Server {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_harness::Cluster;
 use rustix::process::Signal;
 
 use crate::clients::proxy::wait_until;
@@ -13,7 +14,6 @@ use crate::clients::redis_clients::{
     PYTHON_SCRIPTS, PYTHON_STREAMS, cluster_for_applications, package, python_packages, python_with, run,
     run_while_all_servers_die, script,
 };
-use crate::support::Cluster;
 
 const VERSIONS: [&str; 3] = ["redis==5.1.0", "redis==7.4.0", "redis==8.2.1"];
 

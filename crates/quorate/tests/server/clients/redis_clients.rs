@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use fred::interfaces::{ClientLike as _, KeysInterface as _, TransactionInterface as _};
+use quorate_harness::{Client, Cluster, ok, wait_for};
 use redis::Commands;
 
 use crate::security::client_tls::Certificates;
-use crate::support::{Client, Cluster, ok, wait_for};
 
 pub(crate) const REDIS_PY: &str = "redis==8.1.0";
 pub(crate) const IOREDIS: &str = "ioredis@6.0.0";
@@ -165,13 +165,13 @@ pub(crate) fn run_application(command: &mut Command, interfere: impl FnOnce()) {
 fn applications_with_tls_and_a_password_keep_working() {
     let certificates = Certificates::create();
     let [old, new, key] = ["cluster.key", "new.key", "used.key"].map(|name| certificates.path(name));
-    assert_eq!(crate::support::run(&["certs", "init", &new], b"").0, 0);
+    assert_eq!(quorate_harness::run(&["certs", "init", &new], b"").0, 0);
     let trust = |first: &str, second: &str| {
         let both = [first, second].map(|path| std::fs::read(path).unwrap()).concat();
         std::fs::write(&key, both).unwrap();
     };
     trust(&old, &new);
-    let (status, ca, _) = crate::support::run(&["certs", "ca", "--cluster-key", &key], b"");
+    let (status, ca, _) = quorate_harness::run(&["certs", "ca", "--cluster-key", &key], b"");
     assert_eq!(status, 0);
     std::fs::write(certificates.path("both.crt"), ca).unwrap();
     let mut cluster = Cluster::start_with(3, &["--cluster-key", &key]);

@@ -6,11 +6,11 @@ use std::process::Stdio;
 
 use bytes::BytesMut;
 use quorate_client::relay::{Answer, Output, Relay};
+use quorate_harness::{Client, Cluster, Plan, bulk, ok, text};
 use quorate_resp::{Frame, encode_command};
 
 use crate::clients::proxy;
 use crate::clients::redis_clients::{IOREDIS, package};
-use crate::support::{Client, Cluster, bulk, ok, text};
 
 fn call(client: &mut Client, line: &str) -> Frame {
     client.call(&line.split(' ').collect::<Vec<_>>())
@@ -128,7 +128,7 @@ fn a_transaction_that_has_run_before_two_crashes_keeps_its_replies_and_its_datab
 #[test]
 fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {
     let folder = tempfile::TempDir::new().unwrap();
-    let server = crate::support::Plan::alone(folder.path()).start();
+    let server = Plan::alone(folder.path()).start();
     server.serving();
     let [of_relay, of_client] = [(); 2].map(|()| text(&server.client().call(&["SESSION", "OPEN"])));
     let transaction = |beginning: &[&[&str]]| {

@@ -4,9 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::{Config, blocking, tcp};
+use quorate_harness::{Cluster, Plan, wait_for};
 use redis::{AsyncCommands, Commands, RedisResult, Script};
-
-use crate::support::{Cluster, Plan, wait_for};
 
 const ORDERS: u64 = 3_000;
 const WORKERS: u64 = 6;

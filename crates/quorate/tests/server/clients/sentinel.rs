@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -10,8 +11,6 @@ use crate::clients::redis_clients::{
     IOREDIS, REDIS_PY, node_packages, python_packages, run_application, script,
 };
 use crate::migration::sentinels::replica_readers;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
 
 /// A cluster whose servers have such a port, and these ports.
 pub(crate) fn cluster_with_sentinels(flags: &[&str]) -> (Cluster, Vec<u16>) {

@@ -3,12 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_harness::{Client, Plan, Redis, bulk, free_ports, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::commands::differential::Redis;
-use crate::support::ports::free_ports;
-use crate::support::{Client, Plan, bulk, ok, run, text, wait_for};
 
 pub(crate) fn unpacked(version: &str) -> (TempDir, PathBuf) {
     let folder = TempDir::new().unwrap();

@@ -1,9 +1,9 @@
 //! `--join`: a new server finds its cluster, says what it waits for, and joins.
 
+use quorate_harness::{
+    Client, Cluster, Plan, Server, bulk, free_port, ok, run, run_suggested, text, wait_for,
+};
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, Server, bulk, ok, run, run_suggested, text, wait_for};
 
 /// A new server that looks for its cluster at this address.
 fn joiner(id: u64, folder: &TempDir, join: &str) -> Plan {

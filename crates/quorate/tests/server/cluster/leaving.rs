@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, Plan, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, Plan, bulk, ok, text, wait_for};
 
 /// Clients of each server.
 const CLIENTS: usize = 4;

@@ -5,10 +5,11 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_harness::{Client, Cluster, ok, run, wait_for};
+
 use crate::backup::archive::{Keeper, folder, history};
 use crate::cluster::members::cases::join;
 use crate::cluster::snapshots::{Over, number, same_digests};
-use crate::support::{Client, Cluster, ok, run, wait_for};
 
 const VALUE_BYTES: usize = 100_000;
 /// These keys make 60 MB of data.

@@ -5,10 +5,9 @@ mod faults;
 mod growth;
 mod replace;
 
-use quorate_resp::Frame;
-
-use crate::support::{Cluster, ok, run, text, wait_for};
 use cases::{ADDRESS, VOTE, column, done, fields, is_member, join, members, wipe};
+use quorate_harness::{Cluster, free_port, ok, run, text, wait_for};
+use quorate_resp::Frame;
 
 #[test]
 fn a_list_names_each_member_with_its_health() {
@@ -85,7 +84,7 @@ fn the_exit_code_tells_whether_a_change_was_made() {
     for wrong in [&["add", "0", "h:1"][..], &["add", "4", "h"], &["add", "4"], &["grow"], &[]] {
         assert_eq!(members(&cluster, wrong).0, 2, "{wrong:?}");
     }
-    let nobody = format!("127.0.0.1:{}", crate::support::ports::free_port());
+    let nobody = format!("127.0.0.1:{}", free_port());
     let (status, out, notes) = run(&["members", "list", "--servers", &nobody, "--timeout", "100ms"], b"");
     assert_eq!((status, out.as_str()), (1, ""), "{notes}");
 }
@@ -121,7 +120,7 @@ fn a_server_is_removed_even_if_it_leads() {
 fn an_address_changes_and_servers_that_override_it_are_named() {
     let cluster = Cluster::start(3);
     let other = (cluster.other(cluster.leader()) + 1).to_string();
-    let address = format!("127.0.0.1:{}", crate::support::ports::free_port());
+    let address = format!("127.0.0.1:{}", free_port());
     let (status, out, notes) = members(&cluster, &["set-address", &other, &address]);
     assert_eq!((status, out.lines().last()), (0, Some("done")), "{notes}");
     assert_eq!(column(&cluster, ADDRESS)[&other.parse::<u64>().unwrap()], address);

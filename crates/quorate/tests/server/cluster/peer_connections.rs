@@ -3,14 +3,13 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use quorate_harness::{Cluster, Plan, Server, free_port, ok, run, wait_for};
 use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::wire::PROTOCOL_VERSION;
 use tempfile::TempDir;
 
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls::{self, Peer};
-use crate::support::ports::free_port;
-use crate::support::{Cluster, Plan, Server, ok, run, wait_for};
 
 fn cluster_of(server: &Server) -> u128 {
     u128::from_str_radix(&server.info("quorate_cluster"), 16).unwrap()

@@ -8,11 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
+use quorate_harness::{Client, Cluster, Plan, SOON, binary, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, Plan, QUORATE, SOON, text, wait_for};
 
 /// Clients of each server.
 const CLIENTS: usize = 4;
@@ -143,7 +142,7 @@ fn a_rolling_restart_as_documented() {
     let start =
         procedure.lines().find(|line| line.starts_with("quorate serve")).expect("how a server is started");
     let programs = TempDir::new().unwrap();
-    symlink(QUORATE, programs.path().join("quorate")).unwrap();
+    symlink(binary(), programs.path().join("quorate")).unwrap();
     let mut cluster = Cluster::plan(3, &[]);
     let mut operator = Operator::new(programs.path());
     operator.runs(&format!("SERVERS={} PEERS={}", cluster.addresses(), cluster.plans[0].peers));

@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
+use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, run, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, Plan, bulk, ok, run, wait_for};
 
 /// Stops the threads when it is dropped. Otherwise, a failed test would never end.
 pub(crate) struct Over<'a>(pub(crate) &'a AtomicBool);
@@ -220,7 +219,7 @@ fn a_snapshot_is_taken_on_request() {
     assert_eq!(again, out);
     let Frame::Integer(seconds) = client.call(&["LASTSAVE"]) else { panic!("no number") };
     assert!(seconds > 1_600_000_000, "{seconds}");
-    let nobody = format!("127.0.0.1:{}", crate::support::ports::free_port());
+    let nobody = format!("127.0.0.1:{}", free_port());
     let (status, _, err) = run(&["snapshot", "--servers", &nobody], b"");
     assert_eq!(status, 1);
     assert!(err.contains(&nobody), "{err}");

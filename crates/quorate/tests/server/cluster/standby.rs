@@ -1,9 +1,9 @@
 //! A learner as a standby in another region, as `docs/guides/zones.md` describes it.
 
+use quorate_harness::{Cluster, Plan, Preload, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 
 use crate::cluster::members::cases::join;
-use crate::support::{Cluster, Plan, bulk, ok, run, text, wait_for};
 
 /// The index of the standby.
 pub(crate) const STANDBY: usize = 3;
@@ -81,7 +81,7 @@ fn a_standby_without_memory_stops_the_growth_of_the_data_until_it_is_gone() {
     let plan = &cluster.plans[STANDBY];
     let meminfo = plan.data.with_extension("meminfo");
     std::fs::write(&meminfo, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", 16 << 20, 100 << 10)).unwrap();
-    let standby = plan.start_with_library("small_machine.c", ("QUORATE_TEST_MEMINFO", &meminfo));
+    let standby = plan.start_with(Preload::SmallMachine(&meminfo));
     let servers = cluster.addresses();
     wait_for("the refusal", || {
         let is_refused =

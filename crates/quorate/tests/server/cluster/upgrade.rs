@@ -5,9 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use quorate_harness::{Cluster, Preload, binary, ok, quorate, run, wait_for};
 use tempfile::TempDir;
-
-use crate::support::{Cluster, QUORATE, ok, quorate, run, wait_for};
 
 const OLD: &str = env!("CARGO_PKG_VERSION");
 
@@ -15,7 +14,7 @@ const OLD: &str = env!("CARGO_PKG_VERSION");
 fn program_called(new: [u8; 4], folder: &Path) -> (PathBuf, String) {
     // The compiler may put the first four letters and the rest in different places.
     let (old, rest) = OLD.as_bytes().split_first_chunk::<4>().unwrap();
-    let mut bytes = std::fs::read(QUORATE).unwrap();
+    let mut bytes = std::fs::read(binary()).unwrap();
     let found: Vec<usize> =
         bytes.windows(4).enumerate().filter(|(_, text)| text == old).map(|(at, _)| at).collect();
     for at in found {
@@ -32,21 +31,9 @@ fn program_called(new: [u8; 4], folder: &Path) -> (PathBuf, String) {
 
 /// Stops a server, and starts it with another binary.
 fn install(cluster: &mut Cluster, at: usize, program: &Path) {
-    install_with(cluster, at, program, &[]);
-}
-
-/// Stops a server, and starts it with another binary and these environment variables.
-fn install_with(cluster: &mut Cluster, at: usize, program: &Path, variables: &[(&str, &Path)]) {
     assert!(cluster.take(at).stop().success());
     let plan = &cluster.plans[at];
-    let usual = plan.command();
-    let mut command = Command::new(program);
-    command.args(usual.get_args()).envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.envs(variables.iter().copied());
-    let mut server =
-        plan.spawn_as(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()));
-    server.ready(plan.id);
-    cluster.servers[at] = Some(server);
+    cluster.servers[at] = Some(plan.start_as(&mut plan.command_of(program)));
 }
 
 /// Follows `quorate upgrade next` once. Returns the index of the server that it named.
@@ -80,7 +67,7 @@ fn an_upgrade_server_by_server_and_back() {
     let first = upgrade_next(&mut cluster, new, &program);
     let (status, _, err) = run(&finish, b"");
     assert!(status == 1 && err.contains("upgrade all servers first"), "{err}");
-    assert_eq!(upgrade_next(&mut cluster, OLD, Path::new(QUORATE)), first, "the way back");
+    assert_eq!(upgrade_next(&mut cluster, OLD, binary()), first, "the way back");
     assert_eq!(upgrade_next(&mut cluster, new, &program), first);
     let second = upgrade_next(&mut cluster, new, &program);
     let third = upgrade_next(&mut cluster, new, &program);
@@ -103,10 +90,8 @@ fn a_slightly_wrong_clock_is_reported_beside_the_program_that_depends_on_it() {
     let clock = folder.path().join("behind");
     std::fs::write(&clock, "-0.3").unwrap();
     let mut cluster = Cluster::start(3);
-    cluster.take(0).stop();
-    let variable = ("QUORATE_TEST_CLOCK", &*clock);
-    cluster.servers[0] = Some(cluster.plans[0].start_with_library("skewed_clock.c", variable));
-    install_with(&mut cluster, 0, &program, &[variable, ("LD_PRELOAD", &clock.with_extension("so"))]);
+    assert!(cluster.take(0).stop().success());
+    cluster.servers[0] = Some(cluster.plans[0].start_program_with(&program, Preload::SkewedClock(&clock)));
     let status = || run(&["status", "--servers", &cluster.addresses()], b"").1;
     let is_reported = |status: &str| status.contains(" clock-wrong on servers 2 and 3");
     let said = wait_for("the problem", || Some(status()).filter(|said| is_reported(said)));

@@ -1,9 +1,9 @@
 //! `--zone` and `--leader-zone`, for servers with explicit members and for a separate proxy.
 
+use quorate_harness::{Cluster, bulk, ok, run, text, wait_for, wait_long};
 use quorate_resp::Frame;
 
 use crate::clients::proxy;
-use crate::support::{Cluster, bulk, ok, run, text, wait_for, wait_long};
 
 fn in_zones(zones: [&str; 3], flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::plan(3, flags);

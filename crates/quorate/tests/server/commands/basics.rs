@@ -6,12 +6,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Cluster, Plan, bulk, ok, quorate, run, text, wait_for};
 
 #[test]
 fn every_server_takes_every_command() {
@@ -181,10 +179,10 @@ fn flags_win_over_the_environment_and_the_file() {
     let out = child.stdout.take().unwrap();
     std::io::BufRead::read_line(&mut std::io::BufReader::new(out), &mut ready).unwrap();
     assert_eq!(ready, format!("ready id=1 listen=127.0.0.1:{port}\n"));
-    let mut first = crate::support::Client::connect(port);
+    let mut first = Client::connect(port);
     assert_eq!(first.call(&["PING"]), Frame::simple("PONG"));
     // The file limits the server to one connection.
-    let mut second = crate::support::Client::connect(port);
+    let mut second = Client::connect(port);
     assert_eq!(
         second.receive().map(|error| text_of(&error)).as_deref(),
         Some("ERR max number of clients reached")

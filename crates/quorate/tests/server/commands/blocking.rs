@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
-
-use crate::support::{Client, Cluster, Server, bulk, ok, wait_for};
 
 fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
@@ -116,7 +115,7 @@ fn a_session_lives_on_while_its_client_waits() {
     let waits = ["BLPOP queue 2.5", "XREAD BLOCK 2500 STREAMS stream $", "BLPOP queue 0"];
     let mut clients: Vec<Client> = (0..3).map(|at| cluster.server(at).client()).collect();
     for (client, wait) in clients.iter_mut().zip(waits) {
-        let session = crate::support::text(&client.call(&words("SESSION OPEN TTL 1000")));
+        let session = text(&client.call(&words("SESSION OPEN TTL 1000")));
         assert_eq!(client.call(&words(&format!("SESSION USE {session} 1 0"))), ok());
         client.send(&words(wait));
     }
@@ -203,7 +202,7 @@ fn workers_of_all_servers_share_a_queue() {
         let mut done = Vec::new();
         loop {
             let Frame::Array(found) = client.call(&words("BLPOP jobs 30")) else { panic!("no job in 30 s") };
-            let job = crate::support::text(&found[1]);
+            let job = text(&found[1]);
             if job == "end" {
                 return done;
             }

@@ -1,9 +1,8 @@
 //! Bloom filters on a real server.
 
+use quorate_harness::{Plan, ok, run, text};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Plan, ok, run, text};
 
 #[test]
 fn each_protocol_has_its_replies() {

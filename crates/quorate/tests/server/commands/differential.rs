@@ -9,17 +9,11 @@
 mod commands;
 mod extensions;
 
-use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
-
-use quorate_resp::Frame;
-use tempfile::TempDir;
-
 use commands::{COLLECTIONS, COMMANDS, OTHERS, SCRIPTS, STREAMS, TIMES, UNORDERED};
 use extensions::{EXTENSIONS, STREAMS_OF_REDIS};
-
-use crate::support::ports::free_port;
-use crate::support::{Client, Plan, Server, wait_for};
+use quorate_harness::{Client, Plan, Redis, Server};
+use quorate_resp::Frame;
+use tempfile::TempDir;
 
 /// Sequences, and commands of each.
 const SEEDS: u64 = 40;
@@ -155,53 +149,6 @@ impl Random {
         let is_alone = alone.iter().any(|name| words[0] == name.as_bytes());
         let script = SCRIPTS.get(self.below(10)).copied().filter(|_| !is_alone);
         Step { connection: self.below(CONNECTIONS), words, script }
-    }
-}
-
-/// Redis on a free port. Dropping this stops it.
-pub(crate) struct Redis {
-    child: Child,
-    pub(crate) port: u16,
-    _folder: TempDir,
-}
-
-impl Redis {
-    pub(crate) fn start() -> Self {
-        Self::start_as("")
-    }
-
-    /// With these lines in its file for settings, which it can change.
-    pub(crate) fn start_as(settings: &str) -> Self {
-        Self::start_in(TempDir::new().unwrap(), settings)
-    }
-
-    /// Begins with the data of this file.
-    pub(crate) fn start_with(dump: &[u8]) -> Self {
-        let folder = TempDir::new().unwrap();
-        std::fs::write(folder.path().join("dump.rdb"), dump).unwrap();
-        Self::start_in(folder, "")
-    }
-
-    fn start_in(folder: TempDir, settings: &str) -> Self {
-        let port = free_port();
-        std::fs::write(folder.path().join("redis.conf"), settings).unwrap();
-        let child = Command::new("redis-server")
-            .arg(folder.path().join("redis.conf"))
-            .args(["--port", &port.to_string(), "--save", "", "--bind", "127.0.0.1", "--dir"])
-            .arg(folder.path())
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("redis-server is installed");
-        wait_for("redis-server", || TcpStream::connect(("127.0.0.1", port)).ok());
-        Self { child, port, _folder: folder }
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

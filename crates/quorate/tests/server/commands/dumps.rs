@@ -1,10 +1,10 @@
 //! Values that `DUMP` returns are restored by the other side: Redis and Quorate.
 
+use quorate_harness::{Client, Plan, Redis};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::{Random, Redis};
-use crate::support::{Client, Plan};
+use crate::commands::differential::Random;
 
 /// Commands that make one value of each type and form.
 pub(crate) const VALUES: &[&str] = &[

@@ -4,10 +4,10 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, Plan, Server, run, text, wait_for};
 use quorate_resp::Frame;
 
 use crate::cluster::compatibility::unpacked;
-use crate::support::{Client, Cluster, Plan, Server, run, text, wait_for};
 
 const UPGRADE: &str = "run `quorate upgrade finish`";
 const NO_DATABASE: &str = "-NOPERM No permissions to access database";

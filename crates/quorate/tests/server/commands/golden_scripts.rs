@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
+use std::process::Command;
 
+use quorate_harness::{Client, Plan, Server, text, wait_for};
 use tempfile::TempDir;
-
-use crate::support::{Client, Plan, Server, text, wait_for};
 
 /// Longer lines are shown as their length.
 const LINE_SHOWN_MAX: usize = 300;

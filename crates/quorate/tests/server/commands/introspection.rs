@@ -2,12 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_harness::{Client, Plan, Redis, Server, ok, text, wait_for};
 use quorate_resp::Frame;
-use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::commands::differential::Redis;
-use crate::support::{Client, Plan, Server, bulk, ok, run, text, wait_for};
 
 fn alone() -> (TempDir, Server) {
     let folder = TempDir::new().unwrap();

@@ -1,8 +1,9 @@
 //! JSON documents on real servers: both protocols, sessions, permissions, and a cluster that has not finished
 //! its upgrade. `crates/keyspace/tests/json.rs` has the replies of each command.
 
+use quorate_harness::{Client, Cluster, Plan, run, text, wait_for};
+
 use crate::cluster::compatibility::unpacked;
-use crate::support::{Client, Cluster, Plan, run, text, wait_for};
 
 /// Sends each line, and expects an answer that contains the text, with spaces for its line ends.
 #[track_caller]

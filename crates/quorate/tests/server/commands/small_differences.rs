@@ -2,10 +2,9 @@
 
 use std::process::Command;
 
+use quorate_harness::{Plan, Server, bulk, ok, text};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Plan, Server, bulk, ok, text};
 
 fn alone() -> (TempDir, Server) {
     let folder = TempDir::new().unwrap();

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
-
-use crate::support::{Client, Cluster, Server, bulk, ok, text, wait_for};
 
 fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()

@@ -1,8 +1,7 @@
 //! Messages from clients of any server to subscribers on any server.
 
+use quorate_harness::{Client, Cluster, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
-
-use crate::support::{Client, Cluster, bulk, ok, run, text, wait_for};
 
 fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()

@@ -4,10 +4,9 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use quorate_harness::{Cluster, Plan, bulk, free_port, ok, text, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Cluster, Plan, bulk, ok, text, wait_for};
 
 #[test]
 fn two_servers_cannot_use_one_folder() {
@@ -28,7 +27,7 @@ fn the_folder_of_another_node_is_refused() {
     cluster.take(0).stop();
     let mut plan = cluster.plans[0].clone();
     plan.id = 2;
-    plan.port = crate::support::ports::free_port();
+    plan.port = free_port();
     plan.flags = vec!["--peer-listen".to_owned(), format!("127.0.0.1:{}", plan.peer_port)];
     let (status, log) = plan.refused();
     assert_eq!(status, 1);

@@ -4,14 +4,13 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, Plan, Preload, free_port, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Resource, Rlimit, prlimit};
 use tempfile::TempDir;
 
 use crate::limits::capacity::{Mounted, NOT_TRIED};
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, ok, run, text, wait_for};
 
 fn lead(cluster: &Cluster, at: usize) {
     let (id, servers) = ((at + 1).to_string(), cluster.addresses());
@@ -32,7 +31,7 @@ fn a_single_server_with_a_slow_disk_serves() {
     let slow = folder.path().join("slow");
     std::fs::write(&slow, "").unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start_with_library("slow_disk.c", ("QUORATE_TEST_SLOW_DISK", &slow));
+    let server = plan.start_with(Preload::SlowDisk(&slow));
     server.serving();
     assert_eq!(server.client().call(&["SET", "a", "b"]), ok());
     assert!(std::fs::metadata(&slow).unwrap().len() > 0, "no sync was slow");
@@ -45,8 +44,7 @@ fn a_lock_does_not_change_hands_because_of_a_slow_clock() {
     let clock = folder.path().join("behind");
     std::fs::write(&clock, "-2").unwrap();
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers[0] =
-        Some(cluster.plans[0].start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock)));
+    cluster.servers[0] = Some(cluster.plans[0].start_with(Preload::SkewedClock(&clock)));
     cluster.restart(1);
     cluster.restart(2);
     cluster.leader();
@@ -70,8 +68,7 @@ fn a_server_whose_clock_is_years_behind_takes_part() {
     let clock = folder.path().join("behind");
     std::fs::write(&clock, "-1000000000").unwrap();
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers[2] =
-        Some(cluster.plans[2].start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock)));
+    cluster.servers[2] = Some(cluster.plans[2].start_with(Preload::SkewedClock(&clock)));
     cluster.restart(0);
     cluster.restart(1);
     cluster.leader();

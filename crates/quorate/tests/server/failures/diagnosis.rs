@@ -11,6 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_harness::{
+    Client, Cluster, Plan, Preload, Server, free_port, ok, pause, run, run_suggested, suggested, wait_for,
+};
 use rustix::process::Signal;
 
 use crate::cluster::peer_connections::read_greeting;
@@ -19,8 +22,6 @@ use crate::failures::rebuilt;
 use crate::operation::http::ask;
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, Server, ok, pause, run, run_suggested, suggested, wait_for};
 
 /// Three servers with HTTP ports.
 struct Site {
@@ -46,8 +47,8 @@ impl Site {
     }
 
     /// Starts server `at` with a preloaded C library from `support`, which reads the environment variable.
-    fn start_with_library(&mut self, at: usize, source: &str, variable: (&str, &Path)) {
-        self.cluster.servers[at] = Some(self.cluster.plans[at].start_with_library(source, variable));
+    fn start_with(&mut self, at: usize, preload: Preload<'_>) {
+        self.cluster.servers[at] = Some(self.cluster.plans[at].start_with(preload));
     }
 
     /// Waits until server `at` shows this problem everywhere. Returns the advice.
@@ -55,7 +56,7 @@ impl Site {
     fn shows(&self, at: usize, name: &str, cause: &str) -> String {
         let server = self.cluster.server(at);
         let text = wait_for(name, || {
-            let info = crate::support::text(&server.client().call(&["INFO"]));
+            let info = quorate_harness::text(&server.client().call(&["INFO"]));
             let field = format!("quorate_problem_{name}:");
             let text = info.lines().find_map(|line| line.strip_prefix(&field)).map(str::to_owned);
             text.filter(|text| text.contains(cause))
@@ -152,7 +153,7 @@ fn a_disk_is_full_or_slow() {
     site.cluster.take(0).stop();
 
     let switch = folder.path().join("slow");
-    site.start_with_library(0, "slow_disk.c", ("QUORATE_TEST_SLOW_DISK", &switch));
+    site.start_with(0, Preload::SlowDisk(&switch));
     site.is_healthy(0);
     std::fs::write(&switch, "").unwrap();
     let mut client = site.cluster.server(1).client();
@@ -171,7 +172,7 @@ fn a_clock_jumps() {
     let mut site = Site::start(&[]);
     site.cluster.take(2).stop();
     let switch = folder.path().join("ahead");
-    site.start_with_library(2, "skewed_clock.c", ("QUORATE_TEST_CLOCK", &switch));
+    site.start_with(2, Preload::SkewedClock(&switch));
     site.is_healthy(2);
     std::fs::write(&switch, "").unwrap();
     let advice = site.shows(2, "clock-wrong", "s ahead of that of server");

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_client::blocking::Clerk;
+use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
-
-use crate::support::{Client, Cluster, bulk, ok, text, wait_for};
 
 #[test]
 fn a_plain_connection_to_a_survivor_sees_no_error_while_the_leader_dies() {

@@ -4,13 +4,13 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_harness::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
 use quorate_raft::Index;
 use quorate_resp::Frame;
 use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{ProcessRecord, WritePlace};
 
 use crate::cluster::standby::{STANDBY, with_standby};
-use crate::support::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
 
 /// Writes a key, and returns the place of that write in the log.
 fn write(client: &mut Client, key: &str) -> WritePlace {

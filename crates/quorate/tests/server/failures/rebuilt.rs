@@ -5,10 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
+use quorate_harness::{Cluster, bulk, free_port, ok, quorate, run_suggested, suggested, text, wait_for};
 use quorate_resp::Frame;
-
-use crate::support::ports::free_port;
-use crate::support::{Cluster, bulk, ok, quorate, run_suggested, suggested, text, wait_for};
 
 /// Waits until the server reports this standing. Returns its notice.
 fn stands(cluster: &Cluster, at: usize, standing: &str) -> String {

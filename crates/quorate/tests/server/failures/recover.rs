@@ -6,12 +6,10 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
+use quorate_harness::{Cluster, Plan, Server, bulk, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Cluster, Plan, Server, bulk, ok, quorate, run, text, wait_for};
 
 fn path(path: &Path) -> &str {
     path.to_str().unwrap()

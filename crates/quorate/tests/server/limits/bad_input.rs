@@ -5,13 +5,13 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use quorate_harness::{Client, Cluster, Plan, Server, ok, pause, text, wait_for};
 use quorate_replica::wire::PROTOCOL_VERSION;
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls;
-use crate::support::{Client, Cluster, Plan, Server, ok, pause, text, wait_for};
 
 fn alone(folder: &TempDir) -> Server {
     let server = Plan::alone(folder.path()).start();

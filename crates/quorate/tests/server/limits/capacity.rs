@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
 
 #[test]
 fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {

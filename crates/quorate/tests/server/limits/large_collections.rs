@@ -3,13 +3,12 @@
 
 use std::fs;
 
+use quorate_harness::{Client, Plan, Redis, bulk, ok, run};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::Redis;
 use crate::commands::dumps::assert_equal;
 use crate::migration::files::{Target, saved};
-use crate::support::{Client, Plan, bulk, ok, run};
 
 /// 270 MiB together.
 const JOBS: usize = 4_320;

@@ -4,9 +4,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use quorate_harness::{Client, Cluster, ok};
 use quorate_resp::{Frame, encode_command};
-
-use crate::support::{Client, Cluster, ok};
 
 const VALUE_BYTES: usize = 8 << 20;
 /// Values on each connection, all sent at once.

@@ -1,11 +1,10 @@
 //! What a server needs from Linux: the memory that is really available, no huge pages, and its own binary.
 
-use std::process::{Command, Stdio};
-
+use quorate_harness::{
+    Cluster, Plan, Preload, binary, bulk, ok, run, run_suggested, suggested, text, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Cluster, Plan, QUORATE, bulk, ok, run, run_suggested, suggested, text, wait_for};
 
 #[test]
 fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
@@ -19,7 +18,7 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
     };
     leave_available(1_024);
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start_with_library("small_machine.c", ("QUORATE_TEST_MEMINFO", &meminfo));
+    let server = plan.start_with(Preload::SmallMachine(&meminfo));
     server.serving();
     let mut client = server.client();
     let status = || run(&["status", "--servers", &format!("127.0.0.1:{}", server.port)], b"").1;
@@ -64,12 +63,8 @@ fn a_server_restarts_itself_after_a_package_manager_has_replaced_its_program() {
     std::fs::remove_dir_all(&plan.data).unwrap();
     std::fs::rename(old, &plan.data).unwrap();
 
-    std::fs::hard_link(QUORATE, &program).unwrap();
-    let (usual, mut command) = (plan.command(), Command::new(&program));
-    command.args(usual.get_args()).envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let mut server =
-        plan.spawn_as(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()));
-    server.ready(plan.id);
+    std::fs::hard_link(binary(), &program).unwrap();
+    let server = plan.start_as(&mut plan.command_of(&program));
     std::fs::remove_file(&program).unwrap();
     let notice =
         wait_for("the advice", || Some(server.info("quorate_notice")).filter(|it| it.contains("rebuild")));

@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Plan, bulk, ok};
 use quorate_resp::Frame;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
-
-use crate::support::{Client, Plan, bulk, ok};
 
 /// Raises the limit of open files as far as possible, and returns it.
 fn raise_file_limit() -> u64 {

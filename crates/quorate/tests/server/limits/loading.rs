@@ -3,11 +3,10 @@
 
 use std::time::Instant;
 
+use quorate_harness::{Client, Plan, Server, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::{Client, Plan, Server, bulk, ok, run, text, wait_for};
 
 /// Keys, and bytes of each value. Reading them takes a while.
 const KEYS: usize = 1_700;

@@ -3,9 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, ok, wait_for};
 use quorate_resp::Frame;
-
-use crate::support::{Client, Cluster, ok, wait_for};
 
 /// Longer than the longest election timeout.
 const LASTS: Duration = Duration::from_millis(550);

@@ -6,11 +6,10 @@ use std::net::Shutdown;
 use std::thread::scope;
 
 use bytes::BytesMut;
+use quorate_harness::{Client, Plan, Server, ok, wait_for};
 use quorate_keyspace::mix;
 use quorate_resp::encode_command;
 use tempfile::TempDir;
-
-use crate::support::{Client, Plan, Server, ok, wait_for};
 
 /// More than the first thread takes.
 const CLIENTS: u64 = 80;

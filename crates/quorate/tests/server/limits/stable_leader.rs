@@ -1,13 +1,10 @@
 //! Heavy work causes no leader changes: disks on which a sync takes half a second, values of 8 MiB,
 //! snapshots, and clients that are many, read nothing, or ask for a lot.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_harness::{Client, Cluster, Preload, Server, ok, wait_for};
 use quorate_resp::Frame;
-
-use crate::support::{Client, Cluster, ok, wait_for};
 
 const MIB: usize = 1 << 20;
 
@@ -51,34 +48,14 @@ fn while_others_write<T>(cluster: &Cluster, work: impl FnOnce() -> T) -> (T, usi
     })
 }
 
-/// Builds a library that slows syncs down as long as a certain file exists.
-fn slow_disk(folder: &Path) -> PathBuf {
-    let library = folder.join("slow_disk.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/slow_disk.c");
-    // A C compiler is there, because Rust needs its linker.
-    let status =
-        Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
-    assert!(status.expect("a C compiler").success());
-    library
-}
-
 #[test]
 fn syncs_of_half_a_second_cause_no_leader_change() {
     let folder = tempfile::tempdir().unwrap();
-    let (library, switch) = (slow_disk(folder.path()), folder.path().join("slow"));
+    let switch = folder.path().join("slow");
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers = cluster
-        .plans
-        .iter()
-        .map(|plan| {
-            let mut command = plan.command();
-            let mut server =
-                plan.spawn_as(command.env("LD_PRELOAD", &library).env("QUORATE_TEST_SLOW_DISK", &switch));
-            server.ready(plan.id);
-            Some(server)
-        })
-        .collect();
-    cluster.servers.iter().flatten().for_each(crate::support::Server::serving);
+    cluster.servers =
+        cluster.plans.iter().map(|plan| Some(plan.start_with(Preload::SlowDisk(&switch)))).collect();
+    cluster.servers.iter().flatten().for_each(Server::serving);
     is_steady(&cluster, || {
         std::fs::write(&switch, "").unwrap();
         let mut client = cluster.server(cluster.leader()).client();

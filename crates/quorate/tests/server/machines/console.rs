@@ -1,10 +1,10 @@
 //! The console of a machine in a real browser. `QUORATE_SCREENSHOTS=DIR` keeps a picture of each state.
 
+use quorate_harness::{ok, text, wait_for};
 use rustix::process::{Signal, kill_process};
 
 use super::{Fleet, Shop, host};
 use crate::operation::console::browse;
-use crate::support::{ok, text, wait_for};
 
 impl Fleet {
     /// Waits until the browser shows this text, and checks that the page is accessible.

@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
 
+use quorate_harness::{Client, text, wait_for};
 use rustix::process::Signal;
 
 use super::{Fleet, Shop};
@@ -65,14 +66,14 @@ fn two_commands_at_once_take_each_step_once() {
     assert_eq!((groups[&1], groups[&2]), (0, 0), "{groups:?}");
     let (_, said) = fleet.run(3, "members list --group 1");
     let id = said.split(' ').next().unwrap();
-    let mut leader = crate::support::wait_for("the leader", || {
+    let mut leader = wait_for("the leader", || {
         let connect = |number| std::net::TcpStream::connect((super::host(number), fleet.ports[0] + 10)).ok();
         (3..=6)
             .filter_map(connect)
-            .map(crate::support::Client::of)
+            .map(Client::of)
             .find_map(|mut it| (it.info("raft_role") == "leader").then_some(it))
     });
-    let refusal = crate::support::text(&leader.call(&["MEMBERS", "REMOVE", id, "IF-INDEX", "0"]));
+    let refusal = text(&leader.call(&["MEMBERS", "REMOVE", id, "IF-INDEX", "0"]));
     assert!(refusal.contains("the members have changed since index 0"), "{refusal}");
 }
 

@@ -1,7 +1,8 @@
 //! Machines come and go while an application writes.
 
+use quorate_harness::wait_for;
+
 use super::{Fleet, Shop, payments};
-use crate::support::wait_for;
 
 #[test]
 fn a_cluster_moves_to_other_machines_and_its_founders_do_not_create_it_again() {

@@ -2,12 +2,11 @@
 
 use std::net::TcpStream;
 
+use quorate_harness::{Client, Server, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process, test_kill_process};
 
 use super::{Fleet, Shop, host, payments};
-use crate::support::ports::free_port;
-use crate::support::{Client, Server, ok, quorate, run, text, wait_for};
 
 #[test]
 fn the_supervisor_restarts_its_children_and_they_end_with_it() {

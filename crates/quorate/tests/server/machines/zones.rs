@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_harness::wait_long;
+
 use super::Fleet;
-use crate::support::wait_long;
 
 #[test]
 fn a_machine_in_a_third_zone_gets_a_copy_of_each_group_and_the_leaders_stay_in_their_zone() {

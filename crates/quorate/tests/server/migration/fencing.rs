@@ -2,14 +2,12 @@
 
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, Redis, binary, bulk, free_port, ok, quorate, run, text};
 use quorate_resp::Frame;
 
-use crate::commands::differential::Redis;
 use crate::migration::live::Import;
 use crate::migration::unusual_sources::{Running, import, redis};
 use crate::support::disguised_redis::Disguise;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, QUORATE, bulk, ok, quorate, run, text};
 
 fn set_user(client: &mut Client, name: &str, password: &str) {
     assert_eq!(
@@ -161,7 +159,7 @@ fn a_run_ends_the_connection_of_an_earlier_run_with_its_own_process_id() {
         "-c",
         &script,
         "sh",
-        QUORATE,
+        binary().to_str().unwrap(),
         "import",
         "--switch",
         &source,

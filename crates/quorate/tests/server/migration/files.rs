@@ -1,20 +1,18 @@
 //! `quorate import` with files that Redis has written.
 
-use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::thread;
+use std::{fs, thread};
 
+use quorate_harness::{Client, Cluster, Plan, Redis, Server, bulk, ok, run, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::Redis;
 use crate::commands::dumps::{VALUES, assert_equal, call, words};
-use crate::support::{Client, Cluster, Plan, bulk, ok, run, wait_for};
 
 /// A cluster of one server, and a directory for files.
 pub(crate) struct Target {
-    _server: crate::support::Server,
+    _server: Server,
     pub(crate) port: u16,
     folder: TempDir,
 }

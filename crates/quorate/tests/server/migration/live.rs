@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use quorate_harness::{
+    Client, Cluster, Redis, Server, bulk, free_port, ok, pause, quorate, run, text, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::Redis;
 use crate::commands::dumps::assert_equal;
-use crate::support::ports::free_port;
 use crate::support::scripted_source::{OldServer, list, string};
-use crate::support::{Client, Cluster, bulk, ok, pause, quorate, run, text, wait_for};
 
 /// The payload of a value that belongs to a module.
 const FOREIGN: [u8; 12] = [7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -173,7 +173,7 @@ fn an_import_that_is_aborted_leaves_both_sides_as_they_were() {
     assert!(status == 1 && err.contains("database 0 of the cluster has 1 keys already"), "{err}");
     ours.call(&["FLUSHALL"]);
     let import = Import::start(&arguments);
-    let problem = |server: &crate::support::Server| server.info("quorate_problem_import-open");
+    let problem = |server: &Server| server.info("quorate_problem_import-open");
     wait_for("the problem", || problem(cluster.server(0)).contains("into database 0,").then_some(()));
     let (status, out, err) = run(&[&["import", "--abort"], &arguments[..]].concat(), b"");
     assert!(status == 0, "{out}{err}");

@@ -6,12 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, quorate, wait_for};
 use quorate_resp::Frame;
 
-use crate::commands::differential::Redis;
 use crate::migration::live::{assert_same, fill, write};
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, bulk, ok, quorate, wait_for};
 
 /// A `quorate export` that runs until it is killed.
 struct Export(Child);

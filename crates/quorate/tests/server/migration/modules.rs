@@ -2,16 +2,14 @@
 
 use std::fs;
 
+use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, run};
 use quorate_keyspace::dump::of_document;
 use quorate_rdb::{Key, Writer};
 use quorate_resp::Frame;
 
-use crate::commands::differential::Redis;
 use crate::migration::files::Target;
 use crate::migration::live::{Import, catch_up};
-use crate::support::ports::free_port;
 use crate::support::scripted_source::{OldServer, binary_json, string};
-use crate::support::{Client, Cluster, bulk, ok, run};
 
 const KEYS: [&str; 4] = ["filter", "large filter", "document", "large document"];
 

@@ -1,23 +1,20 @@
 //! `quorate import` with the servers and files that people have.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread;
+use std::{fs, thread};
 
+use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::commands::differential::Redis;
 use crate::commands::dumps::assert_equal;
 use crate::migration::files::{Target, saved};
 use crate::migration::live::Import;
 use crate::migration::redis_cluster::RedisCluster;
-use crate::support::ports::free_port;
 use crate::support::scripted_source::{OldServer, list};
-use crate::support::{Client, Cluster, bulk, ok, quorate, run, text, wait_for};
 
 fn folder_of(redis: &mut Client) -> PathBuf {
     let Frame::Array(folder) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };

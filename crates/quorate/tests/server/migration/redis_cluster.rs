@@ -5,15 +5,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, pause, quorate, text, wait_for};
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::Redis;
 use crate::migration::live::Import;
 use crate::migration::unusual_sources::{Running, import, redis};
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, bulk, ok, pause, quorate, text, wait_for};
 
 /// The slots of three masters. The keys `b`, `c` and `a` are on the first, the second and the third.
 pub(crate) const THIRDS: [[&str; 2]; 3] = [["0", "5460"], ["5461", "10922"], ["10923", "16383"]];

@@ -5,15 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, pause, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::commands::differential::Redis;
 use crate::migration::live::Import;
-use crate::support::ports::free_port;
 use crate::support::scripted_source::OldServer;
-use crate::support::{Client, Cluster, bulk, ok, pause, quorate, run, text, wait_for};
 
 fn redis() -> (Redis, String) {
     let redis = Redis::start();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::commands::differential::Redis;
+use quorate_harness::{Client, Cluster, Redis, run, text};
+
 use crate::migration::live::{Import, assert_same, fill, write};
-use crate::support::{Client, Cluster, run, text};
 
 /// What managed services forbid, and their setting for events.
 const SETTINGS: &str = "notify-keyspace-events AE\nrename-command PSYNC \"\"\nrename-command SYNC \"\"\nrename-command REPLCONF \"\"\n\

@@ -1,21 +1,20 @@
 //! Applications that ask a Redis Sentinel for their server follow the cutover to the cluster without a
 //! change.
 
-use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::{fs, thread};
 
+use quorate_harness::{
+    Client, Cluster, Plan, Preload, Redis, Server, bulk, free_port, ok, pause, text, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::{IOREDIS, REDIS_PY, node_packages, python_packages, run, script};
-use crate::commands::differential::Redis;
 use crate::migration::live::Import;
 use crate::security::client_tls::Certificates;
-use crate::support::ports::free_port;
-use crate::support::{self, Client, Cluster, Plan, Server, bulk, ok, pause, text, wait_for};
 
 /// A Redis Sentinel that watches one master.
 struct Sentinel {
@@ -133,7 +132,7 @@ fn applications_follow_their_sentinels() {
     let import = Import::start(&[&source, "--servers", &servers]);
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[1].port);
     let arguments = ["import", "--switch", &source, "--servers", &servers, "--sentinel", &sentinel];
-    let (status, out, err) = support::run(&arguments, b"");
+    let (status, out, err) = quorate_harness::run(&arguments, b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
     drop(import);
 
@@ -171,7 +170,10 @@ fn a_sentinel_that_is_away_prevents_the_switch() {
     drop(sentinels.pop());
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[0].port);
     let switch = |sentinel: &str| {
-        support::run(&["import", "--switch", &source, "--servers", &servers, "--sentinel", sentinel], b"")
+        quorate_harness::run(
+            &["import", "--switch", &source, "--servers", &servers, "--sentinel", sentinel],
+            b"",
+        )
     };
     let (status, _, err) = switch(&sentinel);
     assert!(status == 1 && err.contains("all Sentinels must change together. Start redis://"), "{err}");
@@ -236,7 +238,7 @@ fn sentinels_find_a_server_that_was_loading_when_they_logged_in() {
     // The server loads for some seconds, because each sync takes half a second.
     let slow = folder.path().join("slow");
     fs::write(&slow, "").unwrap();
-    let server = plan.start_with_library("slow_disk.c", ("QUORATE_TEST_SLOW_DISK", &slow));
+    let server = plan.start_with(Preload::SlowDisk(&slow));
     fs::remove_file(&slow).unwrap();
     log_in(&server, 1);
     sentinel.finds_its_master();
@@ -257,7 +259,7 @@ fn sentinels_log_in_to_a_cluster_whose_servers_restart() {
     let import = Import::start(&arguments);
     let one = format!("redis://127.0.0.1:{}", sentinels[0].port);
     let (status, out, err) =
-        support::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");
+        quorate_harness::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
     drop(import);
     let all_see_all = || {
@@ -313,7 +315,7 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
     let (servers, one) = (format!("127.0.0.1:{}", plan.port), format!("redis://127.0.0.1:{}", sentinel.port));
     let switch = |more: &[&str]| {
         let arguments = ["import", "--switch", &source, "--servers", &servers, "--sentinel", &one];
-        support::run(&[&arguments[..], more].concat(), b"")
+        quorate_harness::run(&[&arguments[..], more].concat(), b"")
     };
     let (status, out, err) = switch(&["--ca", &ca]);
     assert!(status == 1 && err.contains("without --require-tls"), "{out}{err}");
@@ -335,7 +337,7 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
     let (certificates, folder) = (Certificates::create(), TempDir::new().unwrap());
     let [key, ca, server] = ["cluster.key", "ca.crt", "server"].map(|name| certificates.path(name));
     let issue = ["certs", "issue", "1", "--cluster-key", &key, "--out", &server, "--names", "127.0.0.1"];
-    assert_eq!(support::run(&issue, b"").0, 0);
+    assert_eq!(quorate_harness::run(&issue, b"").0, 0);
     let [redis_port, sentinel_port] = [free_port(), free_port()];
     let encrypted = |port: u16| {
         format!(
@@ -354,7 +356,7 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
     let import = Import::start(&arguments);
     let one = format!("rediss://127.0.0.1:{sentinel_port}");
     let (status, out, err) =
-        support::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");
+        quorate_harness::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
     drop(import);
     assert_eq!(named_by(sentinel.port), Some(plan.port));

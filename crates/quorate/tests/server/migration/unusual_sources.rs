@@ -3,13 +3,12 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_harness::{Client, Cluster, Redis, bulk, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 
-use crate::commands::differential::Redis;
 use crate::migration::live::Import;
 use crate::migration::redis_cluster::RedisCluster;
 use crate::support::disguised_redis::{Disguise, Replacements};
-use crate::support::{Client, Cluster, bulk, ok, quorate, run, text, wait_for};
 
 /// Valkey has no field `redis_mode`.
 const VALKEY: Replacements = &[("redis_mode:", "other_mode:")];

@@ -2,11 +2,10 @@
 
 use std::process::Command;
 
+use quorate_harness::{Cluster, Plan, Server, free_port, ok};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::{node_packages, run, script};
-use crate::support::ports::free_port;
-use crate::support::{Cluster, Plan, Server, ok};
 
 const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.11.0"];
 /// Names of the browser on different systems.

@@ -4,11 +4,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use quorate_harness::{Client, binary, bulk, free_port, free_ports, quorate, run, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-
-use crate::support::ports::{free_port, free_ports};
-use crate::support::{Client, QUORATE, bulk, quorate, run, wait_for};
 
 struct Demo {
     child: Child,
@@ -92,7 +90,8 @@ fn the_printed_commands_work_and_the_data_is_kept() {
     let port = free_row();
     let mut demo = Demo::start(folder.path(), port);
     let commands = demo.commands();
-    let quorate: Vec<&String> = commands.iter().filter(|command| command.starts_with(QUORATE)).collect();
+    let quorate: Vec<&String> =
+        commands.iter().filter(|command| command.starts_with(binary().to_str().unwrap())).collect();
     let outputs: Vec<String> = quorate.iter().map(|command| shell(command)).collect();
     assert_eq!(outputs[..3], ["OK\n", "11\n", "hello world\n"]);
     assert!(outputs[3].contains("leader"), "{}", outputs[3]);
@@ -151,7 +150,7 @@ fn the_user_can_kill_a_server_and_start_it_again() {
     let port = demo.port + 1;
     input.write_all(b"2\n").unwrap();
     wait_for("the end of server 2", || Client::try_connect(port).is_none().then_some(()));
-    assert_eq!(shell(&format!("{QUORATE} put k v --servers 127.0.0.1:{}", demo.port)), "OK\n");
+    assert_eq!(shell(&format!("{} put k v --servers 127.0.0.1:{}", binary().display(), demo.port)), "OK\n");
     input.write_all(b"4\n2\n").unwrap();
     wait_for("server 2", || {
         let answer = Client::try_connect(port)?.try_call(&["GET", "k"])?;

@@ -3,11 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use quorate_harness::{Cluster, Plan, SOON, Server, free_port, ok, wait_for};
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Cluster, Plan, SOON, Server, ok, wait_for};
 
 /// The status and the text of the answer.
 fn get(port: u16, path: &str, headers: &str) -> (u16, String) {

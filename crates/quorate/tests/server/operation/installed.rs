@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use quorate_harness::{Client, Plan, binary, free_port, quorate};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::installed;
-use crate::support::ports::free_port;
-use crate::support::{Client, Plan, QUORATE, quorate};
 
 const SECURED: &str = "A secured cluster on three machines";
 const EXPLICIT: &str = "Servers with explicit members";
@@ -32,7 +31,7 @@ fn release(folder: &Path, program: &str) {
     let name = program.split_whitespace().find_map(|word| word.strip_suffix(".tar.gz")).expect("an archive");
     let inside = folder.join("release").join(name);
     std::fs::create_dir_all(&inside).unwrap();
-    std::fs::copy(QUORATE, inside.join("quorate")).unwrap();
+    std::fs::copy(binary(), inside.join("quorate")).unwrap();
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
     let copied = Command::new("cp").arg("-r").args([&deploy, &inside]).status().unwrap();
     let archive = folder.join(format!("{name}.tar.gz"));
@@ -102,7 +101,7 @@ fn the_manual_creates_a_secured_cluster_with_explicit_members() {
     let folder = TempDir::new().unwrap();
     let programs = folder.path().join("bin");
     std::fs::create_dir(&programs).unwrap();
-    std::os::unix::fs::symlink(QUORATE, programs.join("quorate")).unwrap();
+    std::os::unix::fs::symlink(binary(), programs.join("quorate")).unwrap();
     let plans: Vec<Plan> = (1..=3).map(|id| Plan { id, ..Plan::alone(folder.path()) }).collect();
     let here = |text: &str| {
         let text = text.replace("/etc/quorate", folder.path().to_str().unwrap());

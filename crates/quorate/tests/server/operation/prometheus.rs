@@ -4,13 +4,12 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_harness::{free_port, ok, wait_for};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::run;
 use crate::machines::Fleet;
 use crate::operation::http::ask;
-use crate::support::ports::free_port;
-use crate::support::{ok, wait_for};
 
 /// All values of this field in the dashboard.
 fn values<'a>(value: &'a serde_json::Value, field: &str, found: &mut Vec<&'a str>) {

@@ -7,15 +7,14 @@ mod page;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
 
+use page::{assert_current, sentence, table};
+use quorate_harness::{Cluster, Plan, free_port, free_ports, ok, text, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::clients::proxy;
 use crate::machines::Fleet;
 use crate::operation::http::ask;
-use crate::support::ports::{free_port, free_ports};
-use crate::support::{Cluster, Plan, ok, text, wait_for};
-use page::{assert_current, sentence, table};
 
 /// The labels that always have the same values. The page lists these values.
 const FIXED_LABELS: [&str; 3] = ["kind", "reason", "use"];

@@ -6,14 +6,12 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_harness::{Client, Plan, SOON, Server, free_port, ok, quorate, text, wait_for};
 use quorate_resp::Frame;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Client, Plan, SOON, Server, ok, quorate, text, wait_for};
 
 /// A directory in which the binary runs, and free ports for one server.
 struct Machine {

@@ -7,13 +7,12 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, Plan, binary, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::operation::http::ask;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, QUORATE, ok, quorate, run, text, wait_for};
 
 /// A text as editors on Windows save it: with a byte order mark.
 fn as_utf_8(text: &str) -> Vec<u8> {
@@ -217,7 +216,7 @@ fn files_of_another_user_are_named_with_the_command_that_helps() {
     let everyone = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(folder.path(), everyone.clone()).unwrap();
     let program = folder.path().join("quorate");
-    std::fs::copy(QUORATE, &program).unwrap();
+    std::fs::copy(binary(), &program).unwrap();
     let start = || {
         let mut command = Command::new(&program);
         command.args(plan.command().get_args()).args(["--cluster-key", &key]).uid(65_534).gid(65_534);

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use redis::Commands;
 use tempfile::TempDir;
@@ -10,7 +11,6 @@ use tempfile::TempDir;
 use crate::clients::redis_clients::{
     NODE_APPLICATIONS, PYTHON_APPLICATIONS, node_packages, python_packages, script,
 };
-use crate::support::{Cluster, Plan, bulk, ok, run, text, wait_for};
 
 /// The key of a cluster, and what its clients need.
 pub(crate) struct Certificates {
@@ -96,7 +96,7 @@ fn clients_must_encrypt_and_identify_themselves_if_the_server_asks_for_it() {
     let cluster = Cluster::plan(3, &["--cluster-key", &key, "--client-ca", &ca]);
     let _servers: Vec<_> = cluster.plans.iter().map(Plan::start).collect();
     let port = cluster.plans[0].port;
-    let mut plain = crate::support::Client::connect(port);
+    let mut plain = Client::connect(port);
     plain.send(&["SET", "k", "stolen"]);
     assert!(text(&plain.receive().unwrap()).contains("use TLS (rediss://)"));
     assert_eq!(plain.receive(), None);

@@ -4,13 +4,13 @@
 use std::io::Write;
 
 use bytes::{BufMut, BytesMut};
+use quorate_harness::{Cluster, ok, wait_for};
 use quorate_raft::{Body, ClockReading, Index, Message, NodeId, Position, Round, Term};
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
 use quorate_storage::{Boot, ClusterId, Incarnation};
 
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls;
-use crate::support::{Cluster, ok, wait_for};
 
 /// The node id of the server at this place.
 fn id(at: usize) -> NodeId {

@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_harness::{Cluster, Plan, Server, ok, run, wait_for};
 use tempfile::TempDir;
 
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls::{self, issue_into, read_all, shared_key};
-use crate::support::{Cluster, Plan, Server, ok, run, wait_for};
 
 #[track_caller]
 fn new_key(folder: &Path, name: &str) -> PathBuf {

@@ -4,11 +4,13 @@ use std::net::{TcpStream, UdpSocket};
 use std::sync::mpsc;
 use std::time::Instant;
 
+use quorate_harness::{
+    Client, Cluster, Plan, Redis, Server, bulk, ok, run, run_suggested, suggested, text, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::{Random, Redis};
-use crate::support::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
+use crate::commands::differential::Random;
 
 #[track_caller]
 fn error(client: &mut Client, command: &str) -> String {
@@ -366,7 +368,7 @@ fn clients_on_other_machines_need_tls_and_a_password() {
         let mut plan = Plan::alone(&folder.path().join(flags.join("")));
         plan.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         plan.flags.extend(["--listen".to_owned(), format!("0.0.0.0:{}", plan.port)]);
-        let mut command = crate::support::quorate();
+        let mut command = quorate_harness::quorate();
         command
             .arg("serve")
             .args(["--id", "1", "--peers", &plan.peers, "--data"])
@@ -389,7 +391,7 @@ fn clients_on_other_machines_need_tls_and_a_password() {
     assert!(text(&refused).contains("`quorate users passwd admin --data"), "{refused:?}");
     let log =
         wait_for("the command in the log", || Some(server.log()).filter(|log| log.contains("no passwords")));
-    crate::support::run_suggested(crate::support::suggested(log.lines().last().unwrap()));
+    run_suggested(suggested(log.lines().last().unwrap()));
     let (_server, found) = answer(&["--plain-clients", "--no-passwords"]);
     assert_eq!(found, Frame::Null);
 }
@@ -406,7 +408,7 @@ fn five_commands_start_a_secure_cluster() {
     let peers = cluster.plans[0].peers.replace("127.0.0.1", &address.to_string());
     let start = |plan: &Plan| {
         let (id, listen) = (plan.id.to_string(), format!("{address}:{}", plan.port));
-        let mut command = crate::support::quorate();
+        let mut command = quorate_harness::quorate();
         command
             .args(["serve", "--id", &id, "--listen", &listen, "--peers", &peers])
             .arg("--data")

@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_harness::{quorate, run, wait_for};
+
 use super::{Machines, answers};
 use crate::backup::archive::{Keeper, history};
 use crate::operation::console::browse;
-use crate::support::{quorate, run, wait_for};
 
 #[test]
 fn every_tool_checks_the_group_of_the_server() {

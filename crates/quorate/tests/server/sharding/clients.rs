@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use quorate_harness::{Client, Server, run, text, wait_for};
 use quorate_resp::Frame;
 
 use super::{Machines, answers, items, port_for};
@@ -12,7 +13,6 @@ use crate::clients::redis_clients::{
     package, python_packages, python_with, run_application, script,
 };
 use crate::security::client_tls::Certificates;
-use crate::support::{Client, Server, run, text, wait_for};
 
 /// Runs a program without any `{tag}` while a server of each group dies. It uses database 5 in place of 0.
 #[track_caller]

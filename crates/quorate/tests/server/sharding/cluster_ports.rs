@@ -6,14 +6,13 @@ mod scenarios;
 
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, Server, free_port, text, wait_for};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 
 use super::{Machines, answers, call, items, port_for};
 use crate::clients::proxy::node;
 use crate::clients::redis_clients::{IOREDIS, NODE_REDIS, run};
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Server, text, wait_for};
 
 /// The ports of a cluster, in the order of their slots.
 #[derive(Clone, Debug, Default)]

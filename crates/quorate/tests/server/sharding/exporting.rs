@@ -2,16 +2,15 @@
 
 use std::process::{Command, Stdio};
 
+use quorate_harness::{Client, Redis, ok, quorate, text, wait_for};
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 
 use super::files::{LIBRARY, refuses};
 use super::{Machines, answers, call, items};
-use crate::commands::differential::Redis;
 use crate::commands::dumps::{self, VALUES, assert_equal, words};
 use crate::migration::live::Import;
 use crate::migration::redis_cluster::RedisCluster;
-use crate::support::{Client, ok, quorate, text, wait_for};
 
 fn url_of(redis: &Redis) -> String {
     format!("redis://127.0.0.1:{}", redis.port)

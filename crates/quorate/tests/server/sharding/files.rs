@@ -1,15 +1,13 @@
 //! The files of all masters of a Redis Cluster go into a sharded cluster, and all its groups into one file.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::{fs, thread};
 
+use quorate_harness::{Client, Redis, ok, run, wait_for};
 use quorate_resp::Frame;
 
 use super::{Machines, answers, call};
-use crate::commands::differential::Redis;
 use crate::migration::files::saved;
-use crate::support::{Client, ok, run, wait_for};
 
 pub(super) const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
 

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
+use quorate_harness::{Client, Cluster, Redis, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 
 use super::{Machines, answers, items};
-use crate::commands::differential::Redis;
 use crate::migration::files::saved;
 use crate::migration::live::{Import, assert_same, fill, write};
-use crate::support::{Client, Cluster, bulk, ok, run, text, wait_for};
 
 const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
 

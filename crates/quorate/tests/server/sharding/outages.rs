@@ -1,11 +1,11 @@
 //! One group is frozen. Its commands end at their time limit, and those for the other group are not
 //! disturbed.
 
+use quorate_harness::text;
 use rustix::process::Signal;
 
 use super::{Machines, answers, call};
 use crate::clients::outages::{Case, caching_client, forget_all_keys, is_given_up, run_libraries};
-use crate::support::text;
 
 /// A key in each of the two groups.
 const KEYS: [&str; 2] = ["b", "a"];

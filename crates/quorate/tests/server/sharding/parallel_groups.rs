@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::Pipeline;
+use quorate_harness::{Client, SOON, Server, bulk, free_port, ok, text, wait_for};
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
@@ -17,8 +18,6 @@ use crate::clients::proxy::python;
 use crate::clients::redis_clients::{PYTHON_APPLICATIONS, run};
 use crate::cluster::compatibility::unpacked;
 use crate::operation::http::ask_at;
-use crate::support::ports::free_port;
-use crate::support::{Client, SOON, Server, bulk, ok, text, wait_for};
 
 const PARALLEL: &str = "--parallel-groups";
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::Pipeline;
+use quorate_harness::SOON;
 use quorate_resp::{Frame, encode_command};
 
 use super::{Machines, answers};
-use crate::support::SOON;
 
 #[test]
 fn a_client_whose_setting_is_given_up_is_disconnected() {

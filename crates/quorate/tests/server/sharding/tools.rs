@@ -4,13 +4,12 @@ use std::fs;
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::utc;
+use quorate_harness::{Plan, free_port, quorate, run, wait_for};
 
 use super::{Machines, answers, port_for};
 use crate::backup::archive::{Keeper, history};
 use crate::clients::proxy;
 use crate::operation::http::ask;
-use crate::support::ports::free_port;
-use crate::support::{Plan, quorate, run, wait_for};
 
 /// A new cluster of two groups from this backup.
 fn restored(backup: &str) -> Machines {

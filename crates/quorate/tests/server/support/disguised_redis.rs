@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
-use crate::support::SOON;
+use quorate_harness::SOON;
 
 /// Texts in replies, each with the text that takes its place. Inside of a bulk string, both must have the
 /// same length.

@@ -5,13 +5,12 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_harness::{SOON, run, state_folder, wait_for};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use tempfile::TempDir;
-
-use crate::support::{SOON, run, state_folder, wait_for};
 
 /// A connection to the peer port of a server, or one that a server has opened.
 pub(crate) trait Peer: Read + Write {}

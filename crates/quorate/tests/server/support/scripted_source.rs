@@ -8,13 +8,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 
 use bytes::{Bytes, BytesMut};
+use quorate_harness::{SOON, text};
 use quorate_keyspace::dump::{put_length, put_text, seal};
 use quorate_rdb::{Key, Writer};
 use quorate_resp::{
     CommandDecoder, CommandLimits, CommandWords, Encoder, Frame, Incoming, Protocol, encode_command,
 };
-
-use crate::support::{SOON, text};
 
 /// A scripted source of an import. It runs until the test process ends.
 pub(crate) struct OldServer {

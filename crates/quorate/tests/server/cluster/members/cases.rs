@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_harness::{Client, Cluster, Plan, free_port, run, text, wait_for};
 use quorate_resp::Frame;
-
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, run, text, wait_for};
 
 /// The fields of a map, sent as a list.
 pub(super) fn fields(frame: &Frame) -> BTreeMap<String, Frame> {
@@ -39,13 +37,6 @@ pub(crate) fn done(cluster: &Cluster, words: &[&str]) -> String {
     let (status, out, notes) = members(cluster, words);
     assert_eq!((status, out.lines().last()), (0, Some("done")), "{words:?}: {out}{notes}");
     out
-}
-
-impl Plan {
-    /// The server's address for the other servers.
-    pub(crate) fn peer_address(&self) -> String {
-        format!("127.0.0.1:{}", self.peer_port)
-    }
 }
 
 /// The leader's answer to `MEMBERS LIST`; `None` if there is no leader.

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_harness::{Client, Cluster, free_port, ok, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
 use super::cases::{VOTE, column, fields, join, members, report, restart, rows, waits, wipe};
-use crate::support::{Client, Cluster, ok, wait_for};
 
 /// The step at which the server is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,7 +169,7 @@ fn prepared(case: &Case) -> Cluster {
 }
 
 fn words(case: &Case, cluster: &Cluster) -> Vec<String> {
-    let elsewhere = format!("127.0.0.1:{}", crate::support::ports::free_port());
+    let elsewhere = format!("127.0.0.1:{}", free_port());
     let word = |word: &str| match word {
         "ADDRESS" => cluster.plans[place(cluster, case.target)].peer_address(),
         "ELSEWHERE" => elsewhere.clone(),

@@ -5,9 +5,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, ok, wait_for};
+
 use super::cases::{VOTE, column, join, members};
 use crate::failures::failover::{append_until, each_append_is_there_once};
-use crate::support::{Client, Cluster, ok, wait_for};
 
 const CLERKS: usize = 16;
 const KEYS: usize = 10;

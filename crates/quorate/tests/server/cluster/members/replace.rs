@@ -8,12 +8,12 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Instant;
 
+use quorate_harness::{Cluster, ok, quorate, run, wait_for};
 use quorate_resp::{Frame, encode_command};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use super::cases::{VOTE, column, join};
 use crate::limits::capacity::{Mounted, NOT_TRIED};
-use crate::support::{Cluster, ok, quorate, run, wait_for};
 
 /// Keys, unless `QUORATE_TEST_KEYS` says otherwise.
 const KEYS_DEFAULT: usize = 50_000;

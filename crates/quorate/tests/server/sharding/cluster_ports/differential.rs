@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_harness::{Client, Redis, bulk, free_port, ok, text, wait_for};
 use quorate_keyspace::Placement;
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
@@ -12,10 +13,7 @@ use quorate_resp::Frame;
 use super::scenarios::{LIBRARY, READS, SCRIPT, WRITES, combine, sorted};
 use super::{Nodes, field_of, integer, lone_proxy, one_group, with_proxies};
 use crate::clients::redis_clients::package;
-use crate::commands::differential::Redis;
 use crate::sharding::{answers, call, items};
-use crate::support::ports::free_port;
-use crate::support::{Client, bulk, ok, text, wait_for};
 
 /// The keys in each cluster. All masters have some.
 const KEYS: usize = 20;

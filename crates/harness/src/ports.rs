@@ -1,5 +1,5 @@
-//! Ports for servers under test. All test programs of the workspace use this file, so that they never use the
-//! same port.
+//! Ports for servers under test. All test programs of the workspace get their ports here, so that they
+//! never use the same port.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU16, Ordering};
 ///
 /// It is below the range that the system uses for outgoing connections. A lock on a file for each port keeps
 /// it from other processes as long as this one runs.
-pub(crate) fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     free_ports([0])
 }
 
 /// A free port, above which the ports at these distances are free, too.
-pub(crate) fn free_ports(distances: impl IntoIterator<Item = u16>) -> u16 {
+pub fn free_ports(distances: impl IntoIterator<Item = u16>) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u16 = 21_000;
     const COUNT: u16 = 9_000;

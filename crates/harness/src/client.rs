@@ -1,0 +1,146 @@
+//! A raw connection, without a client library.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+
+use bytes::BytesMut;
+use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
+
+use crate::SOON;
+
+/// A connection that waits at most [`SOON`] for each read.
+pub struct Client {
+    stream: TcpStream,
+    decoder: ReplyDecoder,
+    buffer: BytesMut,
+    /// Each read of the socket goes here first.
+    scrap: Vec<u8>,
+}
+
+impl Client {
+    /// Connects to this port of 127.0.0.1.
+    #[track_caller]
+    pub fn connect(port: u16) -> Self {
+        Self::try_connect(port).expect("a server that listens")
+    }
+
+    /// `None` if no server listens.
+    pub fn try_connect(port: u16) -> Option<Self> {
+        TcpStream::connect(("127.0.0.1", port)).ok().map(Self::of)
+    }
+
+    /// Uses a connection that is open already.
+    pub fn of(stream: TcpStream) -> Self {
+        stream.set_nodelay(true).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        let decoder = ReplyDecoder::new(ReplyLimits::default());
+        Self { stream, decoder, buffer: BytesMut::new(), scrap: vec![0; 64 << 10] }
+    }
+
+    /// Sends these bytes as they are.
+    pub fn send_raw(&mut self, bytes: &[u8]) {
+        self.stream.write_all(bytes).unwrap();
+    }
+
+    /// Returns false if the connection is closed.
+    pub fn try_send_raw(&mut self, bytes: &[u8]) -> bool {
+        self.stream.write_all(bytes).is_ok()
+    }
+
+    /// Sends a command without waiting for its reply.
+    pub fn send<A: AsRef<[u8]>>(&mut self, command: &[A]) {
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, command);
+        self.send_raw(&bytes);
+    }
+
+    /// The next reply, or `None` if the connection is closed.
+    #[track_caller]
+    pub fn receive(&mut self) -> Option<Frame> {
+        self.receive_and_copy(|_| {})
+    }
+
+    /// The next reply together with its bytes, or `None` if the connection is closed.
+    #[track_caller]
+    pub fn receive_raw(&mut self) -> Option<(Frame, Vec<u8>)> {
+        let mut raw = self.buffer.to_vec();
+        let frame = self.receive_and_copy(|bytes| raw.extend_from_slice(bytes))?;
+        raw.truncate(raw.len() - self.buffer.len());
+        Some((frame, raw))
+    }
+
+    /// `copy` gets all bytes that arrive meanwhile.
+    #[track_caller]
+    fn receive_and_copy(&mut self, mut copy: impl FnMut(&[u8])) -> Option<Frame> {
+        loop {
+            if let Some(frame) = self.decoder.decode(&mut self.buffer).expect("a well-formed reply") {
+                return Some(frame);
+            }
+            let count = match self.stream.read(&mut self.scrap) {
+                Ok(0) => return None,
+                Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::ConnectionReset => return None,
+                Err(error) => panic!("no reply: {error}"),
+            };
+            copy(&self.scrap[..count]);
+            self.buffer.extend_from_slice(&self.scrap[..count]);
+        }
+    }
+
+    /// Everything until the connection is closed.
+    pub fn receive_raw_bytes(&mut self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        match self.stream.read_to_end(&mut bytes) {
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => {}
+            Err(error) => panic!("the connection stays open: {error}"),
+        }
+        bytes
+    }
+
+    /// A second handle of this connection, for another thread.
+    pub fn sender(&self) -> TcpStream {
+        self.stream.try_clone().unwrap()
+    }
+
+    /// Sends a command, and returns the next reply.
+    #[track_caller]
+    pub fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Frame {
+        self.send(command);
+        self.receive().expect("a reply, not the end of the connection")
+    }
+
+    /// As [`Client::call`], but `None` if the connection is closed.
+    pub fn try_call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Option<Frame> {
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, command);
+        self.stream.write_all(&bytes).ok()?;
+        self.receive()
+    }
+
+    /// The value of a field of `INFO`.
+    #[track_caller]
+    pub fn info(&mut self, field: &str) -> String {
+        let info = text(&self.call(&["INFO"]));
+        let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        value.unwrap_or_else(|| panic!("INFO has no {field}:\n{info}")).to_owned()
+    }
+}
+
+/// The text of a string or an error.
+#[track_caller]
+pub fn text(frame: &Frame) -> String {
+    let bytes = if let Frame::Error(text) = frame { Some(text) } else { frame.as_text() };
+    let bytes = bytes.unwrap_or_else(|| panic!("no text: {frame:?}"));
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// A bulk string.
+pub fn bulk(text: &str) -> Frame {
+    Frame::bulk(text.to_owned())
+}
+
+/// The reply `OK`.
+pub fn ok() -> Frame {
+    Frame::simple("OK")
+}

@@ -1,0 +1,91 @@
+//! The servers of one group.
+
+use quorate_resp::Frame;
+use tempfile::TempDir;
+
+use crate::{Plan, Server, free_port, wait_for};
+
+/// The servers of one group. Their directories are removed with it.
+pub struct Cluster {
+    /// The server with id 1 comes first.
+    pub plans: Vec<Plan>,
+    /// In the order of `plans`; `None` while it is down.
+    pub servers: Vec<Option<Server>>,
+    _folder: TempDir,
+}
+
+impl Cluster {
+    /// Starts this many servers, and waits until they serve at the newest format level.
+    pub fn start(count: usize) -> Self {
+        Self::start_with(count, &[])
+    }
+
+    /// Like [`Cluster::start`], with these flags for each server.
+    pub fn start_with(count: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::plan(count, flags);
+        cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+        cluster.servers.iter().flatten().for_each(Server::serving_at_newest_level);
+        cluster
+    }
+
+    /// A cluster whose servers are not started.
+    pub fn plan(count: usize, flags: &[&str]) -> Self {
+        let folder = TempDir::new().unwrap();
+        let ports: Vec<(u16, u16)> = (0..count).map(|_| (free_port(), free_port())).collect();
+        let peers: Vec<String> =
+            ports.iter().enumerate().map(|(at, (_, peer))| format!("{}=127.0.0.1:{peer}", at + 1)).collect();
+        let plan = |(at, (port, peer_port)): (usize, &(u16, u16))| Plan {
+            id: at as u64 + 1,
+            port: *port,
+            peer_port: *peer_port,
+            peers: peers.join(","),
+            data: folder.path().join((at + 1).to_string()),
+            flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
+        };
+        let plans: Vec<Plan> = ports.iter().enumerate().map(plan).collect();
+        let servers = plans.iter().map(|_| None).collect();
+        Self { plans, servers, _folder: folder }
+    }
+
+    /// The server with this index, which must be up.
+    #[track_caller]
+    pub fn server(&self, at: usize) -> &Server {
+        self.servers[at].as_ref().expect("it is up")
+    }
+
+    /// Takes a server out of the cluster, to stop or kill it.
+    pub fn take(&mut self, at: usize) -> Server {
+        self.servers[at].take().expect("it is up")
+    }
+
+    /// Starts a server that is down, and waits until it is ready.
+    #[track_caller]
+    pub fn restart(&mut self, at: usize) {
+        assert!(self.servers[at].is_none(), "it is up");
+        self.servers[at] = Some(self.plans[at].start());
+    }
+
+    /// Waits for a leader that serves, and returns its index.
+    #[track_caller]
+    pub fn leader(&self) -> usize {
+        wait_for("a leader", || {
+            let up: Vec<usize> = (0..self.servers.len()).filter(|at| self.servers[*at].is_some()).collect();
+            up.into_iter().find(|at| {
+                let mut client = self.server(*at).client();
+                client.info("raft_role") == "leader" && matches!(client.call(&["DBSIZE"]), Frame::Integer(_))
+            })
+        })
+    }
+
+    /// The index of another server that is up.
+    pub fn other(&self, than: usize) -> usize {
+        (0..self.servers.len()).find(|at| *at != than && self.servers[*at].is_some()).expect("another server")
+    }
+
+    /// The addresses for clients, as `--servers` takes them.
+    pub fn addresses(&self) -> String {
+        let addresses: Vec<String> =
+            self.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
+        addresses.join(",")
+    }
+}

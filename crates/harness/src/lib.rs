@@ -1,0 +1,39 @@
+//! The harness of all tests that start processes: servers and clusters on free ports, Redis, and any other
+//! program. It is no part of the product.
+//!
+//! Tests wait for conditions, never for time. A function panics if it fails, as a test does, unless it
+//! returns an `Option` or a `Result`. Dropping a value kills its processes.
+//!
+//! | module | contains |
+//! |---|---|
+//! | `cluster` | the servers of one group |
+//! | `redis` | Redis, as a server or as a Sentinel |
+//! | `server` | one server or proxy, and how to start it |
+//! | `preload` | C libraries that give a server a slow disk, a wrong clock or little memory |
+//! | `binary` | the binary under test, and its subcommands |
+//! | `process` | any program as a child process, with its log |
+//! | `client` | a raw connection, without a client library |
+//! | `ports` | ports that no other test uses |
+//! | `waits` | waiting for a condition |
+
+#![allow(clippy::unwrap_used, reason = "a helper of a test may fail as the test itself may")]
+
+mod binary;
+mod client;
+mod cluster;
+mod ports;
+mod preload;
+mod process;
+mod redis;
+mod server;
+mod waits;
+
+pub use binary::{binary, quorate, quorate_at, run, run_suggested, state_folder, suggested};
+pub use client::{Client, bulk, ok, text};
+pub use cluster::Cluster;
+pub use ports::{free_port, free_ports};
+pub use preload::Preload;
+pub use process::Process;
+pub use redis::Redis;
+pub use server::{Plan, Server};
+pub use waits::{SOON, pause, try_for, wait_for, wait_long};

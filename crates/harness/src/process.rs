@@ -1,0 +1,115 @@
+//! Any program as a child process, with its log.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::wait_for;
+
+/// A child process. Dropping this kills it, so a test that fails leaves no process behind.
+pub struct Process {
+    /// For its pipes and its status.
+    pub child: Child,
+    log: Arc<Mutex<String>>,
+}
+
+impl Process {
+    /// Starts a program without input. Its standard output is a pipe, and its standard error becomes the log.
+    #[track_caller]
+    pub fn spawn(command: &mut Command) -> Self {
+        Self::spawn_as(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()))
+    }
+
+    /// Starts a program with the input and output that the command names. If its standard error is a pipe, it
+    /// becomes the log.
+    #[track_caller]
+    pub fn spawn_as(command: &mut Command) -> Self {
+        let started = Self::try_spawn_as(command);
+        started.unwrap_or_else(|error| panic!("{command:?}: {error}; ./check installs what the tests need"))
+    }
+
+    /// Starts a program that appends all its output to a file, instead of [`Process::log`].
+    pub fn try_spawn_into(command: &mut Command, file: &Path) -> io::Result<Self> {
+        let file = File::options().create(true).append(true).open(file)?;
+        Self::try_spawn_as(command.stdout(file.try_clone()?).stderr(file))
+    }
+
+    fn try_spawn_as(command: &mut Command) -> io::Result<Self> {
+        let mut process = Self { child: command.spawn()?, log: Arc::default() };
+        if let Some(err) = process.child.stderr.take() {
+            process.read_log(err);
+        }
+        Ok(process)
+    }
+
+    /// Begins to read the log from here, until its end.
+    pub fn read_log(&self, source: impl Read + Send + 'static) {
+        let into = Arc::clone(&self.log);
+        std::thread::spawn(move || {
+            for line in BufReader::new(source).lines().map_while(Result::ok) {
+                let mut log = into.lock().unwrap();
+                log.push_str(&line);
+                log.push('\n');
+            }
+        });
+    }
+
+    /// The lines of the log that have arrived.
+    pub fn log(&self) -> String {
+        self.log.lock().unwrap().clone()
+    }
+
+    /// Waits until the log contains `text`: a client can see what happened before the line arrives here.
+    #[track_caller]
+    pub fn has_logged(&self, text: &str) {
+        wait_for(&format!("'{text}' in the log"), || self.log.lock().unwrap().contains(text).then_some(()));
+    }
+
+    /// The id of the process.
+    pub fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
+    }
+
+    /// Sends a signal. The process must not have been waited for.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(self.pid(), signal).unwrap();
+    }
+
+    /// The exit status, if the process has ended.
+    pub fn status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().unwrap()
+    }
+
+    /// Sends SIGKILL and waits for the end.
+    pub fn kill(mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+
+    /// Sends SIGTERM and waits for the end.
+    pub fn stop(mut self) -> ExitStatus {
+        self.signal(Signal::TERM);
+        self.child.wait().unwrap()
+    }
+
+    /// Waits until the process exits. Returns its exit code and log.
+    #[track_caller]
+    pub fn ended(mut self) -> (Option<i32>, String) {
+        let status = wait_for("the end of the process", || self.status());
+        // The thread that reads the log holds it until the end.
+        wait_for("the end of the log", || (Arc::strong_count(&self.log) == 1).then_some(()));
+        (status.code(), self.log())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process may have ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

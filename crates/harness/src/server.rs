@@ -1,0 +1,224 @@
+//! One server or proxy, and how to start it.
+
+use std::io::{BufRead as _, BufReader};
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+
+use quorate_replica::cluster::versions::LEVEL_MAX;
+use quorate_resp::Frame;
+
+use crate::{Client, Preload, Process, binary, free_port, quorate, quorate_at, wait_for};
+
+/// How to start a server.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// Its node id.
+    pub id: u64,
+    /// The port for clients.
+    pub port: u16,
+    /// The port for other servers.
+    pub peer_port: u16,
+    /// The value of `--peers`. If it is empty, the flag is left out.
+    pub peers: String,
+    /// The data directory.
+    pub data: PathBuf,
+    /// Further arguments of `quorate serve`.
+    pub flags: Vec<String>,
+}
+
+impl Plan {
+    /// A cluster of one server.
+    pub fn alone(data: &Path) -> Self {
+        let (port, peer_port) = (free_port(), free_port());
+        let peers = format!("1=127.0.0.1:{peer_port}");
+        Self { id: 1, port, peer_port, peers, data: data.to_owned(), flags: Vec::new() }
+    }
+
+    /// The server's address for clients.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    /// The server's address for the other servers.
+    pub fn peer_address(&self) -> String {
+        format!("127.0.0.1:{}", self.peer_port)
+    }
+
+    /// The command that starts the server.
+    pub fn command(&self) -> Command {
+        self.command_of(binary())
+    }
+
+    /// The command that starts the server with another binary.
+    pub fn command_of(&self, program: &Path) -> Command {
+        let mut command = quorate_at(program);
+        command
+            .arg("serve")
+            .args(["--id", &self.id.to_string()])
+            .arg("--data")
+            .arg(&self.data)
+            .args(["--listen", &self.address()])
+            .args((!self.peers.is_empty()).then(|| ["--peers", &self.peers]).into_iter().flatten())
+            .args(&self.flags)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        command
+    }
+
+    /// Starts the server and waits until it is ready.
+    #[track_caller]
+    pub fn start(&self) -> Server {
+        self.start_as(&mut self.command())
+    }
+
+    /// Starts the server with a modified [`Plan::command`], and waits until it is ready.
+    #[track_caller]
+    pub fn start_as(&self, command: &mut Command) -> Server {
+        let mut server = self.spawn_as(command);
+        server.ready(self.id);
+        server
+    }
+
+    /// Starts the server with a preloaded library, and waits until it is ready.
+    #[track_caller]
+    pub fn start_with(&self, preload: Preload<'_>) -> Server {
+        self.start_program_with(binary(), preload)
+    }
+
+    /// Like [`Plan::start_with`], with another binary.
+    #[track_caller]
+    pub fn start_program_with(&self, program: &Path, preload: Preload<'_>) -> Server {
+        let mut command = self.command_of(program);
+        let library = preload.add_to(&mut command);
+        let server = self.start_as(&mut command);
+        let maps = std::fs::read_to_string(format!("/proc/{}/maps", server.child.id())).unwrap();
+        assert!(maps.contains(&library), "{program:?} has not loaded {library}: a static binary ignores it");
+        server
+    }
+
+    /// Starts the server without waiting.
+    pub fn spawn(&self) -> Server {
+        self.spawn_as(&mut self.command())
+    }
+
+    /// Starts the server with a modified [`Plan::command`], without waiting.
+    pub fn spawn_as(&self, command: &mut Command) -> Server {
+        Server { process: Process::spawn_as(command), port: self.port }
+    }
+
+    /// Expects that the server refuses to start. Returns its exit code and log.
+    #[track_caller]
+    pub fn refused(&self) -> (i32, String) {
+        let output = self.command().output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "", "it must not get ready");
+        (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+}
+
+/// A server, a supervisor or a proxy as a child process. Dropping this kills it.
+pub struct Server {
+    process: Process,
+    /// The port for clients.
+    pub port: u16,
+}
+
+impl Deref for Server {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl Server {
+    /// Starts a command that will accept clients on this port, without waiting.
+    #[track_caller]
+    pub fn spawn(command: &mut Command, port: u16) -> Self {
+        Self { process: Process::spawn(command), port }
+    }
+
+    /// Starts a proxy of these servers on a free port, and waits until it listens.
+    #[track_caller]
+    pub fn proxy(servers: &str, flags: &[&str]) -> Self {
+        Self::proxy_on(free_port(), servers, flags)
+    }
+
+    /// Like [`Server::proxy`], on this port.
+    #[track_caller]
+    pub fn proxy_on(port: u16, servers: &str, flags: &[&str]) -> Self {
+        let mut command = quorate();
+        command.args(["proxy", "--servers", servers, "--listen", &format!("127.0.0.1:{port}")]).args(flags);
+        let proxy = Self::spawn(&mut command, port);
+        proxy.listening();
+        proxy
+    }
+
+    /// Waits until the server is ready. Call this once.
+    #[track_caller]
+    pub fn ready(&mut self, id: u64) {
+        let line = self.ready_line();
+        let expected = format!("ready id={id} listen=127.0.0.1:{}\n", self.port);
+        assert_eq!(line, expected, "the log says:\n{}", self.log());
+    }
+
+    /// Waits for the `ready` line and returns it. Call it once.
+    pub fn ready_line(&mut self) -> String {
+        let out = self.process.child.stdout.take().expect("it is waited for once");
+        let mut line = String::new();
+        BufReader::new(out).read_line(&mut line).unwrap();
+        line
+    }
+
+    /// Waits until the port accepts a connection, and returns that connection.
+    #[track_caller]
+    pub fn listening(&self) -> Client {
+        wait_for("a server that listens", || Client::try_connect(self.port))
+    }
+
+    /// Waits until the server answers reads.
+    #[track_caller]
+    pub fn serving(&self) {
+        wait_for("a server that serves", || {
+            matches!(self.client().call(&["DBSIZE"]), Frame::Integer(_)).then_some(())
+        });
+    }
+
+    /// Waits until the server answers reads, at the newest format level. Until all servers of a group have
+    /// met, they refuse what an older version would not understand.
+    #[track_caller]
+    pub fn serving_at_newest_level(&self) {
+        self.serving();
+        let level = LEVEL_MAX.to_string();
+        wait_for("the newest level", || (self.info("quorate_level") == level).then_some(()));
+    }
+
+    /// Opens a connection.
+    #[track_caller]
+    pub fn client(&self) -> Client {
+        Client::connect(self.port)
+    }
+
+    /// The value of a field of `INFO`.
+    #[track_caller]
+    pub fn info(&self, field: &str) -> String {
+        self.client().info(field)
+    }
+
+    /// Sends SIGKILL and waits for the end.
+    pub fn kill(self) {
+        self.process.kill();
+    }
+
+    /// Sends SIGTERM and waits for the end.
+    pub fn stop(self) -> ExitStatus {
+        self.process.stop()
+    }
+
+    /// Waits until the server exits. Returns its exit code and log.
+    #[track_caller]
+    pub fn ended(self) -> (Option<i32>, String) {
+        self.process.ended()
+    }
+}
