@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
-use std::process::Command;
 
 use quorate_harness::{Client, Plan, Server, text, wait_for};
 use tempfile::TempDir;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_harness::{Client, Plan, Redis, Server, ok, text, wait_for};
+use quorate_harness::{Client, Plan, Redis, Server, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 fn alone() -> (TempDir, Server) {
