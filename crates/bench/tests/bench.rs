@@ -5,13 +5,15 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use quorate_harness::{Process, free_port, wait_for};
 use quorate_resp::{CommandDecoder, CommandLimits, Encoder, Incoming, Protocol};
+use rustix::process::Signal;
 use serde_json::Value;
 
 type Keys = Arc<Mutex<BTreeMap<Bytes, Vec<u8>>>>;
@@ -203,7 +205,7 @@ fn a_server_that_is_not_there_or_speaks_another_protocol_is_reported() {
     let (http, _) = server(|_| Act::Say("HTTP/1.1 400 Bad Request\r\n\r\n"));
     let (status, results) = measure(&http, &["get", "-n", "3", "-c", "1"]);
     assert_eq!((status, results["runs"][0]["error_classes"]["PROTOCOL"]["count"].as_u64()), (1, Some(3)));
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = format!("127.0.0.1:{}", free_port());
     let output = run(&free, &["set"]);
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.code() == Some(1) && text.contains(&free), "{text}");
@@ -212,20 +214,16 @@ fn a_server_that_is_not_there_or_speaks_another_protocol_is_reported() {
 #[test]
 fn an_interrupt_ends_the_run_and_shows_the_results() {
     let (server, keys) = server(|_| Act::Answer);
-    let mut child = Command::new(env!("CARGO_BIN_EXE_quorate-bench"))
-        .args(["set", "get", "--servers", &server, "--duration", "1h", "--warm-up", "0s", "--json", "-"])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    while keys.lock().unwrap().is_empty() {
-        assert!(child.try_wait().unwrap().is_none());
-        std::thread::yield_now();
-    }
-    let pid = rustix::process::Pid::from_child(&child);
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-    let output = child.wait_with_output().unwrap();
-    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!((output.status.code(), results["runs"].as_array().unwrap().len()), (Some(0), 1));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+    command.args(["set", "get", "--servers", &server, "--duration", "1h", "--warm-up", "0s", "--json", "-"]);
+    let mut bench = Process::spawn(&mut command);
+    wait_for("the first write", || {
+        assert!(bench.status().is_none(), "{}", bench.log());
+        (!keys.lock().unwrap().is_empty()).then_some(())
+    });
+    bench.signal(Signal::INT);
+    let results: Value = serde_json::from_reader(bench.child.stdout.take().unwrap()).unwrap();
+    assert_eq!((bench.ended().0, results["runs"].as_array().unwrap().len()), (Some(0), 1));
 }
 
 /// Fields and options that are missing in the documentation.

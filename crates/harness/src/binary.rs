@@ -62,8 +62,15 @@ pub fn quorate_at(program: impl AsRef<Path>) -> Command {
 #[track_caller]
 pub fn run_suggested(command: &str) {
     let arguments: Vec<&str> = command.strip_prefix("quorate ").expect("a command").split(' ').collect();
-    let (status, out, err) = run(&arguments, b"");
-    assert_eq!(status, 0, "{command}: {out}{err}");
+    succeeds(&arguments);
+}
+
+/// Runs the binary, which must succeed. Returns its standard output.
+#[track_caller]
+pub fn succeeds(arguments: &[&str]) -> String {
+    let (status, out, err) = run(arguments, b"");
+    assert_eq!(status, 0, "{arguments:?}: {out}{err}");
+    out
 }
 
 /// The command between back quotes in a message.

@@ -13,8 +13,6 @@ pub struct Client {
     stream: TcpStream,
     decoder: ReplyDecoder,
     buffer: BytesMut,
-    /// Each read of the socket goes here first.
-    scrap: Vec<u8>,
 }
 
 impl Client {
@@ -33,8 +31,7 @@ impl Client {
     pub fn of(stream: TcpStream) -> Self {
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
-        let decoder = ReplyDecoder::new(ReplyLimits::default());
-        Self { stream, decoder, buffer: BytesMut::new(), scrap: vec![0; 64 << 10] }
+        Self { stream, decoder: ReplyDecoder::new(ReplyLimits::default()), buffer: BytesMut::new() }
     }
 
     /// Sends these bytes as they are.
@@ -76,14 +73,15 @@ impl Client {
             if let Some(frame) = self.decoder.decode(&mut self.buffer).expect("a well-formed reply") {
                 return Some(frame);
             }
-            let count = match self.stream.read(&mut self.scrap) {
+            let mut scrap = [0; 64 << 10];
+            let count = match self.stream.read(&mut scrap) {
                 Ok(0) => return None,
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::ConnectionReset => return None,
                 Err(error) => panic!("no reply: {error}"),
             };
-            copy(&self.scrap[..count]);
-            self.buffer.extend_from_slice(&self.scrap[..count]);
+            copy(&scrap[..count]);
+            self.buffer.extend_from_slice(&scrap[..count]);
         }
     }
 
@@ -125,6 +123,12 @@ impl Client {
         let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         value.unwrap_or_else(|| panic!("INFO has no {field}:\n{info}")).to_owned()
     }
+
+    /// The value of a field of `INFO` that is a number.
+    #[track_caller]
+    pub fn number(&mut self, field: &str) -> u64 {
+        self.info(field).parse().unwrap()
+    }
 }
 
 /// The text of a string or an error.
@@ -133,6 +137,11 @@ pub fn text(frame: &Frame) -> String {
     let bytes = if let Frame::Error(text) = frame { Some(text) } else { frame.as_text() };
     let bytes = bytes.unwrap_or_else(|| panic!("no text: {frame:?}"));
     String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// The words of a command, which has no quotes.
+pub fn words(command: &str) -> Vec<&str> {
+    command.split(' ').collect()
 }
 
 /// A bulk string.

@@ -23,7 +23,7 @@ impl Cluster {
     /// Like [`Cluster::start`], with these flags for each server.
     pub fn start_with(count: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::plan(count, flags);
-        cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+        cluster.start_all();
         cluster.servers.iter().flatten().for_each(Server::serving_at_newest_level);
         cluster
     }
@@ -31,20 +31,39 @@ impl Cluster {
     /// A cluster whose servers are not started.
     pub fn plan(count: usize, flags: &[&str]) -> Self {
         let folder = TempDir::new().unwrap();
-        let ports: Vec<(u16, u16)> = (0..count).map(|_| (free_port(), free_port())).collect();
-        let peers: Vec<String> =
-            ports.iter().enumerate().map(|(at, (_, peer))| format!("{}=127.0.0.1:{peer}", at + 1)).collect();
-        let plan = |(at, (port, peer_port)): (usize, &(u16, u16))| Plan {
-            id: at as u64 + 1,
-            port: *port,
-            peer_port: *peer_port,
-            peers: peers.join(","),
-            data: folder.path().join((at + 1).to_string()),
-            flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
-        };
-        let plans: Vec<Plan> = ports.iter().enumerate().map(plan).collect();
+        let plans = Plan::group(count, folder.path(), free_port);
+        let plans: Vec<Plan> = plans.into_iter().map(|plan| plan.with_flags(flags)).collect();
         let servers = plans.iter().map(|_| None).collect();
         Self { plans, servers, _folder: folder }
+    }
+
+    /// Gives each server a further port with this flag, such as `--http-listen`. Returns these ports.
+    pub fn add_ports(&mut self, flag: &str) -> Vec<u16> {
+        let add = |plan: &mut Plan| {
+            let port = free_port();
+            plan.flags.push(format!("{flag}=127.0.0.1:{port}"));
+            port
+        };
+        self.plans.iter_mut().map(add).collect()
+    }
+
+    /// Starts all servers, which must be down, and waits until they are ready.
+    #[track_caller]
+    pub fn start_all(&mut self) {
+        for at in 0..self.plans.len() {
+            self.restart(at);
+        }
+    }
+
+    /// Waits until all servers that are up answer reads.
+    #[track_caller]
+    pub fn serving(&self) {
+        self.servers.iter().flatten().for_each(Server::serving);
+    }
+
+    /// The highest term among the servers that are up.
+    pub fn term(&self) -> u64 {
+        self.servers.iter().flatten().map(|server| server.number("raft_term")).max().expect("one is up")
     }
 
     /// The server with this index, which must be up.
@@ -84,8 +103,6 @@ impl Cluster {
 
     /// The addresses for clients, as `--servers` takes them.
     pub fn addresses(&self) -> String {
-        let addresses: Vec<String> =
-            self.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
-        addresses.join(",")
+        self.plans.iter().map(Plan::address).collect::<Vec<_>>().join(",")
     }
 }

@@ -6,6 +6,8 @@
 //!
 //! | module | contains |
 //! |---|---|
+//! | `fleet` | whole machines with supervisors, as `quorate init` sets them up |
+//! | `machines` | several groups, whose servers and proxies the test starts itself |
 //! | `cluster` | the servers of one group |
 //! | `redis` | Redis, as a server or as a Sentinel |
 //! | `server` | one server or proxy, and how to start it |
@@ -13,6 +15,7 @@
 //! | `binary` | the binary under test, and its subcommands |
 //! | `process` | any program as a child process, with its log |
 //! | `client` | a raw connection, without a client library |
+//! | `http` | requests to an HTTP port |
 //! | `ports` | ports that no other test uses |
 //! | `waits` | waiting for a condition |
 
@@ -21,6 +24,9 @@
 mod binary;
 mod client;
 mod cluster;
+mod fleet;
+mod http;
+mod machines;
 mod ports;
 mod preload;
 mod process;
@@ -28,12 +34,15 @@ mod redis;
 mod server;
 mod waits;
 
-pub use binary::{binary, quorate, quorate_at, run, run_suggested, state_folder, suggested};
-pub use client::{Client, bulk, ok, text};
+pub use binary::{binary, quorate, quorate_at, run, run_suggested, state_folder, succeeds, suggested};
+pub use client::{Client, bulk, ok, text, words};
 pub use cluster::Cluster;
-pub use ports::{free_port, free_ports};
+pub use fleet::{Fleet, host};
+pub use http::{ask, ask_at, ask_with};
+pub use machines::Machines;
+pub use ports::{free_port, free_ports, port_for};
 pub use preload::Preload;
 pub use process::Process;
 pub use redis::Redis;
 pub use server::{Plan, Server};
-pub use waits::{SOON, pause, try_for, wait_for, wait_long};
+pub use waits::{Over, SOON, pause, try_for, wait_for, wait_long, wait_until};

@@ -13,6 +13,11 @@ pub fn free_port() -> u16 {
     free_ports([0])
 }
 
+/// A free port to which each of these groups can add its step.
+pub fn port_for(groups: u8) -> u16 {
+    free_ports((0..=u16::from(groups)).map(|group| 10 * group))
+}
+
 /// A free port, above which the ports at these distances are free, too.
 pub fn free_ports(distances: impl IntoIterator<Item = u16>) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);

@@ -96,6 +96,14 @@ impl Process {
         self.child.wait().unwrap()
     }
 
+    /// Waits until a process that says little exits. Returns its exit code, and all its output.
+    #[track_caller]
+    pub fn finished(mut self) -> (i32, String) {
+        let out = self.child.stdout.take().expect("a pipe");
+        let (code, log) = self.ended();
+        (code.expect("no signal ends it"), io::read_to_string(out).unwrap() + &log)
+    }
+
     /// Waits until the process exits. Returns its exit code and log.
     #[track_caller]
     pub fn ended(mut self) -> (Option<i32>, String) {

@@ -7,6 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 
 use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_resp::Frame;
+use tempfile::TempDir;
 
 use crate::{Client, Preload, Process, binary, free_port, quorate, quorate_at, wait_for};
 
@@ -33,6 +34,24 @@ impl Plan {
         let (port, peer_port) = (free_port(), free_port());
         let peers = format!("1=127.0.0.1:{peer_port}");
         Self { id: 1, port, peer_port, peers, data: data.to_owned(), flags: Vec::new() }
+    }
+
+    /// The servers of a group, with their data below this directory. `free_port` chooses each port.
+    pub(crate) fn group(count: usize, directory: &Path, free_port: impl Fn() -> u16) -> Vec<Self> {
+        let plan = |id: u64| {
+            let (port, peer_port, data) = (free_port(), free_port(), directory.join(id.to_string()));
+            Self { id, port, peer_port, peers: String::new(), data, flags: Vec::new() }
+        };
+        let plans: Vec<Self> = (1..).take(count).map(plan).collect();
+        let peers: Vec<String> =
+            plans.iter().map(|plan| format!("{}={}", plan.id, plan.peer_address())).collect();
+        plans.into_iter().map(|plan| Self { peers: peers.join(","), ..plan }).collect()
+    }
+
+    /// This plan with more flags.
+    pub fn with_flags(mut self, flags: &[&str]) -> Self {
+        self.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        self
     }
 
     /// The server's address for clients.
@@ -105,7 +124,7 @@ impl Plan {
 
     /// Starts the server with a modified [`Plan::command`], without waiting.
     pub fn spawn_as(&self, command: &mut Command) -> Server {
-        Server { process: Process::spawn_as(command), port: self.port }
+        Server { process: Process::spawn_as(command), port: self.port, _directory: None }
     }
 
     /// Expects that the server refuses to start. Returns its exit code and log.
@@ -122,6 +141,8 @@ pub struct Server {
     process: Process,
     /// The port for clients.
     pub port: u16,
+    /// The data directory, if only this value knows it.
+    _directory: Option<TempDir>,
 }
 
 impl Deref for Server {
@@ -133,10 +154,19 @@ impl Deref for Server {
 }
 
 impl Server {
+    /// Starts a cluster of one server with these flags, and waits until it serves.
+    #[track_caller]
+    pub fn alone(flags: &[&str]) -> Self {
+        let directory = TempDir::new().unwrap();
+        let server = Plan::alone(directory.path()).with_flags(flags).start();
+        server.serving();
+        Self { _directory: Some(directory), ..server }
+    }
+
     /// Starts a command that will accept clients on this port, without waiting.
     #[track_caller]
     pub fn spawn(command: &mut Command, port: u16) -> Self {
-        Self { process: Process::spawn(command), port }
+        Self { process: Process::spawn(command), port, _directory: None }
     }
 
     /// Starts a proxy of these servers on a free port, and waits until it listens.
@@ -190,8 +220,12 @@ impl Server {
     #[track_caller]
     pub fn serving_at_newest_level(&self) {
         self.serving();
-        let level = LEVEL_MAX.to_string();
-        wait_for("the newest level", || (self.info("quorate_level") == level).then_some(()));
+        wait_for("the newest level", || (self.number("quorate_level") == u64::from(LEVEL_MAX)).then_some(()));
+    }
+
+    /// The address for clients.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
     }
 
     /// Opens a connection.
@@ -204,6 +238,12 @@ impl Server {
     #[track_caller]
     pub fn info(&self, field: &str) -> String {
         self.client().info(field)
+    }
+
+    /// The value of a field of `INFO` that is a number.
+    #[track_caller]
+    pub fn number(&self, field: &str) -> u64 {
+        self.client().number(field)
     }
 
     /// Sends SIGKILL and waits for the end.

@@ -1,5 +1,6 @@
 //! Waiting for a condition.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The longest wait for a condition. The machine may be busy with other tests.
@@ -47,4 +48,19 @@ pub fn try_for<T, E>(limit: Duration, mut attempt: impl FnMut() -> Result<T, E>)
 /// Yields for a few milliseconds, such as between two writes of a steady load.
 pub fn pause() {
     std::thread::sleep(PAUSE_MIN);
+}
+
+/// Waits for a time, which is right only if the test is about a timer of the product or of a client.
+pub fn wait_until(time: Instant) {
+    std::thread::sleep(time.saturating_duration_since(Instant::now()));
+}
+
+/// Sets the flag that stops the threads of a test when it is dropped. Otherwise their scope would never end
+/// if the test fails.
+pub struct Over<'a>(pub &'a AtomicBool);
+
+impl Drop for Over<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
 }

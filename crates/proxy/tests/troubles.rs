@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_client::upstream::Upstream;
+use quorate_harness::free_port;
 use quorate_proxy::{Address, PlainClients, Settings, run};
 use quorate_resp::{
     CommandDecoder, CommandLimits, Frame, Incoming, ReplyDecoder, ReplyLimits, encode_command,
@@ -70,8 +71,7 @@ async fn serve(mut stream: TcpStream, received: Received) -> bool {
 
 /// Starts a proxy for these servers, and returns a client of the proxy.
 async fn proxy(servers: Vec<Arc<str>>) -> Client {
-    let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
-    let address = format!("127.0.0.1:{port}");
+    let address = format!("127.0.0.1:{}", free_port());
     let settings = Settings {
         groups: Vec::new(),
         cluster_listen: None,

@@ -15,140 +15,16 @@ mod relays;
 mod router;
 mod tools;
 
-use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_harness::{Client, Plan, Server, bulk, free_ports, ok, quorate, run, text, wait_for};
+use quorate_harness::{Client, Machines, Plan, Server, bulk, ok, run, text, wait_for, words};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 use rustix::process::Signal;
-use tempfile::TempDir;
-
-use crate::clients::proxy;
-
-/// Machines that each run one server of every group.
-struct Machines {
-    /// For each machine.
-    plans: Vec<Plan>,
-    /// For each group, its servers; none while it is down.
-    groups: Vec<Vec<Server>>,
-    folder: TempDir,
-}
-
-/// A port to which each group can add its step.
-fn port_for(groups: u8) -> u16 {
-    free_ports((0..=u16::from(groups)).map(|group| 10 * group))
-}
-
-impl Machines {
-    fn start(machines: usize, groups: u8, flags: &[&str]) -> Self {
-        let mut all = Self::plan(machines, groups, flags);
-        (1..=groups).for_each(|group| all.start_group(group));
-        all
-    }
-
-    /// `{port}` in a flag stands for another address on each machine.
-    fn plan(machines: usize, groups: u8, flags: &[&str]) -> Self {
-        let folder = TempDir::new().unwrap();
-        let ports: Vec<[u16; 2]> = (0..machines).map(|_| [(); 2].map(|()| port_for(groups))).collect();
-        let peers: Vec<String> =
-            (1..).zip(&ports).map(|(id, [_, peer]): (u64, _)| format!("{id}=127.0.0.1:{peer}")).collect();
-        let own = |flag: &&str| {
-            if *flag == "{port}" { format!("127.0.0.1:{}", port_for(groups)) } else { (*flag).to_owned() }
-        };
-        let plan = |(id, [port, peer_port]): (u64, [u16; 2])| Plan {
-            id,
-            port,
-            peer_port,
-            peers: peers.join(","),
-            data: folder.path().join(id.to_string()),
-            flags: ["--groups", &groups.to_string()].iter().chain(flags).map(own).collect(),
-        };
-        let plans = (1..).zip(ports).map(plan).collect();
-        Self { plans, groups: (0..groups).map(|_| Vec::new()).collect(), folder }
-    }
-
-    /// The proxy of a machine, on the port of its settings.
-    fn proxy_of(&self, machine: usize, flags: &[&str]) -> Server {
-        let (plan, groups) = (&self.plans[machine], self.groups.len().to_string());
-        let mut command = quorate();
-        command.args([
-            "proxy",
-            "--groups",
-            &groups,
-            "--servers",
-            &self.addresses(),
-            "--listen",
-            &format!("127.0.0.1:{}", plan.port),
-        ]);
-        let proxy = plan.spawn_as(command.args(flags).stdin(Stdio::null()).stderr(Stdio::piped()));
-        proxy.has_logged("serving on");
-        proxy
-    }
-
-    /// Runs a command for all groups. Returns its exit status, and all its output.
-    fn run(&self, words: &[&str]) -> (i32, String) {
-        let (groups, servers) = (self.groups.len().to_string(), self.addresses());
-        let (status, out, err) = run(&[words, &["--groups", &groups, "--servers", &servers]].concat(), b"");
-        (status, out + &err)
-    }
-
-    /// Runs a command for all groups, which must succeed. Returns its output.
-    #[track_caller]
-    fn succeeds(&self, words: &[&str]) -> String {
-        let (status, said) = self.run(words);
-        assert_eq!(status, 0, "{said}");
-        said
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
-    }
-
-    fn server(&self, machine: usize, group: u8) -> Server {
-        let plan = &self.plans[machine];
-        let mut server = plan.spawn_as(plan.command().args(["--group", &group.to_string()]));
-        server.port += 10 * u16::from(group);
-        server
-    }
-
-    fn start_group(&mut self, group: u8) {
-        let servers: Vec<Server> = (0..self.plans.len()).map(|machine| self.server(machine, group)).collect();
-        let level = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
-        for server in &servers {
-            wait_for("the server", || Client::try_connect(server.port));
-            server.serving();
-            wait_for("the newest level", || (server.info("quorate_level") == level).then_some(()));
-        }
-        self.groups[usize::from(group - 1)] = servers;
-    }
-
-    fn kill_group(&mut self, group: u8) {
-        self.groups[usize::from(group - 1)].drain(..).for_each(Server::kill);
-    }
-
-    /// Kills one server, and starts it again.
-    fn restart(&mut self, machine: usize, group: u8) {
-        let at = usize::from(group - 1);
-        self.groups[at].remove(machine).kill();
-        let server = self.server(machine, group);
-        wait_for("the server", || Client::try_connect(server.port));
-        server.serving();
-        self.groups[at].insert(machine, server);
-    }
-
-    fn addresses(&self) -> String {
-        self.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect::<Vec<_>>().join(",")
-    }
-
-    fn proxy(&self, flags: &[&str]) -> Server {
-        proxy::start(&self.addresses(), &[&["--groups", &self.groups.len().to_string()], flags].concat())
-    }
-}
 
 /// With two groups, `b` and database 2 are in the first one, and `a`, `d` and database 1 in the second.
 fn call(client: &mut Client, line: &str) -> Frame {
-    client.call(&line.split(' ').collect::<Vec<_>>())
+    client.call(&words(line))
 }
 
 /// Sends lines at once, and compares the beginning of each answer as it is sent.
@@ -433,6 +309,6 @@ fn a_proxy_keeps_to_the_cluster_that_it_knows() {
 
     let other = Machines::start(1, 2, &[]);
     let both = format!("{},{}", machines.addresses(), other.addresses());
-    let proxy = proxy::start(&both, &["--groups", "2", "--wait", "1s"]);
+    let proxy = Server::proxy(&both, &["--groups", "2", "--wait", "1s"]);
     assert!(text(&call(&mut proxy.client(), "set b 1")).contains("both claim to be group 1"));
 }

@@ -1,13 +1,13 @@
 //! `quorate backup --continuous`, and point-in-time recovery.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Server, bulk, ok, quorate, run, wait_for};
+use quorate_harness::{Client, Cluster, Process, bulk, ok, quorate, run, wait_for, words};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -15,7 +15,9 @@ use tempfile::TempDir;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A `quorate backup --continuous` that runs until it is killed.
-pub(crate) struct Keeper(Child);
+pub(crate) struct Keeper {
+    _process: Process,
+}
 
 impl Keeper {
     pub(crate) fn start(folder: &Path, servers: &str) -> Self {
@@ -35,15 +37,7 @@ impl Keeper {
     }
 
     pub(crate) fn spawn(command: &mut Command) -> Self {
-        Self(command.stdout(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Keeper {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.0.kill();
-        self.0.wait().unwrap();
+        Self { _process: Process::spawn_as(command.stdout(Stdio::null())) }
     }
 }
 
@@ -82,7 +76,7 @@ fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
         assert_eq!(status, 0, "{err}");
         cluster.restart(at);
     }
-    cluster.servers.iter().flatten().for_each(Server::serving);
+    cluster.serving();
     cluster
 }
 
@@ -154,7 +148,7 @@ fn history_names_what_has_really_changed() {
     let cluster = Cluster::start(1);
     let _keeper = Keeper::start(folder.path(), &cluster.addresses());
     let mut client = cluster.server(0).client();
-    let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
+    let mut call = |line: &str| client.call(&words(line));
     call("SET user:1 secret");
     // These commands change nothing.
     call("SETNX user:1 other");
@@ -256,7 +250,7 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     let _keeper = Keeper::start_with(folder.path(), &servers, &["--encrypt", "base64"]);
     let decrypts = ["--decrypt", "base64 --decode"];
     let mut client = cluster.server(0).client();
-    let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
+    let mut call = |line: &str| client.call(&words(line));
     for line in ["SET user:1 one", "RPUSH user:2 a b", "SET user:3 three", "SET order:1 x"] {
         call(line);
     }

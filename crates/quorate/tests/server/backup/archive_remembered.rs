@@ -3,22 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_harness::{Cluster, Plan, Preload, Server, free_port, ok, run, run_suggested, wait_for};
+use quorate_harness::{
+    Cluster, Plan, Preload, Server, ask, free_port, ok, run, run_suggested, succeeds, wait_for, words,
+};
 use quorate_resp::Frame;
 
 use crate::backup::archive::{Keeper, folder, history};
-use crate::operation::http::ask;
-
-fn address(plan: &Plan) -> String {
-    format!("127.0.0.1:{}", plan.port)
-}
-
-#[track_caller]
-fn succeeds(arguments: &[&str]) -> String {
-    let (status, out, err) = run(arguments, b"");
-    assert_eq!(status, 0, "{out}{err}");
-    out
-}
 
 /// Starts a server, and makes it a member of the cluster of `member`.
 fn add(member: &Plan, id: u64, folder: &Path) -> (Plan, Server) {
@@ -28,13 +18,13 @@ fn add(member: &Plan, id: u64, folder: &Path) -> (Plan, Server) {
     let plan = Plan { id, port, peer_port, peers: String::new(), data: folder.join(id.to_string()), flags };
     let mut server = plan.spawn();
     server.ready_line();
-    succeeds(&["members", "add", &id.to_string(), &own, "--servers", &address(member), "--timeout", "30s"]);
+    succeeds(&["members", "add", &id.to_string(), &own, "--servers", &member.address(), "--timeout", "30s"]);
     (plan, server)
 }
 
 /// Removes a member of a cluster of two, and stops that server.
 fn remove(id: &str, server: Server, other: &Plan) {
-    succeeds(&["members", "remove", id, "--force", "--servers", &address(other), "--timeout", "30s"]);
+    succeeds(&["members", "remove", id, "--force", "--servers", &other.address(), "--timeout", "30s"]);
     server.kill();
 }
 
@@ -48,7 +38,7 @@ fn has_snapshot(archive: &str) {
 #[track_caller]
 fn status_becomes(plan: &Plan, word: &str) -> String {
     wait_for(word, || {
-        Some(run(&["status", "--servers", &address(plan)], b"").1).filter(|said| said.starts_with(word))
+        Some(run(&["status", "--servers", &plan.address()], b"").1).filter(|said| said.starts_with(word))
     })
 }
 
@@ -64,7 +54,7 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
     let one = first.start();
     one.serving();
     let (second, two) = add(&first, 2, folder.path());
-    let keeper = Keeper::start(folder.path(), &address(&first));
+    let keeper = Keeper::start(folder.path(), &first.address());
     has_snapshot(&archive);
 
     // The archiver was given only the first server.
@@ -73,14 +63,14 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
     assert_eq!(two.client().call(&["SET", "later", "1"]), ok());
     history(&archive, &["--key", "later"]);
     let said = fs::read_to_string(folder.path().join("said")).unwrap();
-    assert!(said.contains(&format!("the log is read from {}", address(&second))), "{said}");
+    assert!(said.contains(&format!("the log is read from {}", second.address())), "{said}");
 
     // The third server never sees the archiver. It starts from its snapshot, an hour later.
     let (mut third, three) = add(&second, 3, folder.path());
     wait_for("the archive in the state", || (three.info("quorate_archive_expected") == "1").then_some(()));
     drop(keeper);
     remove("2", two, &third);
-    succeeds(&["snapshot", "--servers", &address(&third)]);
+    succeeds(&["snapshot", "--servers", &third.address()]);
     three.kill();
     let (clock, http) = (folder.path().join("ahead"), free_port());
     fs::write(&clock, "3600").unwrap();
@@ -96,7 +86,7 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
     // The archive cannot follow a restored cluster, which must not forget that it needs one.
     let (backup, copy) = (folder.path().join("backup"), Plan::alone(&folder.path().join("copy")));
     let backup = backup.to_str().unwrap();
-    succeeds(&["backup", "--out", backup, "--servers", &address(&third)]);
+    succeeds(&["backup", "--out", backup, "--servers", &third.address()]);
     succeeds(&["restore", "--from", backup, "--data", copy.data.to_str().unwrap(), "--id", "1"]);
     let _restored = copy.start();
     let inherited = status_becomes(&copy, "Degraded");
@@ -118,7 +108,7 @@ fn a_restore_of_missing_keys_names_the_collections_that_were_larger() {
     let (folder, archive) = folder();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
-    let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
+    let mut call = |line: &str| client.call(&words(line));
     for line in ["ZADD board 1 a 2 b 3 c 4 d", "RPUSH all a b", "SADD grown a", "SET text long", "SET gone 1"]
     {
         call(line);

@@ -37,7 +37,7 @@ fn names(folder: &Path) -> Vec<String> {
 #[test]
 fn the_newest_backups_in_a_folder_stay() {
     let (folder, plan, server) = server_with(1);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let to = folder.path().join("backups");
     let place = to.to_str().unwrap();
     let arguments = ["backup", "--servers", &address, "--to", place, "--keep", "2", "--timeout", "1s"];
@@ -75,7 +75,7 @@ fn the_newest_backups_in_a_folder_stay() {
 fn backups_at_the_same_time_do_not_disturb_each_other() {
     const COUNT: usize = 4;
     let (folder, plan, _server) = server_with(5);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let begin = || {
         let mut command = quorate();
         command.args(["backup", "--servers", &address, "--keep", "4", "--to"]).arg(folder.path());
@@ -159,7 +159,7 @@ impl Drop for Store {
 fn a_backup_survives_a_store_in_trouble() {
     let mut store = Store::start();
     let (_folder, plan, _server) = server_with(20);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     store.order("troubles");
     let (status, out, err) = store.run(&["backup", "--servers", &address, "--to", "s3://backups"]);
     assert_eq!(status, 0, "{err}");
@@ -173,7 +173,7 @@ fn a_backup_survives_a_store_in_trouble() {
 fn google_cloud_storage_keeps_the_newest_backups() {
     let mut store = Store::start();
     let (_folder, plan, _server) = server_with(1);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     store.order("google");
     for expected in [1, 2, 2] {
         let arguments = ["backup", "--servers", &address, "--keep", "2", "--to", "s3://backups/orders"];
@@ -189,7 +189,7 @@ fn the_newest_backups_in_a_bucket_stay_and_can_be_restored() {
     let mut store = Store::start();
     // More than two parts of 8 MiB.
     let (folder, plan, server) = server_with(20);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let arguments = |place| ["backup", "--servers", &address, "--keep", "2", "--to", place];
     let mut written = Vec::new();
     for _ in 0..3 {

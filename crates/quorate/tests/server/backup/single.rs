@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -30,7 +30,7 @@ fn backup_of(keys: usize) -> (TempDir, PathBuf) {
     server.serving();
     fill(&mut server.client(), 0..keys);
     let out = folder.path().join("backup");
-    back_up(&format!("127.0.0.1:{}", plan.port), &out);
+    back_up(&plan.address(), &out);
     (folder, out)
 }
 
@@ -58,10 +58,8 @@ fn restore(from: &Path, plan: &Plan) -> String {
 
 /// Starts all servers of a cluster whose directories were restored.
 fn start(cluster: &mut Cluster) {
-    for at in 0..cluster.plans.len() {
-        cluster.restart(at);
-    }
-    cluster.servers.iter().flatten().for_each(|server| server.serving());
+    cluster.start_all();
+    cluster.serving();
 }
 
 /// A number in a line that ends with it: `… alone 0123456789abcdef`.
@@ -179,7 +177,7 @@ fn a_restored_cluster_has_the_data_and_no_old_sessions() {
     assert_eq!(client.call(&once), Frame::Integer(5));
     let shelf = TempDir::new().unwrap();
     let snapshot = shelf.path().join("backup");
-    back_up(&format!("127.0.0.1:{}", plan.port), &snapshot);
+    back_up(&plan.address(), &snapshot);
     let old_cluster = client.info("quorate_cluster");
 
     let mut cluster = Cluster::plan(3, &[]);
@@ -221,15 +219,6 @@ fn a_restored_cluster_has_the_data_and_no_old_sessions() {
     for at in 0..3 {
         assert_eq!(cluster.take(at).stop().code(), Some(0));
         assert_eq!(run(&["verify", "--data", path(&cluster.plans[at].data)], b"").0, 0);
-    }
-}
-
-/// Stops the threads when it is dropped. Otherwise, a failed test would never end.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 
@@ -403,7 +392,7 @@ fn a_backup_outlives_newer_snapshots_and_lost_connections() {
         // Each time another connection, and a newer snapshot.
         client = server.client();
         assert_eq!(client.call(&["SET", "k", &whole.len().to_string()]), ok());
-        assert_eq!(run(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port)], b"").0, 0);
+        assert_eq!(run(&["snapshot", "--servers", &plan.address()], b"").0, 0);
     }
     assert!(!snapshots().contains(&first), "it is not one of the newest two any more");
     assert_eq!(client.call(&["BACKUP", "READ", &id, &bytes.to_string(), "10"]), bulk(""));
@@ -438,7 +427,7 @@ fn the_number_of_backups_is_limited_and_errors_say_why() {
     assert_eq!(client.call(&["BACKUP", "END", &ids[2]]), ok());
     assert_eq!(client.call(&["BACKUP", "END", &ids[2]]), ok());
     let out = folder.path().join("backup");
-    back_up(&format!("127.0.0.1:{}", plan.port), &out);
+    back_up(&plan.address(), &out);
     assert_eq!(client.info("quorate_backups"), "3", "the tool has ended its own");
     for wrong in [&["BACKUP", "STATE", "x"][..], &["BACKUP", "READ", "0000000000000000-1", "0", "10"]] {
         assert!(text(&client.call(wrong)).starts_with("ERR no such backup"));
@@ -457,7 +446,7 @@ fn the_number_of_backups_is_limited_and_errors_say_why() {
     assert_eq!((client.receive(), client.receive()), (Some(ok()), Some(ok())));
     let Some(Frame::Array(begun)) = client.receive() else { panic!("no array") };
     let floor: u64 = text(&begun[1]).parse().unwrap();
-    assert_eq!(floor, client.info("raft_applied").parse::<u64>().unwrap());
+    assert_eq!(floor, client.number("raft_applied"));
 }
 
 /// A wrong length near the end: the damage shows only when everything has arrived.
@@ -482,8 +471,7 @@ fn the_tool_discards_damaged_data_and_asks_another_server() {
         snapshots.sort_unstable();
         snapshots.pop()
     };
-    let mut others: Vec<String> =
-        cluster.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
+    let mut others: Vec<String> = cluster.plans.iter().map(Plan::address).collect();
     others.swap(0, at);
     let servers = others.join(",");
     // If the log has grown meanwhile, the server writes a new snapshot, which is intact.

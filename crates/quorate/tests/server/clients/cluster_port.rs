@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, bulk, free_port, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for, words};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -13,11 +13,8 @@ use crate::clients::redis_clients::{
 /// A cluster whose servers have such a port, and these ports.
 fn cluster_with_ports() -> (Cluster, Vec<u16>) {
     let mut cluster = Cluster::plan(3, &[]);
-    let ports: Vec<u16> = cluster.plans.iter().map(|_| free_port()).collect();
-    for (plan, port) in cluster.plans.iter_mut().zip(&ports) {
-        plan.flags.push(format!("--cluster-listen=127.0.0.1:{port}"));
-    }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+    let ports = cluster.add_ports("--cluster-listen");
+    cluster.start_all();
     let leader = cluster.leader();
     for port in &ports {
         wait_for("all servers everywhere", || {
@@ -98,7 +95,7 @@ fn every_server_accepts_every_command() {
         for command in
             ["READONLY", "READWRITE", "ASKING", "MSET a 1 b 2", "RENAME a c", "SELECT 1", "SELECT 0"]
         {
-            assert_eq!(client.call(&command.split(' ').collect::<Vec<_>>()), ok(), "{command}");
+            assert_eq!(client.call(&words(command)), ok(), "{command}");
         }
         assert_eq!(client.call(&["MGET", "c", "b"]), Frame::Array(vec![bulk("1"), bulk("2")]));
         for (command, error) in [
@@ -106,7 +103,7 @@ fn every_server_accepts_every_command() {
             ("CLUSTER ADDSLOTS 1", "ERR CLUSTER does not exist in Quorate: "),
             ("CLUSTER REPLICAS x", "ERR Unknown node x"),
         ] {
-            let answer = text(&client.call(&command.split(' ').collect::<Vec<_>>()));
+            let answer = text(&client.call(&words(command)));
             assert!(answer.starts_with(error), "{command}: {answer}");
         }
     }

@@ -1,13 +1,12 @@
 //! `CLIENT MAINT_NOTIFICATIONS`: clients hear that their server is about to stop, and leave in time.
 
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use quorate_harness::{Client, Cluster, Plan, Server, free_port, ok, quorate, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
-use crate::clients::proxy;
 use crate::clients::redis_clients::{
     NODE_REDIS, REDIS_PY, node_packages, python_packages, run_application, script,
 };
@@ -38,7 +37,7 @@ fn cluster_at(addresses: [&str; 3]) -> Cluster {
     for (plan, address) in cluster.plans.iter_mut().zip(addresses) {
         plan.flags.push(format!("--advertise={address}"));
     }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+    cluster.start_all();
     for plan in &cluster.plans {
         knows_the_others(|| Client::connect(plan.port));
     }
@@ -121,7 +120,7 @@ fn a_server_makes_no_promise_that_it_does_not_keep() {
         let command: Vec<&str> = ASK[..2].iter().copied().chain(rest.split(' ')).collect();
         assert_eq!(text(&client.call(&command)), "ERR syntax error", "{rest}");
     }
-    let proxy = proxy::start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     assert!(ask(proxy.port, "internal-ip").contains("goes to another server by itself"));
 }
 
@@ -131,11 +130,8 @@ fn start(plan: &Plan, port: u16) -> Server {
     command
         .args(["serve", "--id", &plan.id.to_string(), "--peers", &plan.peers, "--data"])
         .arg(&plan.data)
-        .args(["--listen", &format!("127.0.0.{}:{port}", plan.id), "--stop-delay=1s", "--announce-stops"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let mut server = plan.spawn_as(&mut command);
+        .args(["--listen", &format!("127.0.0.{}:{port}", plan.id), "--stop-delay=1s", "--announce-stops"]);
+    let mut server = Server::spawn(&mut command, plan.port);
     assert!(server.ready_line().starts_with("ready"), "{}", server.log());
     server
 }

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use quorate_client::upstream::IDLE_AFTER;
 use quorate_client::{Config, Login, blocking};
-use quorate_harness::{Client, Cluster, SOON, Server, bulk, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, SOON, Server, bulk, ok, text, wait_for, wait_until};
 use quorate_resp::Frame;
 use redis::Commands as _;
 use rustix::process::Signal;
 
-use crate::clients::proxy::{self, node, wait_until};
+use crate::clients::proxy::node;
 use crate::clients::redis_clients::{IOREDIS, REDIS_PY, package, python_packages, python_with, run, script};
 
 const HIREDIS: &str = "hiredis==3.5.0";
@@ -157,7 +157,7 @@ pub(crate) fn is_given_up(client: &mut Client) {
 #[test]
 fn the_proxy_gives_up_when_the_majority_is_frozen() {
     let cluster = Cluster::start(3);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "2s"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "2s"]);
     let [mut writer, mut worker, mut subscriber] = [(); 3].map(|()| proxy.client());
     assert_eq!(writer.call(&["INCR", "n"]), Frame::Integer(1));
     let mut caching = caching_client(&proxy, "n");
@@ -186,7 +186,7 @@ fn the_proxy_gives_up_when_the_majority_is_frozen() {
 #[test]
 fn a_client_that_caches_gets_its_errors_while_all_servers_are_gone() {
     let mut cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "500ms"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "500ms"]);
     let [mut caching, mut leaving] = [(); 2].map(|()| caching_client(&proxy, "n"));
     cluster.take(0).kill();
     assert_eq!(caching.receive(), Some(forget_all_keys()));
@@ -214,8 +214,8 @@ fn the_libraries_give_up_when_the_majority_is_frozen() {
     let user =
         ["ACL", "SETUSER", "narrow", "on", ">secret", "~n", "+incr", "+incrby", "+@connection", "+session"];
     assert_eq!(cluster.server(0).client().call(&user), ok());
-    let patient = proxy::start(&cluster.addresses(), &["--wait", "1h"]);
-    let address = |server: &Server| format!("127.0.0.1:{}", server.port);
+    let patient = Server::proxy(&cluster.addresses(), &["--wait", "1h"]);
+    let address = |server: &Server| server.address();
     let case = |servers, user| Case { is_served: false, key: "n", servers, user };
     let cases = [
         case(cluster.addresses(), None),
@@ -259,7 +259,7 @@ fn the_first_write_after_a_pause_survives_a_lost_connection_and_an_expired_sessi
             std::thread::spawn(move || serve_forgetfully(stream, &seen));
         }
     });
-    let proxy = proxy::start(&address, &[]);
+    let proxy = Server::proxy(&address, &[]);
     let (mut client, mut db) = (proxy.client(), blocking::Redis::connect([address]).unwrap());
     let mut write =
         || (client.call(&["INCR", "n"]), db.incr::<_, _, u64>("n", 1).map_err(|error| error.to_string()));
@@ -297,7 +297,7 @@ fn the_proxy_probes_idle_clients_as_soon_as_a_server_does() {
     const KEEPALIVE_TIMER: &str = "02";
     const TICKS_PER_SECOND: u64 = 100;
     let cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut client = proxy.client();
     assert_eq!(client.call(&["EXISTS", "n"]), Frame::Integer(0));
     let ends = [proxy.port, client.sender().local_addr().unwrap().port()].map(|port| format!(":{port:04X}"));

@@ -1,14 +1,14 @@
 //! `quorate proxy`: ordinary clients see one server that is always there, while the servers behind it are
 //! killed, hang, and lose their connections.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::{Pipeline, Unanswered};
 use quorate_harness::{
-    Client, Cluster, Plan, SOON, Server, bulk, free_port, ok, pause, quorate, run, text, wait_for,
+    Client, Cluster, Plan, SOON, Server, ask, bulk, free_port, ok, run, text, wait_for, wait_until,
 };
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
@@ -18,21 +18,6 @@ use crate::clients::redis_clients::{
     cluster_for_applications, node_packages, python_packages, run_application, script,
 };
 use crate::cluster::members::cases::done;
-
-/// A proxy of a cluster.
-pub(crate) fn start(servers: &str, flags: &[&str]) -> Server {
-    let port = free_port();
-    let mut command = quorate();
-    command
-        .args(["proxy", "--servers", servers, "--listen", &format!("127.0.0.1:{port}")])
-        .args(flags)
-        .stdin(Stdio::null())
-        .stderr(Stdio::piped());
-    let plan = Plan { port, ..Plan::alone(std::path::Path::new("")) };
-    let proxy = plan.spawn_as(&mut command);
-    wait_for("the proxy", || Client::try_connect(port));
-    proxy
-}
 
 /// Kills each server once, stops it for a while once, and cuts all connections, until the condition holds.
 fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
@@ -55,12 +40,6 @@ fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
         if is_over() && round >= 2 * cluster.plans.len() {
             return;
         }
-    }
-}
-
-pub(crate) fn wait_until(time: Instant) {
-    while Instant::now() < time {
-        pause();
     }
 }
 
@@ -92,7 +71,7 @@ fn shops(port: u16, payments: &str) -> Vec<(&'static str, Child)> {
 fn each_payment_counts_once_in_every_language() {
     let payments = std::env::var("QUORATE_PAYMENTS").unwrap_or_else(|_| "1000".to_owned());
     let mut cluster = Cluster::start(3);
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut shops = shops(proxy.port, &payments);
     trouble(&mut cluster, || shops.iter_mut().all(|(_, shop)| shop.try_wait().unwrap().is_some()));
     let mut db = proxy.client();
@@ -112,7 +91,7 @@ fn each_payment_counts_once_in_every_language() {
 #[track_caller]
 fn run_unchanged(mut program: Command) {
     let mut cluster = cluster_for_applications();
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     run_application(program.arg(proxy.port.to_string()), || {
         // The proxy refuses a command if two of its servers crash within a second. The proxy begins with the
         // first server, but can change to any other server during an election. So only one server dies before
@@ -140,7 +119,7 @@ pub(crate) fn node(name: &str, packages: &[&str], file: &str) -> Command {
 #[test]
 fn a_proxy_survives_the_signal_to_open_its_log_again() {
     let cluster = Cluster::start(1);
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut client = proxy.client();
     assert_eq!(client.call(&["SET", "k", "v"]), ok());
     proxy.signal(Signal::HUP);
@@ -191,7 +170,7 @@ fn first_server_of(proxy: &Server, cluster: &Cluster) -> usize {
 #[test]
 fn a_waiting_command_finds_the_only_member_among_removed_servers() {
     let cluster = Cluster::start(3);
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut worker = proxy.client();
     assert_eq!(worker.call(&["SET", "a", "1"]), ok());
     worker.send(&["BLPOP", "jobs", "0"]);
@@ -206,14 +185,14 @@ fn a_waiting_command_finds_the_only_member_among_removed_servers() {
 #[test]
 fn a_waiting_command_leaves_a_server_that_hangs() {
     let cluster = Cluster::start(3);
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut worker = proxy.client();
     assert_eq!(worker.call(&["SET", "a", "1"]), ok());
     worker.send(&["BLPOP", "jobs", "0"]);
     let address = first_server_of(&proxy, &cluster);
     wait_for("the worker", || (cluster.server(address).info("blocked_clients") == "1").then_some(()));
     cluster.server(address).signal(Signal::STOP);
-    wait_for("another server", || proxy.log().contains("continuing on").then_some(()));
+    proxy.has_logged("continuing on");
     let other = cluster.server(cluster.other(address));
     assert_eq!(other.client().call(&["RPUSH", "jobs", "first"]), Frame::Integer(1));
     assert_eq!(worker.receive(), Some(Frame::Array(vec![bulk("jobs"), bulk("first")])));
@@ -225,10 +204,10 @@ fn a_waiting_command_leaves_a_server_that_hangs() {
 #[test]
 fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
     let mut cluster = Cluster::start(1);
-    let proxy = start(&cluster.addresses(), &["--wait", "200ms"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "200ms"]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let _inside = runtime.enter();
-    let db = Pipeline::new(Config::new([format!("127.0.0.1:{}", proxy.port)])).unwrap();
+    let db = Pipeline::new(Config::new([proxy.address()])).unwrap();
     let call = |words: &[&str], patience: Duration| {
         let mut bytes = BytesMut::new();
         encode_command(&mut bytes, words);
@@ -249,7 +228,7 @@ fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
 #[test]
 fn a_client_hears_that_the_session_of_its_command_has_ended() {
     let cluster = Cluster::start(1);
-    let proxy = start(&cluster.addresses(), &["--wait", "1s"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "1s"]);
     let mut client = proxy.client();
     let session = text(&client.call(&["SESSION", "OPEN"]));
     assert_eq!(client.call(&["SESSION", "CLOSE", &session]), ok());
@@ -261,7 +240,7 @@ fn a_client_hears_that_the_session_of_its_command_has_ended() {
 #[test]
 fn without_a_majority_a_write_is_in_doubt_and_the_connection_stays() {
     let mut cluster = Cluster::start(3);
-    let proxy = start(&cluster.addresses(), &["--wait", "1s"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "1s"]);
     let mut client = proxy.client();
     assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
     (0..3).for_each(|server| cluster.take(server).kill());
@@ -281,7 +260,7 @@ fn without_a_majority_a_write_is_in_doubt_and_the_connection_stays() {
 #[test]
 fn a_long_pipeline_and_transactions_pass() {
     let cluster = Cluster::start(3);
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut client = proxy.client();
     let mut sender = client.sender();
     let count = 50_000;
@@ -305,24 +284,14 @@ fn a_long_pipeline_and_transactions_pass() {
     });
 }
 
-/// What this port of the proxy answers.
-fn get(http: &str, path: &str) -> String {
-    let mut answer = String::new();
-    let mut stream = std::net::TcpStream::connect(http).unwrap();
-    std::io::Write::write_all(&mut stream, format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes())
-        .unwrap();
-    std::io::Read::read_to_string(&mut stream, &mut answer).unwrap();
-    answer
-}
-
 /// The proxy is ready, or says why not with this text.
 #[track_caller]
-fn wait_for_health(http: &str, trouble: Option<&str>) {
+fn wait_for_health(http: u16, trouble: Option<&str>) {
     wait_for("the page about the health of the proxy", || {
-        let answer = get(http, "/readyz");
-        trouble.map_or(answer.starts_with("HTTP/1.1 200"), |text| answer.contains(text)).then_some(())
+        let (status, answer) = ask(http, "/readyz");
+        trouble.map_or(status == 200, |text| answer.contains(text)).then_some(())
     });
-    assert!(get(http, "/livez").starts_with("HTTP/1.1 200"));
+    assert_eq!(ask(http, "/livez").0, 200);
 }
 
 #[test]
@@ -337,9 +306,10 @@ fn a_new_password_needs_no_restart_of_the_proxy() {
     let folder = tempfile::tempdir().unwrap();
     let password = folder.path().join("password");
     std::fs::write(&password, "old\n").unwrap();
-    let http = format!("127.0.0.1:{}", free_port());
+    let http_port = free_port();
+    let http = format!("127.0.0.1:{http_port}");
     let flags = ["--user", "app", "--password-file", password.to_str().unwrap(), "--http-listen", &http];
-    let proxy = start(&cluster.addresses(), &flags);
+    let proxy = Server::proxy(&cluster.addresses(), &flags);
     let mut client = proxy.client();
     assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
     set_user(">new <old");
@@ -347,11 +317,11 @@ fn a_new_password_needs_no_restart_of_the_proxy() {
     std::fs::write(&password, "new\n").unwrap();
     assert_eq!(client.receive(), Some(Frame::Integer(2)));
     set_user(">newest <new");
-    wait_for_health(&http, Some("refuses the login of the proxy"));
+    wait_for_health(http_port, Some("refuses the login of the proxy"));
     client.send(&["INCR", "n"]);
     std::fs::write(&password, "newest\n").unwrap();
     assert_eq!(client.receive(), Some(Frame::Integer(3)));
-    wait_for_health(&http, None);
+    wait_for_health(http_port, None);
     assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(4));
 }
 
@@ -370,13 +340,14 @@ fn a_new_key_of_the_cluster_needs_no_restart_of_the_proxy() {
     let mut plan = Plan::alone(&folder.path().join("data"));
     plan.flags = vec!["--cluster-key".to_owned(), key.clone()];
     let server = plan.start();
-    let http = format!("127.0.0.1:{}", free_port());
-    let proxy = start(&format!("localhost:{}", server.port), &["--ca", &ca, "--http-listen", &http]);
+    let http_port = free_port();
+    let http = format!("127.0.0.1:{http_port}");
+    let proxy = Server::proxy(&format!("localhost:{}", server.port), &["--ca", &ca, "--http-listen", &http]);
     assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(1));
     std::fs::write(&key, std::fs::read(&new).unwrap()).unwrap();
-    wait_for_health(&http, Some("no server of the cluster answers"));
+    wait_for_health(http_port, Some("no server of the cluster answers"));
     std::fs::write(&ca, new_ca).unwrap();
-    wait_for_health(&http, None);
+    wait_for_health(http_port, None);
     assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(2));
 }
 
@@ -412,27 +383,28 @@ fn the_proxy_checks_its_settings() {
     assert!(refused(&servers, &right).contains(&format!("--listen {servers}")));
     assert!(refused("0.0.0.0:6379", &right).contains("rights of user admin"));
     assert!(refused(&socket, &wrong).contains("Check --user and --password-file"));
-    let http = format!("127.0.0.1:{}", free_port());
-    let proxy = start(
+    let http_port = free_port();
+    let http = format!("127.0.0.1:{http_port}");
+    let proxy = Server::proxy(
         &servers,
         &["--user", "admin", "--password-file", &right, "--http-listen", &http, "--listen", &socket],
     );
     let out =
         crate::clients::redis_clients::run(Command::new("redis-cli").args(["-s", &socket, "SET", "a", "1"]));
     assert_eq!(out, "OK\n");
-    wait_for("the log", || proxy.log().contains("serving on").then_some(()));
+    proxy.has_logged("serving on");
     for (path, expected) in
         [("/livez", "alive"), ("/readyz", "answers"), ("/metrics", "quorate_proxy_commands_total")]
     {
-        let answer = get(&http, path);
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(expected), "{path}: {answer}");
+        let (status, answer) = ask(http_port, path);
+        assert!(status == 200 && answer.contains(expected), "{path}: {answer}");
     }
 }
 
 #[test]
 fn clients_get_their_last_answers_and_learn_what_they_have_missed() {
     let cluster = Cluster::start(3);
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     // A client that closes its side of the connection, as a shell script does.
     let mut script = proxy.client();
     script.send(&["INCR", "n"]);
@@ -461,7 +433,7 @@ fn the_next_client_can_be_another_user() {
     let cluster = Cluster::start(3);
     let user = ["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all"];
     assert_eq!(cluster.server(0).client().call(&user), ok());
-    let proxy = start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     for _ in 0..3 {
         assert_eq!(proxy.client().call(&["SET", "a", "1"]), ok());
         // The next client gets the connection of the client that has left, but not its session.

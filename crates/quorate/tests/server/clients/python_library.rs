@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_harness::Cluster;
+use quorate_harness::{Cluster, wait_until};
 use rustix::process::Signal;
 
-use crate::clients::proxy::wait_until;
 use crate::clients::redis_clients::{
     PYTHON_SCRIPTS, PYTHON_STREAMS, cluster_for_applications, package, python_packages, python_with, run,
     run_while_all_servers_die, script,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use fred::interfaces::{ClientLike as _, KeysInterface as _, TransactionInterface as _};
-use quorate_harness::{Client, Cluster, ok, wait_for};
+use quorate_harness::{Client, Cluster, ok, words};
 use redis::Commands;
 
 use crate::security::client_tls::Certificates;
@@ -125,7 +125,7 @@ pub(crate) fn cluster_for_applications() -> Cluster {
         "ACL SETUSER admin on >secret ~* &* +@all",
         &application_user("default", "-@all resetkeys resetchannels"),
     ] {
-        assert_eq!(client.call(&command.split(' ').collect::<Vec<_>>()), ok());
+        assert_eq!(client.call(&words(command)), ok());
     }
     cluster
 }
@@ -179,16 +179,14 @@ fn applications_with_tls_and_a_password_keep_working() {
     let other = cluster.other(leader);
     let mut admin = cluster.server(other).client();
     for command in [&application_user("shop", ">secret"), "ACL SETUSER default off"] {
-        assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
+        assert_eq!(admin.call(&words(command)), ok());
     }
     let arguments = [cluster.plans[other].port.to_string(), certificates.path("both.crt")];
     let mut python = Command::new("python3");
     python.env("PYTHONPATH", python_packages("python-applications", &PYTHON_APPLICATIONS));
     run_application(python.arg(script("applications.py")).args(&arguments), || cluster.take(leader).kill());
     trust(&new, &old);
-    wait_for("the new certificate", || {
-        cluster.server(other).log().contains("read the certificates again").then_some(())
-    });
+    cluster.server(other).has_logged("read the certificates again");
     let mut node = Command::new("node");
     node.env("NODE_PATH", node_packages("node-applications", &NODE_APPLICATIONS));
     run_application(node.arg(script("applications.cjs")).args(&arguments), || {});

@@ -6,14 +6,13 @@ use std::process::Stdio;
 
 use bytes::BytesMut;
 use quorate_client::relay::{Answer, Output, Relay};
-use quorate_harness::{Client, Cluster, Plan, bulk, ok, text};
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, text, words};
 use quorate_resp::{Frame, encode_command};
 
-use crate::clients::proxy;
 use crate::clients::redis_clients::{IOREDIS, package};
 
 fn call(client: &mut Client, line: &str) -> Frame {
-    client.call(&line.split(' ').collect::<Vec<_>>())
+    client.call(&words(line))
 }
 
 /// With these options, ioredis sends `SELECT` and the first commands together, and ignores an error for
@@ -21,7 +20,7 @@ fn call(client: &mut Client, line: &str) -> Frame {
 #[test]
 fn ioredis_keeps_its_database_if_it_starts_during_a_long_outage() {
     let mut cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "200ms"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "200ms"]);
     cluster.take(0).kill();
     let mut node = proxy::node(IOREDIS, &[IOREDIS], "late_select.cjs");
     node.arg(package("javascript")).args([proxy.port, cluster.plans[0].port].map(|port| port.to_string()));
@@ -40,7 +39,7 @@ fn ioredis_keeps_its_database_if_it_starts_during_a_long_outage() {
 #[test]
 fn a_proxy_counts_sharded_channels_separately() {
     let cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     for lines in [&["SUBSCRIBE a", "SUNSUBSCRIBE"][..], &["SUBSCRIBE a", "SSUBSCRIBE b", "UNSUBSCRIBE a"]] {
         let mut client = proxy.client();
         for line in lines {
@@ -56,7 +55,7 @@ fn a_proxy_counts_sharded_channels_separately() {
 #[test]
 fn once_with_exec_ends_a_transaction_in_the_proxy() {
     let mut cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "1s"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "1s"]);
     let mut client = proxy.client();
     let session = text(&call(&mut client, "SESSION OPEN"));
     assert_eq!(call(&mut client, "MULTI"), ok());

@@ -30,7 +30,7 @@ fn order(db: &mut blocking::Redis, name: u64) -> RedisResult<()> {
 #[test]
 fn every_order_counts_once_while_all_servers_die() {
     let mut cluster = Cluster::start(3);
-    let servers: Vec<String> = cluster.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
+    let servers: Vec<String> = cluster.plans.iter().map(Plan::address).collect();
     let mut db = blocking::Redis::connect(servers.clone()).unwrap();
     let _: () = db.set("stock", ORDERS).unwrap();
     let done = AtomicU64::new(0);
@@ -67,7 +67,7 @@ fn every_order_counts_once_while_all_servers_die() {
 #[tokio::test]
 async fn clones_share_a_connection_that_survives_its_server() {
     let mut cluster = Cluster::start(3);
-    let servers: Vec<String> = cluster.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
+    let servers: Vec<String> = cluster.plans.iter().map(Plan::address).collect();
     let mut db = tcp::Redis::connect(servers.clone()).unwrap();
     let mut news = tcp::Subscription::new(Config::new(servers)).unwrap().channel("news").pattern("n*s");
     let _: () = redis::cmd("SELECT").arg(3).exec_async(&mut db).await.unwrap();
@@ -118,7 +118,7 @@ fn a_session_can_begin_as_soon_as_the_cluster_does() {
         let cluster = Cluster::plan(3, &[]);
         let _servers: Vec<_> = cluster.plans.iter().map(Plan::spawn).collect();
         for (plan, expected) in cluster.plans.iter().zip(1..) {
-            let mut db = blocking::Redis::connect([format!("127.0.0.1:{}", plan.port)]).unwrap();
+            let mut db = blocking::Redis::connect([plan.address()]).unwrap();
             assert_eq!(db.incr::<_, _, u64>("a", 1).unwrap(), expected);
         }
     }
@@ -128,7 +128,7 @@ fn a_session_can_begin_as_soon_as_the_cluster_does() {
 fn errors_say_what_to_do() {
     let folder = tempfile::TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let mut db = blocking::Redis::connect([address.clone()]).unwrap().retry_for(Duration::from_millis(200));
     let error = db.get::<_, Option<u64>>("a").unwrap_err();
     assert!(error.is_timeout(), "{error:?}");
@@ -155,7 +155,7 @@ fn errors_say_what_to_do() {
 #[test]
 fn the_largest_value_and_a_long_transaction_pass() {
     let cluster = Cluster::start(1);
-    let mut db = blocking::Redis::connect([format!("127.0.0.1:{}", cluster.plans[0].port)]).unwrap();
+    let mut db = blocking::Redis::connect([cluster.plans[0].address()]).unwrap();
     let value = vec![b'x'; 30 << 20];
     let _: () = db.set("value", &value).unwrap();
     assert!(db.get_del::<_, Vec<u8>>("value").unwrap() == value);
@@ -171,7 +171,7 @@ fn the_largest_value_and_a_long_transaction_pass() {
 fn the_deepest_document_arrives_as_nested_arrays() {
     const LEVELS: usize = 128;
     let cluster = Cluster::start(1);
-    let mut db = blocking::Redis::connect([format!("127.0.0.1:{}", cluster.plans[0].port)]).unwrap();
+    let mut db = blocking::Redis::connect([cluster.plans[0].address()]).unwrap();
     let document = ["[".repeat(LEVELS), "]".repeat(LEVELS)].concat();
     let mut transaction = redis::pipe();
     transaction.atomic().cmd("JSON.SET").arg(&["k", "$", &document]).ignore().cmd("JSON.RESP").arg("k");

@@ -15,11 +15,8 @@ use crate::migration::sentinels::replica_readers;
 /// A cluster whose servers have such a port, and these ports.
 pub(crate) fn cluster_with_sentinels(flags: &[&str]) -> (Cluster, Vec<u16>) {
     let mut cluster = Cluster::plan(3, flags);
-    let ports: Vec<u16> = cluster.plans.iter().map(|_| free_port()).collect();
-    for (plan, port) in cluster.plans.iter_mut().zip(&ports) {
-        plan.flags.push(format!("--sentinel-listen=127.0.0.1:{port}"));
-    }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+    let ports = cluster.add_ports("--sentinel-listen");
+    cluster.start_all();
     cluster.leader();
     for port in &ports {
         wait_for("both replicas", || {

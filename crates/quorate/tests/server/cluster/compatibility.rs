@@ -50,11 +50,10 @@ fn a_folder_and_a_backup_of_766b211_open() {
     // An older version could not read a script in the log.
     let refusal = server.client().call(&["SCRIPT", "LOAD", "return 1"]);
     assert!(text(&refusal).contains("run `quorate upgrade finish`"), "{refusal:?}");
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
     assert_eq!(status, 0, "{out}{err}");
-    let newest = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
-    wait_for("the new level", || (server.info("quorate_level") == newest).then_some(()));
+    server.serving_at_newest_level();
     let name = text(&server.client().call(&["SCRIPT", "LOAD", "return 1"]));
     server.kill();
     let server = plan.start();
@@ -94,11 +93,10 @@ fn a_folder_and_a_backup_of_186eaae_open() {
     check(&mut server.client(), "hello after the snapshot");
     check_newer_types(&mut server.client());
     assert_eq!(server.info("quorate_level"), "9", "the older program can still come back");
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
     assert_eq!(status, 0, "{out}{err}");
-    let newest = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
-    wait_for("the new level", || (server.info("quorate_level") == newest).then_some(()));
+    server.serving_at_newest_level();
     assert_eq!(server.client().call(&["INCR", "counter"]), Frame::Integer(2));
     server.kill();
     let server = plan.start();
@@ -141,11 +139,10 @@ fn opens_with_its_archive(commit: &str, level: &str) {
         assert_eq!(server.client().call(&[name, "f", "x"]), Frame::Error(unknown.into()));
     }
     assert!(matches!(server.client().call(&["ACL", "SETUSER", "u", "+@bloom"]), Frame::Error(_)));
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
     assert_eq!(status, 0, "{out}{err}");
-    let newest = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
-    wait_for("the new level", || (server.info("quorate_level") == newest).then_some(()));
+    server.serving_at_newest_level();
     server.kill();
     let server = plan.start();
     server.serving();
@@ -200,11 +197,11 @@ fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
 #[test]
 fn an_import_that_bcc8f6d5_has_begun_starts_again() {
     let redis = Redis::start();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     ["copied", "followed"].iter().for_each(|key| drop(theirs.call(&["SET", key, "1"])));
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "99"]);
-    let source = format!("redis://127.0.0.1:{}", redis.port);
+    let source = redis.url();
     for command in ["--switch", "--abort"] {
         let (_folder, path) = unpacked("bcc8f6d5-import");
         let plan = Plan::alone(&path.join("data"));
@@ -212,7 +209,7 @@ fn an_import_that_bcc8f6d5_has_begun_starts_again() {
         server.serving();
         let mut ours = server.client();
         assert!(text(&ours.call(&["SET", "a", "b"])).starts_with("READONLY "));
-        let address = format!("127.0.0.1:{}", plan.port);
+        let address = plan.address();
         let import = ["import", command, &source, "--servers", &address];
         let (status, _, err) = run(&import, b"");
         assert!(status == 1 && err.contains("quorate upgrade finish"), "{err}");

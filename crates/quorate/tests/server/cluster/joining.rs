@@ -37,7 +37,7 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
     assert!(server.info("quorate_notice").contains(&command), "{}", server.info("quorate_notice"));
     let answer = text(&Client::connect(plan.port).call(&["GET", "k"]));
     assert!(answer.starts_with("TRYAGAIN ") && answer.contains(&command), "{answer}");
-    let (status, shown, _) = run(&["status", "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    let (status, shown, _) = run(&["status", "--servers", &plan.address()], b"");
     assert!(status == 0 && shown.contains("joining") && shown.contains(&command), "{shown}");
     run_suggested(suggested);
     server.serving();
@@ -73,7 +73,7 @@ fn a_new_server_that_finds_no_cluster_waits_and_says_so() {
 fn a_new_server_and_a_member_connect_to_each_other() {
     let cluster = Cluster::start(1);
     let folder = TempDir::new().unwrap();
-    let plan = joiner(4, &folder, &format!("127.0.0.1:{}", cluster.plans[0].peer_port));
+    let plan = joiner(4, &folder, &cluster.plans[0].peer_address());
     let joiner = plan.spawn();
     wait_for("both links", || {
         let way_back = format!("4=127.0.0.1:{}", plan.peer_port);

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Plan, bulk, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -14,15 +14,6 @@ const CLIENTS: usize = 4;
 const CALLS: u64 = 20;
 /// The shortest election timeout. Without a transfer, there is no leader for at least this time.
 const ELECTION: Duration = Duration::from_millis(250);
-
-/// Stops the threads when it is dropped, even if the test fails. Otherwise their scope would never end.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 /// A client of one server. It appends numbers to its own key, one after the other.
 struct Appender {
@@ -203,7 +194,7 @@ fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
         }
     }
     server.signal(Signal::TERM);
-    wait_for("the signal", || server.log().contains("stopping: ").then_some(()));
+    server.has_logged("stopping: ");
     assert_eq!(idle.receive(), None, "an idle client sees the end");
     for number in 2..=2_000 {
         assert_eq!(many.receive(), Some(Frame::Integer(number)));
@@ -237,7 +228,7 @@ fn a_second_signal_stops_the_server_at_once() {
     let (mut cluster, leader, mut client) = stuck();
     let server = cluster.take(leader);
     server.signal(Signal::TERM);
-    wait_for("the first signal", || server.log().contains("stopping: ").then_some(()));
+    server.has_logged("stopping: ");
     server.signal(Signal::INT);
     let (status, log) = server.ended();
     assert!(status == Some(0) && log.contains("stopping at once"), "{log}");

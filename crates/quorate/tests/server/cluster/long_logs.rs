@@ -5,11 +5,11 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, ok, run, wait_for};
+use quorate_harness::{Client, Cluster, Over, ok, run, wait_for};
 
 use crate::backup::archive::{Keeper, folder, history};
 use crate::cluster::members::cases::join;
-use crate::cluster::snapshots::{Over, number, same_digests};
+use crate::cluster::snapshots::same_digests;
 
 const VALUE_BYTES: usize = 100_000;
 /// These keys make 60 MB of data.
@@ -24,7 +24,7 @@ fn write(client: &mut Client, count: usize) {
 }
 
 fn snapshot(cluster: &Cluster, at: usize) {
-    let server = format!("127.0.0.1:{}", cluster.plans[at].port);
+    let server = cluster.plans[at].address();
     let (status, out, err) = run(&["snapshot", "--servers", &server, "--timeout", "60s"], b"");
     assert_eq!(status, 0, "{out}{err}");
 }
@@ -42,7 +42,7 @@ fn a_server_and_an_archiver_that_were_away_continue_from_the_log_on_disk() {
     let (folder, archive) = folder();
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
-    let (away, servers) = (cluster.other(leader), format!("127.0.0.1:{}", cluster.plans[leader].port));
+    let (away, servers) = (cluster.other(leader), cluster.plans[leader].address());
     let mut client = cluster.server(leader).client();
     let keeper = Keeper::start(folder.path(), &servers);
     assert_eq!(client.call(&["SET", "first", "1"]), ok());
@@ -50,14 +50,12 @@ fn a_server_and_an_archiver_that_were_away_continue_from_the_log_on_disk() {
     drop(keeper);
     write(&mut client, KEYS);
     same_digests(&cluster);
-    let last = number(&mut client, "raft_last");
+    let last = client.number("raft_last");
     cluster.take(away).kill();
     write(&mut client, KEYS * 3 / 4);
     snapshot(&cluster, leader);
-    assert!(number(&mut client, "raft_snapshot") > last);
-    wait_for("a short log in memory", || {
-        (number(&mut client, "quorate_memory_log") <= 33 << 20).then_some(())
-    });
+    assert!(client.number("raft_snapshot") > last);
+    wait_for("a short log in memory", || (client.number("quorate_memory_log") <= 33 << 20).then_some(()));
 
     cluster.restart(away);
     same_digests(&cluster);
@@ -75,7 +73,7 @@ fn a_start_needs_little_memory_for_a_long_log_and_frees_its_snapshot() {
     write(&mut client, 1);
     snapshot(&cluster, 0);
     (0..30).for_each(|_| write(&mut client, 100));
-    assert!(number(&mut client, "quorate_log_bytes") >= 300_000_000);
+    assert!(client.number("quorate_log_bytes") >= 300_000_000);
     cluster.take(0).kill();
     cluster.restart(0);
     cluster.server(0).serving();
@@ -119,9 +117,7 @@ fn a_damaged_segment_is_reported_and_the_follower_gets_a_snapshot() {
     cluster.take(away).kill();
     let mut client = cluster.server(leader).client();
     write(&mut client, KEYS);
-    wait_for("a short log in memory", || {
-        (number(&mut client, "quorate_memory_log") <= 33 << 20).then_some(())
-    });
+    wait_for("a short log in memory", || (client.number("quorate_memory_log") <= 33 << 20).then_some(()));
     let segment = cluster.plans[leader].data.join("log-0000000002");
     fs::File::options().write(true).open(&segment).unwrap().write_all_at(b"rot", 1 << 20).unwrap();
     cluster.restart(away);

@@ -23,8 +23,8 @@ fn a_list_names_each_member_with_its_health() {
         assert_eq!(line[1], if at == leader { "leader" } else { "follower" });
         assert_eq!(line[2], "voter");
         assert!(["up", "behind"].contains(&line[3]), "{out}");
-        assert_eq!(line[7], format!("127.0.0.1:{}", plan.peer_port));
-        assert_eq!(line[8], format!("127.0.0.1:{}", plan.port));
+        assert_eq!(line[7], plan.peer_address());
+        assert_eq!(line[8], plan.address());
     }
     assert!(notes.contains("quorum 2 of 3 voters; 1 may fail"), "{notes}");
     let dead = cluster.other(leader);

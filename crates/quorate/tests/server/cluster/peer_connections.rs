@@ -152,7 +152,7 @@ fn a_server_that_connects_to_a_newer_one_reports_that_it_is_too_old() {
     let mut stream = peer_tls::accept(&listener, 2);
     let theirs = read_greeting(&mut stream).unwrap();
     assert_eq!((theirs.from, theirs.to, theirs.cluster), (1, 2, 0));
-    assert_eq!(theirs.peer_address, format!("127.0.0.1:{}", plan.peer_port));
+    assert_eq!(theirs.peer_address, plan.peer_address());
     let newer = (PROTOCOL_VERSION + 1, PROTOCOL_VERSION + 1);
     stream.write_all(&Greeting { protocol: newer, ..Greeting::new(2, 1, 0) }.encode()).unwrap();
     server.has_logged(
@@ -200,7 +200,7 @@ fn all_addresses_of_a_name_are_tried() {
     let mut cluster = Cluster::plan(2, &[]);
     for plan in &mut cluster.plans {
         plan.peers = plan.peers.replace("127.0.0.1", "localhost");
-        plan.flags = vec!["--peer-listen".to_owned(), format!("127.0.0.1:{}", plan.peer_port)];
+        plan.flags = vec!["--peer-listen".to_owned(), plan.peer_address()];
     }
     cluster.restart(0);
     cluster.restart(1);

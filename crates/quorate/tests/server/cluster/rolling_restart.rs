@@ -3,12 +3,12 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
-use quorate_harness::{Client, Cluster, Plan, SOON, binary, text, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, SOON, binary, quorate_at, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -39,7 +39,7 @@ struct Operator {
 impl Operator {
     fn new(programs: &Path) -> Self {
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-        let mut shell = Command::new("bash")
+        let mut shell = quorate_at("bash")
             .args(["-u", "-s"])
             .env("PATH", path)
             .stdin(Stdio::piped())
@@ -234,13 +234,4 @@ fn wait_for_calls(callers: &[Caller]) {
         let mut pairs = callers.iter().zip(&before);
         pairs.all(|(caller, before)| caller.calls.load(Ordering::SeqCst) >= before + CALLS).then_some(())
     });
-}
-
-/// Stops the threads when it is dropped, even if the test fails.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
 }

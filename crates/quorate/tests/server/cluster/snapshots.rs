@@ -7,25 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, run, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, free_port, ok, run, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-/// Stops the threads when it is dropped. Otherwise, a failed test would never end.
-pub(crate) struct Over<'a>(pub(crate) &'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// The smallest `--log-max`.
 const SMALL_LOG: [&str; 2] = ["--log-max", "1MiB"];
-
-pub(crate) fn number(client: &mut Client, field: &str) -> u64 {
-    client.info(field).parse().unwrap()
-}
 
 /// Total size of the files with a matching name.
 fn folder_bytes(folder: &Path, is_meant: impl Fn(&str) -> bool) -> u64 {
@@ -67,17 +54,17 @@ fn the_folder_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
     // snapshot is written, and two snapshots of half a megabyte.
     println!("{largest} bytes at most");
     assert!(largest < 6 << 20, "{largest}");
-    wait_for("the last snapshot", || (number(&mut client, "rdb_bgsave_in_progress") == 0).then_some(()));
-    let (snapshot, applied) = (number(&mut client, "raft_snapshot"), number(&mut client, "raft_applied"));
-    assert!(snapshot > 0 && number(&mut client, "quorate_snapshots_taken") >= 5);
-    assert!(number(&mut client, "quorate_log_bytes") < 2 << 20);
-    let last = number(&mut client, "raft_last");
+    wait_for("the last snapshot", || (client.number("rdb_bgsave_in_progress") == 0).then_some(()));
+    let (snapshot, applied) = (client.number("raft_snapshot"), client.number("raft_applied"));
+    assert!(snapshot > 0 && client.number("quorate_snapshots_taken") >= 5);
+    assert!(client.number("quorate_log_bytes") < 2 << 20);
+    let last = client.number("raft_last");
     server.kill();
     let server = plan.start();
     server.serving();
     let mut client = server.client();
-    assert!(number(&mut client, "raft_snapshot") >= snapshot);
-    assert!(number(&mut client, "raft_applied") > applied, "an entry of its own term");
+    assert!(client.number("raft_snapshot") >= snapshot);
+    assert!(client.number("raft_applied") > applied, "an entry of its own term");
     // Only entries after the newest snapshot are applied. By now, there may be another one.
     let behind = last - snapshot;
     server.has_logged(&format!("{behind} of them after it"));
@@ -95,7 +82,7 @@ fn servers_killed_while_they_write_snapshots_lose_nothing() {
     const KEYS: usize = 500;
     const KILLS: usize = 9;
     let mut cluster = Cluster::start_with(3, &SMALL_LOG);
-    let servers: Vec<String> = cluster.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
+    let servers: Vec<String> = cluster.plans.iter().map(Plan::address).collect();
     let over = AtomicBool::new(false);
     let written: Vec<BTreeMap<String, String>> = std::thread::scope(|scope| {
         let clerk = |clerk: usize| {
@@ -166,10 +153,10 @@ fn a_server_that_was_away_too_long_gets_a_snapshot_while_clients_continue() {
     let away = cluster.other(leader);
     let mut client = cluster.server(leader).client();
     fill(&mut client, 0..100, KEYS);
-    let last: u64 = cluster.server(away).info("raft_last").parse().unwrap();
+    let last = cluster.server(away).number("raft_last");
     cluster.take(away).kill();
     fill(&mut client, 100..6_000, KEYS);
-    assert!(number(&mut client, "raft_snapshot") > last);
+    assert!(client.number("raft_snapshot") > last);
     assert!(!cluster.plans[leader].data.join("log-0000000001").exists(), "what it needs is gone");
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -184,13 +171,13 @@ fn a_server_that_was_away_too_long_gets_a_snapshot_while_clients_continue() {
         let until = Over(&over);
         cluster.restart(away);
         let mut back = cluster.server(away).client();
-        wait_for("a snapshot", || (number(&mut back, "quorate_snapshots_installed") > 0).then_some(()));
+        wait_for("a snapshot", || (back.number("quorate_snapshots_installed") > 0).then_some(()));
         drop(until);
         println!("{} writes meanwhile", writer.join().unwrap());
     });
     same_digests(&cluster);
     let mut back = cluster.server(away).client();
-    assert!(number(&mut back, "raft_snapshot") > last);
+    assert!(back.number("raft_snapshot") > last);
     assert_eq!(back.call(&["DBSIZE"]), Frame::Integer(KEYS as i64));
 }
 
@@ -200,15 +187,14 @@ fn a_snapshot_is_taken_on_request() {
     let mut client = cluster.server(0).client();
     fill(&mut client, 0..100, 100);
     same_digests(&cluster);
-    let applied: Vec<u64> =
-        (0..3).map(|at| number(&mut cluster.server(at).client(), "raft_applied")).collect();
+    let applied: Vec<u64> = (0..3).map(|at| cluster.server(at).client().number("raft_applied")).collect();
     let (status, out, err) = run(&["snapshot", "--servers", &cluster.addresses()], b"");
     assert_eq!((status, err.as_str()), (0, ""), "{out}");
     assert_eq!(out.lines().count(), 3);
     for (at, applied) in applied.iter().enumerate() {
         let mut client = cluster.server(at).client();
-        assert!(number(&mut client, "raft_snapshot") >= *applied);
-        assert!(number(&mut client, "quorate_snapshot_time_ms") > 0);
+        assert!(client.number("raft_snapshot") >= *applied);
+        assert!(client.number("quorate_snapshot_time_ms") > 0);
         let snapshots = folder_bytes(&cluster.plans[at].data, |name| name.ends_with(".snap"));
         assert!(snapshots > 100_000, "{snapshots}");
         assert!(out.contains(&format!("127.0.0.1:{} snapshot index=", cluster.plans[at].port)), "{out}");
@@ -232,7 +218,7 @@ fn verify_checks_every_byte_of_a_stopped_folder_and_of_a_snapshot() {
     let server = plan.start();
     server.serving();
     fill(&mut server.client(), 0..300, 100);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     assert_eq!(run(&["snapshot", "--servers", &address], b"").0, 0);
     fill(&mut server.client(), 300..400, 100);
     let data = folder.path().to_str().unwrap();

@@ -1,9 +1,7 @@
 //! `--zone` and `--leader-zone`, for servers with explicit members and for a separate proxy.
 
-use quorate_harness::{Cluster, bulk, ok, run, text, wait_for, wait_long};
+use quorate_harness::{Cluster, Server, bulk, ok, run, text, wait_for, wait_long};
 use quorate_resp::Frame;
-
-use crate::clients::proxy;
 
 fn in_zones(zones: [&str; 3], flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::plan(3, flags);
@@ -11,7 +9,7 @@ fn in_zones(zones: [&str; 3], flags: &[&str]) -> Cluster {
         cluster.plans[at].flags.push(format!("--zone={zone}"));
         cluster.restart(at);
     }
-    (0..3).for_each(|at| cluster.server(at).serving());
+    cluster.serving();
     cluster
 }
 
@@ -50,7 +48,7 @@ fn the_leadership_returns_to_its_zone() {
 #[test]
 fn a_proxy_leaves_its_zone_only_while_the_server_there_is_down() {
     let mut cluster = in_zones(["a", "b", "c"], &[]);
-    let proxy = proxy::start(&cluster.addresses(), &["--zone=c"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--zone=c"]);
     let mut client = proxy.client();
     wait_long("the server in zone c", || (client.info("availability_zone") == "c").then_some(()));
     cluster.take(2).kill();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -38,7 +38,7 @@ fn every_server_takes_every_command() {
 #[test]
 fn a_new_cluster_lets_clients_try_again() {
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+    cluster.start_all();
     for at in 0..3 {
         wait_for("the first entry", || {
             let reply = cluster.server(at).client().call(&["XADD", "s", "*", "f", "v"]);
@@ -116,9 +116,7 @@ fn role_answers_like_redis() {
 
 #[test]
 fn info_shows_the_requested_sections() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     let raft = text(&client.call(&["INFO", "raft"]));
     let fields: Vec<&str> = raft.lines().map(|line| line.split(':').next().unwrap()).collect();
@@ -184,16 +182,12 @@ fn flags_win_over_the_environment_and_the_file() {
     // The file limits the server to one connection.
     let mut second = Client::connect(port);
     assert_eq!(
-        second.receive().map(|error| text_of(&error)).as_deref(),
+        second.receive().map(|error| quorate_harness::text(&error)).as_deref(),
         Some("ERR max number of clients reached")
     );
     assert_eq!(second.receive(), None);
     child.kill().unwrap();
     child.wait().unwrap();
-}
-
-fn text_of(frame: &Frame) -> String {
-    text(frame)
 }
 
 #[test]
@@ -347,9 +341,7 @@ fn bench_starts_the_program_of_that_name() {
 
 #[test]
 fn many_sessions_can_be_opened_at_once() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     client.send_raw(&b"SESSION OPEN\r\n".repeat(100));
     client.send(&["PING"]);

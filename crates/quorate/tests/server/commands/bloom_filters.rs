@@ -1,14 +1,12 @@
 //! Bloom filters on a real server.
 
-use quorate_harness::{Plan, ok, run, text};
+use quorate_harness::{Plan, Server, ok, run, text};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
 #[test]
 fn each_protocol_has_its_replies() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     assert_eq!(client.call(&["BF.MADD", "f", "a", "a"]), Frame::Array([1, 0].map(Frame::Integer).into()));
     assert_eq!(client.call(&["BF.INFO", "f", "SIZE"]), Frame::Array(vec![Frame::Integer(240)]));
@@ -37,7 +35,7 @@ fn filters_come_back_from_a_backup() {
     }
     let (backup, second) = (folder.path().join("backup.snap"), Plan::alone(&folder.path().join("second")));
     let (backup, data) = (backup.to_str().unwrap(), second.data.to_str().unwrap());
-    let servers = format!("127.0.0.1:{}", server.port);
+    let servers = server.address();
     for words in [
         &["backup", "--out", backup, "--servers", &servers][..],
         &["restore", "--from", backup, "--id", "1", "--data", data],

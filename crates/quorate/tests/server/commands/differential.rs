@@ -11,9 +11,8 @@ mod extensions;
 
 use commands::{COLLECTIONS, COMMANDS, OTHERS, SCRIPTS, STREAMS, TIMES, UNORDERED};
 use extensions::{EXTENSIONS, STREAMS_OF_REDIS};
-use quorate_harness::{Client, Plan, Redis, Server};
+use quorate_harness::{Client, Redis, Server};
 use quorate_resp::Frame;
-use tempfile::TempDir;
 
 /// Sequences, and commands of each.
 const SEEDS: u64 = 40;
@@ -425,9 +424,7 @@ fn is_equal(expected: &Frame, found: &Frame) -> bool {
 
 #[test]
 fn redis_gives_the_same_answers() {
-    let folder = TempDir::new().unwrap();
-    let quorate = Plan::alone(folder.path()).start();
-    quorate.serving();
+    let quorate = Server::alone(&[]);
     let pair = Pair { redis: Redis::start(), quorate };
     let seeds = std::env::var("QUORATE_DIFFERENTIAL_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
     let mut peer = Client::connect(pair.redis.port);

@@ -1,8 +1,7 @@
 //! Values that `DUMP` returns are restored by the other side: Redis and Quorate.
 
-use quorate_harness::{Client, Plan, Redis};
+use quorate_harness::{Client, Redis, Server};
 use quorate_resp::Frame;
-use tempfile::TempDir;
 
 use crate::commands::differential::Random;
 
@@ -99,11 +98,9 @@ pub(crate) fn assert_equal(key: &[u8], one: &mut Client, other: &mut Client) {
 
 #[test]
 fn redis_and_quorate_restore_each_others_dumps() {
-    let folder = TempDir::new().unwrap();
-    let quorate = Plan::alone(folder.path()).start();
-    quorate.serving();
+    let quorate = Server::alone(&[]);
     let redis = Redis::start();
-    let (mut ours, mut theirs) = (Client::connect(quorate.port), Client::connect(redis.port));
+    let (mut ours, mut theirs) = (Client::connect(quorate.port), redis.client());
     VALUES
         .iter()
         .for_each(|value| assert!(!matches!(call(&mut theirs, &words(value)), Frame::Error(_)), "{value}"));
@@ -115,9 +112,7 @@ fn redis_and_quorate_restore_each_others_dumps() {
 /// No payload can stop a server.
 #[test]
 fn damaged_payloads_are_refused() {
-    let folder = TempDir::new().unwrap();
-    let quorate = Plan::alone(folder.path()).start();
-    quorate.serving();
+    let quorate = Server::alone(&[]);
     let mut client = Client::connect(quorate.port);
     let mut random = Random(1);
     for kind in 0..30u8 {

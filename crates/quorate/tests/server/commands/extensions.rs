@@ -180,10 +180,9 @@ fn extensions_begin_when_the_upgrade_is_finished() {
             ("exec", "*1 -ERR syntax error"),
         ],
     );
-    let (status, out, err) =
-        run(&["upgrade", "finish", "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    let (status, out, err) = run(&["upgrade", "finish", "--servers", &plan.address()], b"");
     assert_eq!(status, 0, "{out}{err}");
-    wait_for("the new level", || (server.info("quorate_level") != "11").then_some(()));
+    server.serving_at_newest_level();
     server.kill();
     let server = plan.start();
     server.serving();

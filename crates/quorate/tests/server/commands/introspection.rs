@@ -7,13 +7,6 @@ use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-fn alone() -> (TempDir, Server) {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
-    (folder, server)
-}
-
 /// A row of `COMMAND`.
 #[derive(Debug)]
 struct Row {
@@ -79,7 +72,7 @@ fn commands_have_the_categories_and_keys_of_redis() {
     let folder = TempDir::new().unwrap();
     let (redis, server) = (Redis::start(), Plan::alone(folder.path()).start());
     server.serving();
-    let expected = commands(&mut Client::connect(redis.port));
+    let expected = commands(&mut redis.client());
     let rows = commands(&mut server.client());
     let mut compared = 0;
     for (name, row) in &rows {
@@ -99,7 +92,7 @@ fn commands_have_the_categories_and_keys_of_redis() {
 
 #[test]
 fn subscribers_are_a_kind_of_their_own() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let (mut client, mut subscriber) = (server.client(), server.client());
     subscriber.call(&["SUBSCRIBE", "a", "b"]);
     subscriber.receive().unwrap();
@@ -116,7 +109,7 @@ fn subscribers_are_a_kind_of_their_own() {
 /// The fields that `redis_exporter` and its dashboards read.
 #[test]
 fn info_has_the_common_fields_with_plausible_values() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     let ratio: f64 = client.info("mem_fragmentation_ratio").parse().unwrap();
     assert!((0.1..10.0).contains(&ratio), "{ratio}");
@@ -126,7 +119,7 @@ fn info_has_the_common_fields_with_plausible_values() {
     client.call(&["GET", "none"]);
     let fields = [("keyspace_hits", "1"), ("keyspace_misses", "1"), ("pubsub_patterns", "0")];
     fields.into_iter().for_each(|(field, value)| assert_eq!(client.info(field), value, "{field}"));
-    let peak: u64 = client.info("used_memory_peak").parse().unwrap();
+    let peak = client.number("used_memory_peak");
     assert!(peak >= client.info("used_memory").parse().unwrap());
     for field in
         ["total_net_input_bytes", "total_net_output_bytes", "used_cpu_user", "used_cpu_user_main_thread"]
@@ -141,7 +134,7 @@ fn info_has_the_common_fields_with_plausible_values() {
 
 #[test]
 fn settings_without_effect_are_kept() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     assert_eq!(
         client.call(&["CONFIG", "SET", "hash-max-listpack-entries", "7", "list-compress-depth", "1"]),
@@ -158,7 +151,7 @@ fn settings_without_effect_are_kept() {
 
 #[test]
 fn monitors_see_commands_but_no_secrets() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let (mut monitor, mut client) = (server.client(), server.client());
     assert_eq!(monitor.call(&["MONITOR"]), ok());
     client.call(&["ACL", "SETUSER", "alice", ">a secret password"]);
@@ -178,7 +171,7 @@ fn monitors_see_commands_but_no_secrets() {
 
 #[test]
 fn a_deleted_user_hears_nothing_more() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut admin = server.client();
     admin.call(&["ACL", "SETUSER", "alice", "on", ">a long password", "+@all", "~*", "&*"]);
     let listeners = [&["CLIENT", "TRACKING", "ON", "BCAST"][..], &["MONITOR"]].map(|command| {
@@ -196,7 +189,7 @@ fn a_deleted_user_hears_nothing_more() {
 /// The last message that it leaves unread is about the `EXEC` that it sends itself.
 #[test]
 fn a_monitor_that_reads_nothing_loses_only_its_connection() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut monitor = server.client();
     assert_eq!(monitor.call(&["MONITOR"]), ok());
     let value = "x".repeat(8 << 20);
@@ -212,7 +205,7 @@ fn a_monitor_that_reads_nothing_loses_only_its_connection() {
 
 #[test]
 fn paused_commands_wait_and_keep_their_order() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let (mut admin, mut client) = (server.client(), server.client());
     client.call(&["MSET", "k", "1", "other", "x"]);
     assert_eq!(admin.call(&["CLIENT", "PAUSE", "60000", "WRITE"]), ok());
@@ -237,7 +230,7 @@ fn paused_commands_wait_and_keep_their_order() {
 
 #[test]
 fn a_hangup_does_not_end_the_server() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     server.signal(Signal::HUP);
     assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
     assert_eq!(server.stop().code(), Some(0));
@@ -265,7 +258,7 @@ fn statistic(client: &mut Client, section: &str, name: &str) -> String {
 
 #[test]
 fn errors_are_counted_by_class_and_by_command() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     client.call(&["LPUSH", "list", "x"]);
     assert_eq!(client.call(&["CONFIG", "RESETSTAT"]), ok());
@@ -296,7 +289,7 @@ fn errors_are_counted_by_class_and_by_command() {
 
 #[test]
 fn slow_commands_are_shown_with_their_arguments() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     client.call(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
     let long = "x".repeat(130);
@@ -320,7 +313,7 @@ fn slow_commands_are_shown_with_their_arguments() {
 
 #[test]
 fn settings_can_be_set_to_what_they_are() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     for (name, value) in [
         ("appendfsync", "always"),
@@ -343,7 +336,7 @@ fn settings_can_be_set_to_what_they_are() {
 
 #[test]
 fn all_commands_are_listed() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     let mut list = |words: &[&str]| -> Vec<String> { items(&client.call(words)).iter().map(text).collect() };
     let all = list(&["COMMAND", "LIST"]);
@@ -360,7 +353,7 @@ fn all_commands_are_listed() {
 
 #[test]
 fn commands_inside_scripts_are_shown_to_monitors() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let (mut monitor, mut client) = (server.client(), server.client());
     assert_eq!(monitor.call(&["MONITOR"]), ok());
     let scripts = ["redis.call('SET', 'k', 'a b')", "#!lua flags=no-writes\nredis.call('get', 'k')"];

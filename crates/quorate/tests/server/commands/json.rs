@@ -72,10 +72,9 @@ fn documents_begin_when_the_upgrade_is_finished() {
         &mut server.client(),
         &[("json.set document $ 1", "unknown command 'json.set'"), (script, "Unknown Redis command")],
     );
-    let (status, out, err) =
-        run(&["upgrade", "finish", "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    let (status, out, err) = run(&["upgrade", "finish", "--servers", &plan.address()], b"");
     assert_eq!(status, 0, "{out}{err}");
-    wait_for("the new level", || (server.info("quorate_level") != "11").then_some(()));
+    server.serving_at_newest_level();
     // The restarted server replays the script, which must fail again.
     server.kill();
     let server = plan.start();

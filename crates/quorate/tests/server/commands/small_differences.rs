@@ -2,16 +2,9 @@
 
 use std::process::Command;
 
-use quorate_harness::{Plan, Server, bulk, ok, text};
+use quorate_harness::{Server, bulk, ok, text};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-fn alone() -> (TempDir, Server) {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
-    (folder, server)
-}
 
 /// Runs `redis-cli --ldb` with a script that writes the key `a`. Returns what it prints.
 pub(crate) fn debug_a_script(port: u16) -> String {
@@ -27,7 +20,7 @@ pub(crate) fn debug_a_script(port: u16) -> String {
 /// Redis would undo the writes of that script.
 #[test]
 fn a_script_that_was_sent_to_the_debugger_does_not_run() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let said = debug_a_script(server.port);
     let mut client = server.client();
     assert_eq!(client.call(&["EXISTS", "a"]), Frame::Integer(0), "{said}");
@@ -45,7 +38,7 @@ fn a_script_that_was_sent_to_the_debugger_does_not_run() {
 
 #[test]
 fn tracking_all_keys_keeps_the_earlier_prefixes() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     assert_eq!(client.call(&["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a:"]), ok());
     assert_eq!(client.call(&["CLIENT", "TRACKING", "ON", "BCAST"]), ok());
@@ -55,7 +48,7 @@ fn tracking_all_keys_keeps_the_earlier_prefixes() {
 
 #[test]
 fn the_keys_of_newer_commands_have_the_flags_of_redis() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let cases = [
         ("MSETEX 1 k v", "OW update"),
         ("HGETDEL k FIELDS 1 f", "RW access delete"),
@@ -80,7 +73,7 @@ fn the_keys_of_newer_commands_have_the_flags_of_redis() {
 
 #[test]
 fn a_pause_of_writes_does_not_stop_scripts_that_only_read() {
-    let (_folder, server) = alone();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     let library = "#!lua name=l\nredis.register_function{function_name='f', callback=function() return 2 end, flags={'no-writes'}}";
     assert_eq!(client.call(&["FUNCTION", "LOAD", library]), bulk("l"));

@@ -3,12 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_for, words};
 use quorate_resp::Frame;
-
-fn words(command: &str) -> Vec<&str> {
-    command.split(' ').collect()
-}
 
 fn are_blocked(server: &Server, count: usize) {
     wait_for("clients that wait", || (server.info("blocked_clients") == count.to_string()).then_some(()));

@@ -1,11 +1,7 @@
 //! Messages from clients of any server to subscribers on any server.
 
-use quorate_harness::{Client, Cluster, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, bulk, ok, run, text, wait_for, words};
 use quorate_resp::Frame;
-
-fn words(command: &str) -> Vec<&str> {
-    command.split(' ').collect()
-}
 
 /// A frame of several parts; numbers are written as digits.
 fn parts(frame: Option<Frame>) -> Vec<String> {

@@ -28,7 +28,7 @@ fn the_folder_of_another_node_is_refused() {
     let mut plan = cluster.plans[0].clone();
     plan.id = 2;
     plan.port = free_port();
-    plan.flags = vec!["--peer-listen".to_owned(), format!("127.0.0.1:{}", plan.peer_port)];
+    plan.flags = vec!["--peer-listen".to_owned(), plan.peer_address()];
     let (status, log) = plan.refused();
     assert_eq!(status, 1);
     assert!(log.contains("belongs to server 1, but server 2 was started on it"), "{log}");

@@ -4,7 +4,7 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Plan, Preload, free_port, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Preload, Server, free_port, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Resource, Rlimit, prlimit};
@@ -205,9 +205,7 @@ fn a_server_serves_if_nothing_reads_its_standard_output() {
 /// Otherwise, the server's process would end without a message.
 #[test]
 fn a_server_says_that_the_size_of_its_files_is_limited() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let limit = Rlimit { current: Some(1 << 20), maximum: Some(1 << 20) };
     prlimit(Some(server.pid()), Resource::Fsize, limit).unwrap();
     let mut client = server.client();
@@ -242,11 +240,7 @@ fn a_server_that_has_moved_is_named_with_the_setting_to_correct() {
 /// With the files above the new limit, nothing can be opened until clients have gone.
 #[test]
 fn the_log_continues_after_the_limit_of_open_files_was_lowered() {
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
-    plan.flags = ["--log-max", "1MiB"].map(str::to_owned).into();
-    let server = plan.start();
-    server.serving();
+    let server = Server::alone(&["--log-max", "1MiB"]);
     let mut clients: Vec<Client> = (0..300).map(|_| server.client()).collect();
     clients.iter_mut().for_each(|client| assert_eq!(client.call(&["PING"]), Frame::simple("PONG")));
     let limit = Rlimit { current: Some(100), maximum: Some(100) };

@@ -12,14 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_harness::{
-    Client, Cluster, Plan, Preload, Server, free_port, ok, pause, run, run_suggested, suggested, wait_for,
+    Client, Cluster, Plan, Preload, Server, ask, ok, pause, run, run_suggested, suggested, wait_for,
 };
 use rustix::process::Signal;
 
 use crate::cluster::peer_connections::read_greeting;
 use crate::failures::data_directories::segment;
 use crate::failures::rebuilt;
-use crate::operation::http::ask;
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls;
 
@@ -32,21 +31,18 @@ struct Site {
 impl Site {
     fn start(flags: &[&str]) -> Self {
         let mut site = Self::plan(flags);
-        site.cluster.servers = site.cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+        site.cluster.start_all();
         site.is_healthy(0);
         site
     }
 
     fn plan(flags: &[&str]) -> Self {
         let mut cluster = Cluster::plan(3, flags);
-        let http: Vec<u16> = cluster.plans.iter().map(|_| free_port()).collect();
-        for (plan, port) in cluster.plans.iter_mut().zip(&http) {
-            plan.flags.extend(["--http-listen".to_owned(), format!("127.0.0.1:{port}")]);
-        }
+        let http = cluster.add_ports("--http-listen");
         Self { cluster, http }
     }
 
-    /// Starts server `at` with a preloaded C library from `support`, which reads the environment variable.
+    /// Starts server `at` with a preloaded library.
     fn start_with(&mut self, at: usize, preload: Preload<'_>) {
         self.cluster.servers[at] = Some(self.cluster.plans[at].start_with(preload));
     }
@@ -101,9 +97,7 @@ impl Site {
     }
 
     fn restart_with(&mut self, at: usize, flags: &[&str]) {
-        let mut plan = self.cluster.plans[at].clone();
-        plan.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        self.cluster.servers[at] = Some(plan.start());
+        self.cluster.servers[at] = Some(self.cluster.plans[at].clone().with_flags(flags).start());
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -106,7 +106,7 @@ fn sixteen_clerks_append_while_leaders_die() {
     const KEYS: usize = 10;
     const KILLS: usize = 10;
     let mut cluster = Cluster::start(3);
-    let servers: Vec<String> = cluster.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
+    let servers: Vec<String> = cluster.plans.iter().map(Plan::address).collect();
     let over = AtomicBool::new(false);
     let acknowledged: Vec<Vec<(usize, String)>> = std::thread::scope(|scope| {
         let clerk = |clerk: usize| {

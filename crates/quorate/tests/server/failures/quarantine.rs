@@ -15,9 +15,9 @@ use crate::cluster::standby::{STANDBY, with_standby};
 /// Writes a key, and returns the place of that write in the log.
 fn write(client: &mut Client, key: &str) -> WritePlace {
     wait_for("an entry with only this write", || {
-        let before = client.info("raft_applied").parse::<u64>().unwrap();
+        let before = client.number("raft_applied");
         assert_eq!(client.call(&["SET", key, "v"]), ok());
-        let after = client.info("raft_applied").parse::<u64>().unwrap();
+        let after = client.number("raft_applied");
         (after == before + 1).then_some(WritePlace { index: Index(after), ordinal: 1 })
     })
 }

@@ -50,11 +50,11 @@ fn alone(plan: &Plan) -> Plan {
 /// Adds two servers with empty directories and the old ids.
 fn make_three_of_it(plan: &Plan, survivor: Server, new_cluster: &str) {
     let folder = TempDir::new().unwrap();
-    let servers = format!("127.0.0.1:{}", plan.port);
+    let servers = plan.address();
     let others: Vec<_> = [2, 3]
         .map(|id| {
             let (port, peer_port) = (free_port(), free_port());
-            let join = format!("127.0.0.1:{}", plan.peer_port);
+            let join = plan.peer_address();
             let own = format!("127.0.0.1:{peer_port}");
             let flags = ["--join", &join, "--peer-listen", &own].map(str::to_owned).to_vec();
             let data = folder.path().join(id.to_string());
@@ -114,9 +114,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
     let mut other = cluster.server(1).client();
     assert_eq!(other.info("quorate_cluster"), old_cluster);
     assert_eq!(other.call(&["SET", "side", "old"]), ok());
-    wait_for("a refusal of an old member", || {
-        survivor.log().contains("closed a connection to the peer port").then_some(())
-    });
+    survivor.has_logged("closed a connection to the peer port");
     assert_eq!(client.call(&["GET", "side"]), bulk("new"));
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(102));
     assert_eq!(other.call(&["GET", "side"]), bulk("old"));

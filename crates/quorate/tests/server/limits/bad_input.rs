@@ -13,17 +13,10 @@ use tempfile::TempDir;
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls;
 
-fn alone(folder: &TempDir) -> Server {
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
-    server
-}
-
 #[test]
 fn half_a_gigabyte_that_is_announced_but_not_sent_uses_no_memory() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
-    let before: u64 = server.info("used_memory_rss").parse().unwrap();
+    let server = Server::alone(&[]);
+    let before = server.number("used_memory_rss");
     let announcing: Vec<Client> = (0..100)
         .map(|_| {
             let mut client = server.client();
@@ -33,7 +26,7 @@ fn half_a_gigabyte_that_is_announced_but_not_sent_uses_no_memory() {
         .collect();
     let mut other = server.client();
     assert_eq!(other.call(&["SET", "k", "v"]), ok());
-    let after: u64 = server.info("used_memory_rss").parse().unwrap();
+    let after = server.number("used_memory_rss");
     assert!(after < before + (16 << 20), "{before} bytes before, {after} after");
     // One gigabyte is more than the protocol allows.
     let mut client = server.client();
@@ -46,8 +39,7 @@ fn half_a_gigabyte_that_is_announced_but_not_sent_uses_no_memory() {
 
 #[test]
 fn random_bytes_on_the_client_port() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     let mut noise: u64 = 0x9e37_79b9_7f4a_7c15;
     for _ in 0..200 {
         let bytes: Vec<u8> = (0..300)
@@ -65,8 +57,7 @@ fn random_bytes_on_the_client_port() {
 /// A web page can make a browser send a POST to any port of its machine, with commands in the body.
 #[test]
 fn an_http_request_ends_the_connection_before_its_body_runs() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     for head in [
         "POST / HTTP/1.1\r\nHost: localhost:6379\r\n\r\n",
         "GET / HTTP/1.1\r\nhost: localhost:6379\r\n\r\n",
@@ -88,8 +79,7 @@ fn an_http_request_ends_the_connection_before_its_body_runs() {
 
 #[test]
 fn a_client_that_disconnects_in_the_middle_of_a_command() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     for cut in 1..30 {
         let command = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
         server.client().send_raw(&command[..cut.min(command.len() - 1)]);
@@ -99,8 +89,7 @@ fn a_client_that_disconnects_in_the_middle_of_a_command() {
 
 #[test]
 fn a_client_that_closes_its_sending_side_still_gets_its_answers() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     let stream = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
     let mut client = &stream;
     std::io::Write::write_all(&mut client, b"SET k v\r\nGET k\r\n").unwrap();
@@ -115,7 +104,7 @@ fn invalid_greetings_on_the_peer_port() {
     const TLS_ALERT_BYTES: usize = 7;
     let cluster = Cluster::start(3);
     let port = cluster.plans[0].peer_port;
-    let refused = || cluster.server(0).info("quorate_peer_connections_refused").parse::<u64>().unwrap();
+    let refused = || cluster.server(0).number("quorate_peer_connections_refused");
     let before = refused();
     // A browser, a Redis client, an unknown version, a frame without a greeting, and zeros.
     let mut version = b"QRTPEER\0".to_vec();
@@ -134,9 +123,7 @@ fn invalid_greetings_on_the_peer_port() {
         assert!(stranger.receive_raw_bytes().len() <= TLS_ALERT_BYTES, "a stranger is told nothing");
     }
     wait_for("five refusals", || (refused() >= before + 5).then_some(()));
-    wait_for("the refusal in the log", || {
-        cluster.server(0).log().contains("closed a connection to the peer port").then_some(())
-    });
+    cluster.server(0).has_logged("closed a connection to the peer port");
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
 }
 
@@ -153,7 +140,7 @@ fn invalid_frames_after_a_greeting_on_the_peer_port() {
         bytes
     };
     let (ours, another) = (PROTOCOL_VERSION, PROTOCOL_VERSION + 1);
-    let refused = || cluster.server(0).info("quorate_peer_connections_refused").parse::<u64>().unwrap();
+    let refused = || cluster.server(0).number("quorate_peer_connections_refused");
     let before = refused();
     let huge = u32::MAX.to_le_bytes().to_vec();
     for (from, greeting, rest) in [
@@ -179,8 +166,7 @@ fn invalid_frames_after_a_greeting_on_the_peer_port() {
 #[test]
 fn a_client_above_the_connection_limit_gets_an_error() {
     let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
-    plan.flags = ["--max-connections", "10"].map(String::from).to_vec();
+    let plan = Plan::alone(folder.path()).with_flags(&["--max-connections", "10"]);
     let server = plan.start();
     let mut inside: Vec<Client> = (0..10).map(|_| server.client()).collect();
     for client in &mut inside {
@@ -197,8 +183,7 @@ fn a_client_above_the_connection_limit_gets_an_error() {
 
 #[test]
 fn a_long_pipeline_is_answered_completely() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     let mut client = server.client();
     let begun = Instant::now();
     let count = 50_000;
@@ -217,8 +202,7 @@ fn a_long_pipeline_is_answered_completely() {
 
 #[test]
 fn a_client_that_continues_to_send_still_receives_the_protocol_error() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     for _ in 0..20 {
         let mut client = server.client();
         client.send_raw(b"*x\r\n");
@@ -278,8 +262,7 @@ fn a_restarted_server_joins_although_silent_connections_crowd_the_peer_ports() {
 
 #[test]
 fn commands_without_keys_have_limits_of_their_own() {
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     let mut client = server.client();
     let mut call = |words: &[&str], more: usize| client.call(&[words, &vec!["client"; more][..]].concat());
     let refused = |frame: &Frame, what: &str| {
@@ -305,8 +288,7 @@ fn commands_without_keys_have_limits_of_their_own() {
 #[test]
 fn a_large_answer_leaves_no_memory_in_use() {
     const CLIENTS: usize = 24;
-    let folder = TempDir::new().unwrap();
-    let server = alone(&folder);
+    let server = Server::alone(&[]);
     let value = vec![b'x'; 8 << 20];
     let resident = || server.info("used_memory_rss").parse::<usize>().unwrap();
     let before = resident();
@@ -326,8 +308,7 @@ fn a_large_answer_leaves_no_memory_in_use() {
 #[test]
 fn a_lingering_connection_counts_until_it_is_closed() {
     let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
-    plan.flags = ["--max-connections", "10"].map(String::from).to_vec();
+    let plan = Plan::alone(folder.path()).with_flags(&["--max-connections", "10"]);
     let server = plan.start();
     let _inside: Vec<Client> = (0..8)
         .map(|_| {

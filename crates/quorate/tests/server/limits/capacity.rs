@@ -32,7 +32,7 @@ fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
         );
         assert!(text(&client.call(&["APPEND", "k0", &value])).starts_with("OOM command"));
         assert_eq!(client.call(&["GET", "k9"]), bulk(&value));
-        let number = |field: &str| cluster.server(leader).info(field).parse::<u64>().unwrap();
+        let number = |field: &str| cluster.server(leader).number(field);
         let (used, data) = (number("used_memory"), number("used_memory_dataset"));
         assert_eq!((number("maxmemory"), data), (1 << 20, 1_100_023));
         assert!(used > data);
@@ -68,20 +68,11 @@ fn a_full_cache_accepts_every_write() {
                 assert_eq!(client.receive(), Some(ok()), "{policy}, round {round}");
             }
         }
-        let number = |field: &str| leader.info(field).parse::<u64>().unwrap();
+        let number = |field: &str| leader.number(field);
         let used = number("used_memory_dataset") + number("quorate_memory_keys_overhead");
         assert!((LIMIT / 2..=LIMIT).contains(&used), "{policy}: {used} bytes");
         assert!(number("evicted_keys") > 50_000, "{policy}");
     }
-}
-
-/// A server with `--client-memory-max 64MiB`.
-fn with_client_memory_limit(folder: &TempDir) -> Server {
-    let mut plan = Plan::alone(folder.path());
-    plan.flags = ["--client-memory-max", "64MiB"].map(str::to_owned).into();
-    let server = plan.start();
-    server.serving();
-    server
 }
 
 fn number(server: &Server, field: &str) -> usize {
@@ -90,8 +81,7 @@ fn number(server: &Server, field: &str) -> usize {
 
 #[test]
 fn the_memory_of_all_unfinished_commands_together_is_limited() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut small = server.client();
     small.send_raw(b"*2\r\n$3\r\nGET\r\n$1\r\n");
     let before = number(&server, "used_memory_rss");
@@ -122,8 +112,7 @@ fn the_memory_of_all_unfinished_commands_together_is_limited() {
 
 #[test]
 fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut writer = server.client();
     let mut set = |number: usize| {
         let value = format!("{number:08}").repeat(500_000);
@@ -162,8 +151,7 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
 
 #[test]
 fn the_memory_of_deleted_keys_goes_back_to_the_system() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut client = server.client();
     let resident = || number(&server, "used_memory_rss");
     let value = "v".repeat(80);
@@ -190,8 +178,7 @@ fn send_before_reading(client: &mut Client, count: usize, value: &str) -> bool {
 
 #[test]
 fn a_client_may_send_everything_before_it_reads() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let value = "v".repeat(1_000_000);
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "k", &value]), ok());
@@ -296,8 +283,8 @@ fn a_full_disk_is_reported_and_the_server_recovers() {
     let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
         return println!("{NOT_TRIED}");
     };
-    let mut plan = Plan::alone(&mounted.0.join("data"));
-    plan.flags = ["--log-max", "4MiB", "--disk-reserve", "8MiB"].map(str::to_owned).into();
+    let plan =
+        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     let server = plan.start();
     server.serving();
     let mut client = server.client();
@@ -327,9 +314,9 @@ fn a_full_disk_is_reported_and_the_server_recovers() {
     assert_eq!(client.call(&["GET", "after"]), bulk(&value));
     // Until now, the end of a snapshot could make room at any time.
     assert_eq!(server.info("quorate_disk_full"), "1");
-    let free: u64 = server.info("quorate_disk_free_bytes").parse().unwrap();
+    let free = server.number("quorate_disk_free_bytes");
     assert!(free < 8 << 20, "{free}");
-    let (status, table, _) = run(&["status", "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    let (status, table, _) = run(&["status", "--servers", &plan.address()], b"");
     assert!(status == 0 && table.contains("DISK-FREE") && table.contains("disk full: "), "{table}");
     mounted.make_room();
     wait_for_service(&mut client, "again", "v");
@@ -352,8 +339,8 @@ fn a_file_system_without_room_for_files_is_reported() {
     let Some(mounted) = Mounted::with(&folder.path().join("m"), &options) else {
         return println!("{NOT_TRIED}");
     };
-    let mut plan = Plan::alone(&mounted.0.join("data"));
-    plan.flags = ["--log-max", "1MiB", "--disk-reserve", "8MiB"].map(str::to_owned).into();
+    let plan =
+        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
     let server = plan.start();
     server.serving();
     let problem = |name: &str| {
@@ -384,8 +371,8 @@ fn a_server_starts_again_and_again_without_a_free_byte() {
     let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
         return println!("{NOT_TRIED}");
     };
-    let mut plan = Plan::alone(&mounted.0.join("data"));
-    plan.flags = ["--log-max", "4MiB", "--disk-reserve", "8MiB"].map(str::to_owned).into();
+    let plan =
+        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     let mut server = plan.start();
     server.serving();
     assert_eq!(set(&mut server.client(), "k", "v"), "OK");
@@ -515,8 +502,7 @@ fn the_leader_dies_while_all_disks_are_full() {
 
 #[test]
 fn a_transaction_of_large_answers_about_the_server_is_refused() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut others: Vec<Client> = (0..200).map(|_| server.client()).collect();
     assert!(others.iter_mut().all(|client| text(&client.call(&["PING"])) == "PONG"));
     let mut client = server.client();
@@ -537,8 +523,7 @@ fn a_transaction_of_large_answers_about_the_server_is_refused() {
 /// Many libraries ask for them when they connect.
 #[test]
 fn the_descriptions_of_all_commands_cost_little() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut client = server.client();
     let used = |client: &mut Client| -> f64 {
         ["used_cpu_user", "used_cpu_sys"].map(|field| client.info(field).parse::<f64>().unwrap()).iter().sum()

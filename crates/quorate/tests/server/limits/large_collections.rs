@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use quorate_harness::{Client, Plan, Redis, bulk, ok, run};
+use quorate_harness::{Client, Plan, Redis, bulk, ok, succeeds};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -19,16 +19,11 @@ fn job(number: usize) -> String {
     format!("{number:08}{}", "-".repeat(JOB_BYTES - 8))
 }
 
-fn succeeds(arguments: &[&str]) {
-    let (status, out, err) = run(arguments, b"");
-    assert_eq!(status, 0, "{out}{err}");
-}
-
 #[test]
 fn a_list_above_256_mib_survives_a_restart_an_export_and_an_import() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let servers = format!("127.0.0.1:{}", plan.port);
+    let servers = plan.address();
     let server = plan.start();
     server.serving();
     let mut client = server.client();
@@ -65,7 +60,7 @@ const KEYS: [&str; 5] = ["list", "set", "sorted", "hash", "stream"];
 
 fn filled_redis() -> (Redis, Client) {
     let redis = Redis::start();
-    let mut client = Client::connect(redis.port);
+    let mut client = redis.client();
     assert_eq!(client.call(&["CONFIG", "SET", "rdbcompression", "no"]), ok());
     assert!(!matches!(client.call(&["EVAL", FILL, "0"]), Frame::Error(_)));
     (redis, client)

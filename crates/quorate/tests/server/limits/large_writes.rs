@@ -19,10 +19,6 @@ const ELECTIONS_MAX: u64 = 3;
 /// seen.
 const WAITED_MAX: usize = 15;
 
-fn term(cluster: &Cluster) -> u64 {
-    (0..3).map(|at| cluster.server(at).info("raft_term").parse().unwrap()).max().unwrap()
-}
-
 /// Sends all values at once, then reads the answers.
 fn write_large(port: u16, number: usize, done: &AtomicUsize) {
     let mut client = Client::connect(port);
@@ -70,7 +66,7 @@ fn write_small(port: u16, number: usize, done: &AtomicUsize) -> usize {
 fn large_values_at_full_load_delay_no_other_client() {
     // On a busy machine this may take long, which is no error.
     let cluster = Cluster::start_with(3, &["--request-timeout", "60s", "--election-hold", "60s"]);
-    let before = term(&cluster);
+    let before = cluster.term();
     let done = AtomicUsize::new(0);
     let begun = Instant::now();
     let ports: Vec<u16> = cluster.plans.iter().map(|plan| plan.port).collect();
@@ -91,7 +87,7 @@ fn large_values_at_full_load_delay_no_other_client() {
         assert!(large.iter().all(Result::is_ok), "a large write failed");
         small.into_iter().map(|small| small.join().unwrap()).collect()
     });
-    let elections = term(&cluster) - before;
+    let elections = cluster.term() - before;
     let total = 3 * VALUES;
     println!(
         "{total} values of {VALUE_BYTES} bytes in {} ms, {waited:?} of them during one small command, {elections} elections",

@@ -21,7 +21,7 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
     let server = plan.start_with(Preload::SmallMachine(&meminfo));
     server.serving();
     let mut client = server.client();
-    let status = || run(&["status", "--servers", &format!("127.0.0.1:{}", server.port)], b"").1;
+    let status = || run(&["status", "--servers", &server.address()], b"").1;
     assert_eq!(client.call(&["MSET", "a", "1", "b", "2"]), ok(), "a busy machine is no shortage");
 
     leave_available(100);

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Plan, bulk, ok};
+use quorate_harness::{Client, Server, bulk, ok};
 use quorate_resp::Frame;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tempfile::TempDir;
 
 /// Raises the limit of open files as far as possible, and returns it.
 fn raise_file_limit() -> u64 {
@@ -18,10 +17,8 @@ fn raise_file_limit() -> u64 {
 fn ten_thousand_idle_connections() {
     // Fewer if the system does not allow that many files.
     let count = usize::try_from(raise_file_limit().saturating_sub(200).min(10_000)).unwrap();
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
-    let before: u64 = server.info("used_memory_rss").parse().unwrap();
+    let server = Server::alone(&[]);
+    let before = server.number("used_memory_rss");
     let mut idle: Vec<Client> = Vec::with_capacity(count);
     for _ in 0..count {
         let mut client = server.client();
@@ -29,7 +26,7 @@ fn ten_thousand_idle_connections() {
         idle.push(client);
     }
     let mut client = server.client();
-    let after: u64 = client.info("used_memory_rss").parse().unwrap();
+    let after = client.number("used_memory_rss");
     let each = (after.saturating_sub(before)) / count as u64;
     println!("{count} idle connections, {each} bytes each");
     assert!(each < 8_192, "{each} bytes each");
@@ -49,13 +46,11 @@ fn ten_thousand_idle_connections() {
 fn a_slow_reader_does_not_delay_others() {
     const VALUE_BYTES: usize = 4 << 20;
     const READS: usize = 500;
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let value = "x".repeat(VALUE_BYTES);
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "big", &value]), ok());
-    let before: u64 = client.info("used_memory_rss").parse().unwrap();
+    let before = client.number("used_memory_rss");
     let mut slow = server.client();
     for _ in 0..READS {
         slow.send(&["GET", "big"]);
@@ -66,7 +61,7 @@ fn a_slow_reader_does_not_delay_others() {
         assert_eq!(client.call(&["SET", "k", &number.to_string()]), ok());
     }
     println!("200 writes beside a slow reader in {} ms", begun.elapsed().as_millis());
-    let after: u64 = client.info("used_memory_rss").parse().unwrap();
+    let after = client.number("used_memory_rss");
     println!("{before} bytes before, {after} bytes with the slow reader");
     assert!(after < before + (64 << 20), "{before} bytes before, {after} after");
     for _ in 0..READS {

@@ -27,18 +27,13 @@ fn large_folder(folder: &TempDir) -> Plan {
             assert_eq!(client.receive(), Some(ok()));
         }
     }
-    assert_eq!(run(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port)], b"").0, 0);
+    assert_eq!(run(&["snapshot", "--servers", &plan.address()], b"").0, 0);
     assert_eq!(server.stop().code(), Some(0));
     plan
 }
 
 fn value(number: usize) -> String {
     format!("{number:-<VALUE_BYTES$}")
-}
-
-/// Waits until the port is open.
-fn connect(server: &Server) -> Client {
-    wait_for("an open port", || Client::try_connect(server.port))
 }
 
 /// The replies to many commands that are sent at once. The first and the last reply show whether the server
@@ -80,7 +75,7 @@ fn clients_see_the_progress_of_loading() {
     let plan = large_folder(&folder);
     let begun = Instant::now();
     let mut server = plan.spawn();
-    let mut client = connect(&server);
+    let mut client = server.listening();
     let (mut last, mut rounds) = (0, 0);
     let mut refused_keys = Vec::new();
     loop {
@@ -129,7 +124,7 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
     let mut stopped_early = 0;
     for _ in 0..3 {
         let server = plan.spawn();
-        let mut client = connect(&server);
+        let mut client = server.listening();
         let is_loading = client.info("loading") == "1";
         server.signal(Signal::TERM);
         let (status, log) = server.ended();
@@ -163,11 +158,11 @@ fn changes_after_a_start_reuse_the_memory_of_loaded_keys() {
     let server = plan.start();
     server.serving();
     append(&server, 1, &"v".repeat(150));
-    assert_eq!(run(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port)], b"").0, 0);
+    assert_eq!(run(&["snapshot", "--servers", &plan.address()], b"").0, 0);
     server.kill();
     let server = plan.start();
     server.serving();
-    let number = |field| server.info(field).parse::<u64>().unwrap();
+    let number = |field| server.number(field);
     let before = number("used_memory_rss");
     append(&server, 5, "v");
     let (after, data) = (number("used_memory_rss"), number("used_memory"));

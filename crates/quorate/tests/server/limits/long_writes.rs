@@ -20,10 +20,6 @@ const UNPACKING: Work = ["local t = {} for i = 1, 7900 do t[i] = i end", "local 
 /// More repetitions would be refused. On a fast machine, these repetitions take less than [`LASTS`].
 const UNPACKING_MAX: u128 = 4_900;
 
-fn term(cluster: &Cluster) -> u64 {
-    (0..3).map(|at| cluster.server(at).info("raft_term").parse().unwrap()).max().unwrap()
-}
-
 /// Runs a script, and returns how long that took.
 fn run(client: &mut Client, [first, repeated]: Work, repetitions: u128) -> Duration {
     let begun = Instant::now();
@@ -51,9 +47,9 @@ fn a_long_write_costs_no_leader_its_office() {
         took = run_alone(&cluster, repetitions);
     }
     let repetitions = UNPACKING_MAX.min(repetitions * LASTS.as_micros() / took.as_micros());
-    let before = term(&cluster);
+    let before = cluster.term();
     let times: Vec<Duration> = (0..WRITES).map(|_| run_alone(&cluster, repetitions)).collect();
-    let elections = term(&cluster) - before;
+    let elections = cluster.term() - before;
     println!("{elections} elections during {times:?}");
     assert!(elections <= ELECTIONS_MAX, "{elections} elections during {times:?}");
 }

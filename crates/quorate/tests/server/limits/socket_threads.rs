@@ -123,7 +123,7 @@ fn burdens(server: &Server) -> Vec<Client> {
         client.send_raw(format!("*2\r\n$4\r\necho\r\n$200000\r\n{}", "x".repeat(100_000)).as_bytes());
     }
     let mut observer = server.client();
-    let mut used = || observer.info("mem_clients_normal").parse::<u64>().unwrap();
+    let mut used = || observer.number("mem_clients_normal");
     wait_for("the memory of all clients", || (used() > CLIENTS * 100_000).then_some(()));
     clients
 }

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, Preload, Server, ok, wait_for};
+use quorate_harness::{Client, Cluster, Preload, ok, wait_for};
 use quorate_resp::Frame;
 
 const MIB: usize = 1 << 20;
@@ -55,7 +55,7 @@ fn syncs_of_half_a_second_cause_no_leader_change() {
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers =
         cluster.plans.iter().map(|plan| Some(plan.start_with(Preload::SlowDisk(&switch)))).collect();
-    cluster.servers.iter().flatten().for_each(Server::serving);
+    cluster.serving();
     is_steady(&cluster, || {
         std::fs::write(&switch, "").unwrap();
         let mut client = cluster.server(cluster.leader()).client();
@@ -113,10 +113,7 @@ fn snapshots_of_many_keys_cause_no_leader_change() {
     is_steady(&cluster, || {
         let taken = || -> u64 {
             let servers = cluster.servers.iter().flatten();
-            servers
-                .map(|server| server.info("quorate_snapshots_taken").parse::<u64>().unwrap())
-                .min()
-                .unwrap()
+            servers.map(|server| server.number("quorate_snapshots_taken")).min().unwrap()
         };
         let before = taken();
         let ((), others) = while_others_write(&cluster, || {

@@ -1,21 +1,19 @@
 //! The console of a machine in a real browser. `QUORATE_SCREENSHOTS=DIR` keeps a picture of each state.
 
-use quorate_harness::{ok, text, wait_for};
+use quorate_harness::{Fleet, host, ok, text, wait_for};
 use rustix::process::{Signal, kill_process};
 
-use super::{Fleet, Shop, host};
+use super::Shop;
 use crate::operation::console::browse;
 
-impl Fleet {
-    /// Waits until the browser shows this text, and checks that the page is accessible.
-    fn shows(&self, name: &str, text: &str) {
-        let picture = std::env::var("QUORATE_SCREENSHOTS").map(|folder| format!("{folder}/{name}.png"));
-        let url = format!("http://{}:{}/", host(1), self.ports[2]);
-        assert_eq!(
-            browse("machine_console.cjs", &[url, text.to_owned(), picture.unwrap_or_default()]),
-            "shown\n"
-        );
-    }
+/// Waits until the browser shows this text, and checks that the page is accessible.
+fn shows(fleet: &Fleet, name: &str, text: &str) {
+    let picture = std::env::var("QUORATE_SCREENSHOTS").map(|folder| format!("{folder}/{name}.png"));
+    let url = format!("http://{}:{}/", host(1), fleet.ports[2]);
+    assert_eq!(
+        browse("machine_console.cjs", &[url, text.to_owned(), picture.unwrap_or_default()]),
+        "shown\n"
+    );
 }
 
 #[test]
@@ -25,7 +23,7 @@ fn the_console_shows_machines_and_groups_together() {
     let (mut client, value) = (fleet.client(1), "x".repeat(100_000));
     (0..100).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), ok()));
     fleet.succeeds(1, "config set maxmemory 8mb");
-    fleet.shows("healthy", "Healthy: all 4 groups.");
+    shows(&fleet, "healthy", "Healthy: all 4 groups.");
     shop.close();
 
     fleet.succeeds(1, "config set maxmemory 2mb --group 2");
@@ -34,11 +32,11 @@ fn the_console_shows_machines_and_groups_together() {
             .any(|key| text(&client.call(&["SET", &key.to_string(), &value])).starts_with("OOM"))
             .then_some(())
     });
-    fleet.shows("full", "Not accepting data: group 2 of 4.");
+    shows(&fleet, "full", "Not accepting data: group 2 of 4.");
     fleet.succeeds(1, "config set maxmemory 8mb --group 2");
 
     fleet.kill(3);
-    fleet.shows("down", "quorate machines replace 127.0.1.3 NEW-HOST");
+    shows(&fleet, "down", "quorate machines replace 127.0.1.3 NEW-HOST");
 
     // A new server is frozen when its leader has heard it, but before the command lets it join. Its move then
     // stays under way.
@@ -53,7 +51,7 @@ fn the_console_shows_machines_and_groups_together() {
         command.signal(Signal::CONT);
         frozen
     });
-    fleet.shows("moving", "127.0.1.4 replaces 127.0.1.3");
+    shows(&fleet, "moving", "127.0.1.4 replaces 127.0.1.3");
     kill_process(frozen, Signal::CONT).unwrap();
     assert_eq!(command.ended().0, Some(0));
 }

@@ -3,10 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use quorate_harness::{ok, text, wait_for};
+use quorate_harness::{Fleet, host, ok, text, wait_for};
 use rustix::process::Signal;
 
-use super::{Fleet, host, payments};
+use super::payments;
 
 #[test]
 fn processes_that_were_off_while_all_servers_moved_find_the_groups_again() {

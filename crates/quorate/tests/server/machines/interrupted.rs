@@ -3,15 +3,13 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
 
-use quorate_harness::{Client, text, wait_for};
+use quorate_harness::{Client, Fleet, host, text, wait_for};
 use rustix::process::Signal;
 
-use super::{Fleet, Shop};
+use super::Shop;
 
-impl Fleet {
-    fn begin(&self, on: usize, line: &str) -> Child {
-        self.command(on, line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
-    }
+fn begin(fleet: &Fleet, on: usize, line: &str) -> Child {
+    fleet.command(on, line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
 /// Waits until a command has begun its next step. Returns false if it has ended instead.
@@ -29,7 +27,7 @@ fn a_command_that_is_killed_after_each_step_reaches_its_goal() {
         let shop = line.contains("add").then(|| Shop::open(fleet.proxy(1, &[])));
         // `bootstrap` prints its plan again until the groups exist, so it is killed only once.
         for _ in 0..if line.contains("bootstrap") { 1 } else { usize::MAX } {
-            let mut command = fleet.begin(3, line);
+            let mut command = begin(&fleet, 3, line);
             let has_step = has_begun_step(&mut command);
             command.kill().unwrap();
             command.wait().unwrap();
@@ -56,7 +54,7 @@ fn two_commands_at_once_take_each_step_once() {
         ["machines add #4 #5 #6 --yes"; 2],
         ["machines remove #1 --yes", "machines remove #2 --yes"],
     ] {
-        for command in [fleet.begin(3, lines[0]), fleet.begin(4, lines[1])] {
+        for command in [begin(&fleet, 3, lines[0]), begin(&fleet, 4, lines[1])] {
             let output = command.wait_with_output().unwrap();
             assert!(output.status.success(), "{lines:?}: {output:?}\n{}", fleet.logs());
         }
@@ -67,7 +65,7 @@ fn two_commands_at_once_take_each_step_once() {
     let (_, said) = fleet.run(3, "members list --group 1");
     let id = said.split(' ').next().unwrap();
     let mut leader = wait_for("the leader", || {
-        let connect = |number| std::net::TcpStream::connect((super::host(number), fleet.ports[0] + 10)).ok();
+        let connect = |number| std::net::TcpStream::connect((host(number), fleet.ports[0] + 10)).ok();
         (3..=6)
             .filter_map(connect)
             .map(Client::of)
@@ -82,7 +80,7 @@ fn a_move_to_a_machine_that_dies_is_cancelled() {
     let mut fleet = Fleet::bootstrap(2);
     let shop = Shop::open(fleet.proxy(1, &[]));
     fleet.start([4, 5]);
-    let mut command = fleet.begin(1, "machines replace #3 #4 --yes");
+    let mut command = begin(&fleet, 1, "machines replace #3 #4 --yes");
     assert!(has_begun_step(&mut command));
     // The command is frozen, so that the second group cannot move before the machine dies.
     let pid = rustix::process::Pid::from_child(&command);
@@ -101,7 +99,7 @@ fn a_move_to_a_machine_that_dies_is_cancelled() {
     if fleet.counts(1, "groups").contains_key(&4) {
         fleet.succeeds(1, "machines replace #4 #5 --yes");
     }
-    let mut command = fleet.begin(1, "machines replace #3 #5 --yes");
+    let mut command = begin(&fleet, 1, "machines replace #3 #5 --yes");
     assert!(has_begun_step(&mut command));
     fleet.kill(3);
     assert!(command.wait().unwrap().success(), "the machine that is emptied may die");

@@ -1,8 +1,8 @@
 //! Machines come and go while an application writes.
 
-use quorate_harness::wait_for;
+use quorate_harness::{Fleet, wait_for};
 
-use super::{Fleet, Shop, payments};
+use super::{Shop, payments};
 
 #[test]
 fn a_cluster_moves_to_other_machines_and_its_founders_do_not_create_it_again() {

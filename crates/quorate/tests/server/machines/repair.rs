@@ -1,8 +1,8 @@
 //! Lost disks, restores, and the recovery of one group.
 
-use quorate_harness::{Client, ok, text, wait_for};
+use quorate_harness::{Client, Fleet, host, ok, text, wait_for};
 
-use super::{Fleet, Shop, payments};
+use super::{Shop, payments};
 
 #[test]
 fn a_machine_gets_its_groups_again_after_a_wiped_disk_and_after_damage() {
@@ -81,8 +81,7 @@ fn a_group_that_has_lost_its_majority_is_recovered_beside_the_other_group() {
     let (code, said) = fleet.run(1, "machines accept #9 --group 2 --timeout 1s");
     assert!(code == 1 && said.contains("127.0.1.9 does not answer"), "{said}");
     // A read on the survivor proves that it has all payments.
-    let mut survivor =
-        Client::of(std::net::TcpStream::connect((super::host(1), fleet.ports[0] + 20)).unwrap());
+    let mut survivor = Client::of(std::net::TcpStream::connect((host(1), fleet.ports[0] + 20)).unwrap());
     assert_eq!(
         (survivor.call(&["SELECT", "1"]), text(&survivor.call(&["GET", "paid"]))),
         (ok(), paid.clone())
@@ -102,7 +101,7 @@ fn a_group_that_has_lost_its_majority_is_recovered_beside_the_other_group() {
     fleet.says(3, "status", "Healthy: all 2 groups.");
     assert_eq!(payments(&mut fleet.client(2)), [paid.clone(), paid]);
 
-    let servers = format!("{}:{},127.0.0.1:{}", super::host(1), fleet.ports[0], stale.port);
+    let servers = format!("{}:{},127.0.0.1:{}", host(1), fleet.ports[0], stale.port);
     fleet.says(
         1,
         &format!("status --groups 2 --servers {servers}"),

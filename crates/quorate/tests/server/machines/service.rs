@@ -2,11 +2,11 @@
 
 use std::net::TcpStream;
 
-use quorate_harness::{Client, Server, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{Client, Fleet, Server, free_port, host, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process, test_kill_process};
 
-use super::{Fleet, Shop, host, payments};
+use super::{Shop, payments};
 
 #[test]
 fn the_supervisor_restarts_its_children_and_they_end_with_it() {

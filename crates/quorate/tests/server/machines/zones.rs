@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate_harness::wait_long;
-
-use super::Fleet;
+use quorate_harness::{Fleet, wait_long};
 
 #[test]
 fn a_machine_in_a_third_zone_gets_a_copy_of_each_group_and_the_leaders_stay_in_their_zone() {
-    let settings = "zone = \"zone-{half}\"\nleader-zone = \"zone-0\"\n".to_owned();
-    let mut fleet = Fleet { settings, ..Fleet::plan(2) }.founded();
+    let mut fleet = Fleet::plan(2);
+    fleet.settings = "zone = \"zone-{half}\"\nleader-zone = \"zone-0\"\n".to_owned();
+    let mut fleet = fleet.founded();
     fleet.says(1, "machines list", "the loss of zone zone-1 would leave no majority");
     fleet.start([4]);
     fleet.succeeds(1, "machines add #4 --yes");

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Redis, binary, bulk, free_port, ok, quorate, run, text};
+use quorate_harness::{Client, Cluster, Process, Redis, binary, bulk, free_port, ok, quorate, run, text};
 use quorate_resp::Frame;
 
-use crate::migration::live::Import;
-use crate::migration::unusual_sources::{Running, import, redis};
+use crate::migration::live::start_import;
+use crate::migration::unusual_sources::{import, redis};
 use crate::support::disguised_redis::Disguise;
 
 fn set_user(client: &mut Client, name: &str, password: &str) {
@@ -26,17 +26,17 @@ pub(crate) fn sleep_through_the_switch(flags: &[&str], ports: &[u16]) {
     let (old, source) = redis();
     let (slow, mut theirs) = (Disguise::start(old.port, &[]), Client::connect(old.port));
     ["ann", "bob"].iter().for_each(|name| set_user(&mut theirs, name, "old"));
-    drop(Import::start(&[&[&*source], flags].concat()));
+    drop(start_import(&[&[&*source], flags].concat()));
     slow.hold("user ann");
     let sleeper =
-        Running::start(quorate().args(["import", "--users", &slow.url, "--timeout", "60s"]).args(flags));
+        Process::spawn(quorate().args(["import", "--users", &slow.url, "--timeout", "60s"]).args(flags));
     slow.is_held();
     set_user(&mut theirs, "ann", "new");
     assert_eq!(theirs.call(&["ACL", "DELUSER", "bob"]), Frame::Integer(1));
     let (status, out, err) = run(&[&["import", "--switch", "--users", &source], flags].concat(), b"");
     assert!(status == 0, "{out}{err}");
     slow.release();
-    let (status, said) = sleeper.ended();
+    let (status, said) = sleeper.finished();
     for port in ports {
         let logins = [("ann", "new"), ("ann", "old"), ("bob", "old")];
         assert_eq!(logins.map(|(name, password)| can_log_in(*port, name, password)), [true, false, false]);
@@ -57,18 +57,18 @@ fn the_switch_brings_copied_users_up_to_date() {
     let (mut theirs, mut ours) = (Client::connect(old.port), cluster.server(0).client());
     ["ann", "bob", "eve"].iter().for_each(|name| set_user(&mut theirs, name, "old"));
     set_user(&mut ours, "own", "own");
-    drop(Import::start(&[&source, "--users", "--servers", &cluster.addresses()]));
+    drop(start_import(&[&source, "--users", "--servers", &cluster.addresses()]));
     set_user(&mut ours, "eve", "changed-here");
     assert_eq!(theirs.call(&["ACL", "DELUSER", "bob"]), Frame::Integer(1));
     // This change comes when the cutover has already looked at the users once.
     let slow = Disguise::start(old.port, &[]);
     slow.hold("+CONTINUE");
     let switch =
-        Running::start(quorate().args(["import", "--switch", &slow.url, "--servers", &cluster.addresses()]));
+        Process::spawn(quorate().args(["import", "--switch", &slow.url, "--servers", &cluster.addresses()]));
     slow.is_held();
     set_user(&mut theirs, "ann", "new");
     slow.release();
-    let (status, said) = switch.ended();
+    let (status, said) = switch.finished();
     assert!(status == 0, "{said}");
     let logins = [("ann", "new"), ("eve", "changed-here"), ("own", "own"), ("ann", "old"), ("bob", "old")];
     let found = logins.map(|(name, password)| can_log_in(cluster.server(0).port, name, password));
@@ -98,16 +98,16 @@ fn an_import_that_has_slept_through_the_switch_writes_no_function() {
     let (slow, servers) = (Disguise::start(old.port, &[]), cluster.addresses());
     Client::connect(old.port).call(&["FUNCTION", "LOAD", &library("old")]);
     let arguments = [&*slow.url, "--scan", "--servers", &servers, "--timeout", "60s"];
-    drop(Import::start(&arguments));
+    drop(start_import(&arguments));
     slow.hold("library_code");
-    let sleeper = Running::start(quorate().args(["import", "--switch"]).args(arguments));
+    let sleeper = Process::spawn(quorate().args(["import", "--switch"]).args(arguments));
     slow.is_held();
     let (status, said) = import(&["--switch", "--source-lost", &slow.url], &cluster);
     assert!(status == 0, "{said}");
     let mut ours = cluster.server(0).client();
     assert_eq!(ours.call(&["FUNCTION", "LOAD", "REPLACE", &library("new")]), bulk("l"));
     slow.release();
-    let (status, said) = sleeper.ended();
+    let (status, said) = sleeper.finished();
     assert_eq!(ours.call(&["FCALL", "f", "0"]), bulk("new"), "{said}");
     assert_eq!((status, ours.call(&["DBSIZE"])), (1, Frame::Integer(0)), "{said}");
 }
@@ -166,7 +166,7 @@ fn a_run_ends_the_connection_of_an_earlier_run_with_its_own_process_id() {
         "--servers",
         &cluster.addresses(),
     ]);
-    let (status, said) = Running::start(&mut shell).ended();
+    let (status, said) = Process::spawn(&mut shell).finished();
     assert_eq!(status, 0, "{said}");
     let clients = text(&Client::connect(old.port).call(&["CLIENT", "LIST"]));
     assert!(!clients.contains("blpop"), "{clients}");

@@ -54,7 +54,7 @@ pub(crate) fn saved(redis: &mut Client) -> Vec<u8> {
 fn all_types_of_values_come_along() {
     let target = Target::start();
     let redis = Redis::start();
-    let (mut theirs, mut ours) = (Client::connect(redis.port), Client::connect(target.port));
+    let (mut theirs, mut ours) = (redis.client(), Client::connect(target.port));
     for value in VALUES {
         assert!(!matches!(call(&mut theirs, &words(value)), Frame::Error(_)), "{value}");
     }
@@ -80,7 +80,7 @@ fn all_types_of_values_come_along() {
 fn a_value_that_is_larger_than_a_command_comes_in_pieces() {
     let target = Target::start();
     let redis = Redis::start();
-    let (mut theirs, mut ours) = (Client::connect(redis.port), Client::connect(target.port));
+    let (mut theirs, mut ours) = (redis.client(), Client::connect(target.port));
     let fill =
         "for i = 1, 30 do redis.call('RPUSH', 'list', string.rep(tostring(i), 400000 / #tostring(i))) end";
     theirs.call(&["CONFIG", "SET", "rdbcompression", "no"]);
@@ -104,7 +104,7 @@ fn a_value_that_is_larger_than_a_command_comes_in_pieces() {
 fn a_set_of_a_million_members_comes_along() {
     let target = Target::start();
     let redis = Redis::start();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["EVAL", "for i = 1, 1000000 do redis.call('SADD', 'set', i * 3) end", "0"]);
     let (status, said) = target.import(&["-"], &saved(&mut theirs));
     assert!(status == 0, "{said}");
@@ -117,7 +117,7 @@ fn a_set_of_a_million_members_comes_along() {
 fn a_file_that_is_wrong_changes_nothing() {
     let target = Target::start();
     let redis = Redis::start();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["SET", "a", "some text in a file"]);
     theirs.call(&["SET", "b", "another one"]);
     let good = saved(&mut theirs);
@@ -163,7 +163,7 @@ fn what_cannot_come_along_stops_nothing_else() {
 fn an_import_that_has_ended_early_can_be_repeated() {
     let target = Target::start();
     let redis = Redis::start();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["EVAL", "for i = 1, 50000 do redis.call('SET', 'key' .. i, i) end", "0"]);
     let bytes = saved(&mut theirs);
     // From a pipe, the beginning is written before the end is known.
@@ -186,7 +186,7 @@ fn an_import_goes_on_when_the_leader_is_killed() {
     const KEYS: i64 = 300_000;
     let mut cluster = Cluster::start(3);
     let redis = Redis::start();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     let fill = format!("for i = 1, {KEYS} do redis.call('SET', 'key' .. i, i) end");
     theirs.call(&["EVAL", &fill, "0"]);
     let file = saved(&mut theirs);
@@ -222,7 +222,7 @@ fn redis_loads_what_was_exported() {
     assert!(status == 0 && said.contains("14 keys; Redis 7.0 and later"), "{said}{err}");
     assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o077, 0, "others can read it");
     let redis = Redis::start_with(&fs::read(&out).unwrap());
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     wait_for("the keys", || (theirs.call(&["DBSIZE"]) == Frame::Integer(14)).then_some(()));
     let Frame::Array(keys) = ours.call(&["KEYS", "*"]) else { panic!("no keys") };
     keys.iter().filter_map(Frame::as_text).for_each(|key| assert_equal(key, &mut ours, &mut theirs));

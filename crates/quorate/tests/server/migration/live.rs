@@ -1,13 +1,14 @@
 //! `quorate import` with a Redis that runs and is used meanwhile.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
+use std::io::BufRead;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use quorate_harness::{
-    Client, Cluster, Redis, Server, bulk, free_port, ok, pause, quorate, run, text, wait_for,
+    Client, Cluster, Process, Redis, Server, bulk, free_port, ok, pause, quorate, run, text, wait_for,
+    wait_long,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -84,42 +85,23 @@ pub(crate) fn assert_same(theirs: &mut Client, ours: &mut Client) {
     }
 }
 
-/// A `quorate import` that runs until it is killed.
-pub(crate) struct Import(Child);
-
-impl Import {
-    /// Returns when everything is copied.
-    pub(crate) fn start(arguments: &[&str]) -> Self {
-        let mut child = quorate()
-            .arg("import")
-            .args(arguments)
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut lines = Vec::new();
-        let read = said.by_ref().map_while(Result::ok);
-        let has_copied =
-            read.inspect(|line| lines.push(line.clone())).any(|line| line.contains("changes follow"));
-        assert!(has_copied, "the copy has ended early: {lines:#?}");
-        thread::spawn(move || said.for_each(drop));
-        Self(child)
-    }
-}
-
-impl Drop for Import {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a `quorate import` that runs until it is killed. Returns when everything is copied.
+#[track_caller]
+pub(crate) fn start_import(arguments: &[&str]) -> Process {
+    let mut command = quorate();
+    command.arg("import").args(arguments).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut import = Process::spawn_as(&mut command);
+    wait_long("the end of the copy", || {
+        assert!(import.status().is_none(), "the copy has ended early: {}", import.log());
+        import.log().contains("changes follow").then_some(())
+    });
+    import
 }
 
 #[test]
 fn a_redis_moves_while_it_is_used() {
     let (redis, mut cluster) = (Redis::start(), Cluster::start(3));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let (source, servers) = (redis.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     let stops = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (1..=3)
@@ -128,16 +110,16 @@ fn a_redis_moves_while_it_is_used() {
             (seed, thread::spawn(move || write(port, seed, &stops)))
         })
         .collect();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     fill(&mut theirs);
-    let first = Import::start(&arguments);
+    let first = start_import(&arguments);
     // No one else changes the copy.
     let mut ours = cluster.server(0).client();
     assert!(text(&ours.call(&["SET", "intruder", "x"])).starts_with("READONLY "));
     drop(first);
     // The import continues where it was, also when the connection breaks and the leader dies.
-    let second = Import::start(&arguments);
+    let second = start_import(&arguments);
     let leader = cluster.leader();
     cluster.take(leader).kill();
     cluster.restart(leader);
@@ -163,16 +145,16 @@ fn a_redis_moves_while_it_is_used() {
 #[test]
 fn an_import_that_is_aborted_leaves_both_sides_as_they_were() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let (source, servers) = (redis.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
-    let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+    let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "a", "1"]);
     ours.call(&["SET", "mine", "x"]);
     let (status, _, err) = run(&[&["import"], &arguments[..]].concat(), b"");
     assert!(status == 1 && err.contains("database 0 of the cluster has 1 keys already"), "{err}");
     ours.call(&["FLUSHALL"]);
-    let import = Import::start(&arguments);
+    let import = start_import(&arguments);
     let problem = |server: &Server| server.info("quorate_problem_import-open");
     wait_for("the problem", || problem(cluster.server(0)).contains("into database 0,").then_some(()));
     let (status, out, err) = run(&[&["import", "--abort"], &arguments[..]].concat(), b"");
@@ -187,8 +169,8 @@ fn an_import_that_is_aborted_leaves_both_sides_as_they_were() {
 #[test]
 fn a_redis_that_cannot_keep_its_settings_is_not_switched_off() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
-    let mut theirs = Client::connect(redis.port);
+    let (source, servers) = (redis.url(), cluster.addresses());
+    let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "a", "1"]);
     let Frame::Array(folder) = theirs.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
@@ -209,7 +191,7 @@ fn a_redis_that_cannot_keep_its_settings_is_not_switched_off() {
 fn a_source_that_does_not_answer_is_named() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
     let servers = cluster.addresses();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "requirepass", "secret"]);
     for (login, error) in [("", "NOAUTH"), (":wrong@", "WRONGPASS")] {
         let source = format!("redis://{login}127.0.0.1:{}", redis.port);
@@ -241,7 +223,7 @@ fn an_import_that_dies_between_two_steps_applies_each_change_once() {
     let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     old.set("n000", "1");
-    let first = Import::start(&arguments);
+    let first = start_import(&arguments);
     // More keys than are read at once, in a command that the cluster does not know.
     let names: Vec<String> = (0..150).map(|number| format!("n{number:03}")).collect();
     let keys: Vec<_> = names.iter().map(|name| (&**name, Some(string("10")))).collect();
@@ -257,7 +239,7 @@ fn an_import_that_dies_between_two_steps_applies_each_change_once() {
     assert_eq!(ours.call(&["EXISTS", "n149"]), Frame::Integer(0));
     drop(first);
     old.release();
-    let _second = Import::start(&arguments);
+    let _second = start_import(&arguments);
     catch_up(&old, &mut ours);
     for (key, value) in [("n000", "11"), ("n001", "10"), ("n149", "11")] {
         assert_eq!(ours.call(&["GET", key]), bulk(value), "{key}");
@@ -270,7 +252,7 @@ fn a_key_is_read_again_only_once() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
     let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
     let mut ours = cluster.server(0).client();
-    let _import = Import::start(&[&source, "--servers", &servers]);
+    let _import = start_import(&[&source, "--servers", &servers]);
     old.hold("COMMAND GETKEYS", 0);
     old.change(0, &[("a", Some(string("0")))], &["FUTURE a"]);
     old.is_held();
@@ -308,13 +290,13 @@ fn an_import_goes_on_with_the_server_that_takes_over() {
     let mut ours = cluster.server(0).client();
     old.set("lost", "x");
     old.change(3, &[("b", Some(string("1")))], &["SET b 1"]);
-    let first = Import::start(&arguments);
+    let first = start_import(&arguments);
     old.fail_over(true);
     drop(first);
     // The source's replication history has another id from then on, and the database is still selected.
     old.change(3, &[("b", Some(string("2")))], &["INCR b"]);
-    drop(Import::start(&arguments));
-    let _third = Import::start(&arguments);
+    drop(start_import(&arguments));
+    let _third = start_import(&arguments);
     catch_up(&old, &mut ours);
     ours.call(&["SELECT", "3"]);
     assert_eq!(ours.call(&["GET", "b"]), bulk("2"));
@@ -325,7 +307,7 @@ fn an_import_goes_on_with_the_server_that_takes_over() {
     // The next one has fewer changes, so everything is copied again.
     old.alter("lost", None);
     old.fail_over(false);
-    let _fourth = Import::start(&arguments);
+    let _fourth = start_import(&arguments);
     catch_up(&old, &mut ours);
     assert_eq!(ours.call(&["EXISTS", "lost"]), Frame::Integer(0));
 }
@@ -338,14 +320,14 @@ fn changes_that_a_new_source_has_never_had_disappear() {
     let arguments = [&*source, "--servers", &servers];
     let mut ours = cluster.server(0).client();
     old.set("kept", "x");
-    let first = Import::start(&arguments);
+    let first = start_import(&arguments);
     catch_up(&old, &mut ours);
     old.set("lost", "x");
     wait_for("the change", || (ours.call(&["EXISTS", "lost"]) == Frame::Integer(1)).then_some(()));
     old.fail_over_without("lost");
     drop(first);
     old.set("other", &"x".repeat(1_000));
-    let _second = Import::start(&arguments);
+    let _second = start_import(&arguments);
     catch_up(&old, &mut ours);
     assert_eq!(ours.call(&["MGET", "kept", "lost"]), Frame::Array(vec![bulk("x"), Frame::Null]));
 }
@@ -359,7 +341,7 @@ fn databases_can_be_exchanged_during_an_import() {
     let mut ours = cluster.server(0).client();
     old.set("a", "0");
     old.change(1, &[("a", Some(string("1")))], &["SET a 1"]);
-    let first = Import::start(&arguments);
+    let first = start_import(&arguments);
     old.hold("COMMAND GETKEYS", 0);
     old.change(0, &[("a", Some(string("00")))], &["FUTURE a"]);
     old.is_held();
@@ -385,7 +367,7 @@ fn databases_can_be_exchanged_during_an_import() {
     old.is_held();
     drop(first);
     old.release();
-    let _second = Import::start(&arguments);
+    let _second = start_import(&arguments);
     let mut ours = cluster.server(0).client();
     catch_up(&old, &mut ours);
     assert_eq!(ours.call(&["GET", "a"]), bulk("000"));
@@ -399,7 +381,7 @@ fn a_large_value_is_read_again_in_pieces() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
     let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
     let mut ours = cluster.server(0).client();
-    let _import = Import::start(&[&source, "--servers", &servers]);
+    let _import = start_import(&[&source, "--servers", &servers]);
     let element = "x".repeat(1 << 20);
     let large = list(&[&*element; 12]);
     for database in [0, 3] {
@@ -430,7 +412,7 @@ fn both_sides_are_equal_after_the_switch() {
         old.set(name, "x");
     }
     let mut ours = cluster.server(0).client();
-    let import = Import::start(&arguments[2..]);
+    let import = start_import(&arguments[2..]);
     catch_up(&old, &mut ours);
     drop(import);
     old.alter("other", Some(string("y")));
@@ -461,7 +443,7 @@ fn both_sides_are_equal_after_the_switch() {
 fn the_switch_waits_for_an_import_that_is_behind() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
     let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
-    let _import = Import::start(&[&source, "--servers", &servers]);
+    let _import = start_import(&[&source, "--servers", &servers]);
     old.hold("COMMAND GETKEYS", 0);
     old.change(0, &[("a", Some(string("1")))], &["FUTURE a"]);
     old.is_held();
@@ -486,7 +468,7 @@ fn the_check_says_what_does_not_come_along() {
         assert!(err.is_empty() || status == 1, "{err}");
         (status, out + &err)
     };
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
     theirs.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
     let (status, said) = check("");
@@ -544,7 +526,7 @@ fn an_encrypted_redis_comes_with_its_users() {
         "tls-port {port}\ntls-cert-file {crt}\ntls-key-file {key}\ntls-ca-cert-file {ca}\nrepl-diskless-sync-delay 0\n"
     );
     let redis = Redis::start_as(&settings);
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
     theirs.call(&["ACL", "SETUSER", "bob", "on", ">secret", "~b*", "+@read", "(~c* +@write)"]);
     let (source, servers) = (format!("rediss://127.0.0.1:{port}"), cluster.addresses());

@@ -1,34 +1,15 @@
 //! `quorate export --listen`: a Redis server follows the cluster, so that a migration can be undone.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, quorate, wait_for};
+use quorate_harness::{Client, Cluster, Process, Redis, bulk, free_port, ok, quorate, wait_for};
 use quorate_resp::Frame;
 
 use crate::migration::live::{assert_same, fill, write};
-
-/// A `quorate export` that runs until it is killed.
-struct Export(Child);
-
-impl Export {
-    fn start(port: u16, servers: &str) -> Self {
-        let mut command = quorate();
-        command.args(["export", "--listen", &format!("127.0.0.1:{port}"), "--servers", servers]);
-        Self(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Export {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Returns when the source has everything that the cluster has now.
 fn catch_up(number: u32, ours: &mut Client, theirs: &mut Client) {
@@ -37,11 +18,16 @@ fn catch_up(number: u32, ours: &mut Client, theirs: &mut Client) {
     wait_for("the last change", || (theirs.call(&["GET", "last-change"]) == bulk(&number)).then_some(()));
 }
 
+/// A `quorate export` that runs until it is killed.
+fn start_export(port: u16, servers: &str) -> Process {
+    Process::spawn(quorate().args(["export", "--listen", &format!("127.0.0.1:{port}"), "--servers", servers]))
+}
+
 #[test]
 fn an_old_server_follows_the_cluster_and_takes_over_again() {
     let (redis, mut cluster) = (Redis::start(), Cluster::start(3));
     let (port, servers) = (free_port(), cluster.addresses());
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["SET", "of before", "x"]);
     let leader = cluster.leader();
     let used = (leader + 1) % 3;
@@ -52,7 +38,7 @@ fn an_old_server_follows_the_cluster_and_takes_over_again() {
             thread::spawn(move || write(port, seed, &stops))
         })
         .collect();
-    let export = Export::start(port, &servers);
+    let export = start_export(port, &servers);
     assert_eq!(theirs.call(&["REPLICAOF", "127.0.0.1", &port.to_string()]), ok());
     let mut ours = cluster.server(used).client();
     fill(&mut ours);
@@ -66,7 +52,7 @@ fn an_old_server_follows_the_cluster_and_takes_over_again() {
     theirs.call(&["CLIENT", "KILL", "TYPE", "master"]);
     catch_up(3, &mut ours, &mut theirs);
     drop(export);
-    let _export = Export::start(port, &servers);
+    let _export = start_export(port, &servers);
     catch_up(4, &mut ours, &mut theirs);
 
     stops.store(true, Ordering::Relaxed);

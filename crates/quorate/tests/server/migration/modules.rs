@@ -8,7 +8,7 @@ use quorate_rdb::{Key, Writer};
 use quorate_resp::Frame;
 
 use crate::migration::files::Target;
-use crate::migration::live::{Import, catch_up};
+use crate::migration::live::{catch_up, start_import};
 use crate::support::scripted_source::{OldServer, binary_json, string};
 
 const KEYS: [&str; 4] = ["filter", "large filter", "document", "large document"];
@@ -49,7 +49,7 @@ fn both_types_move_to_another_cluster_and_are_compared() {
     let (first, second) = (Target::start(), Target::start());
     let (mut old, source) = (Client::connect(first.port), format!("redis://127.0.0.1:{}", first.port));
     fill(&mut old);
-    let import = Import::start(&[&source, "--servers", &format!("127.0.0.1:{}", second.port)]);
+    let import = start_import(&[&source, "--servers", &format!("127.0.0.1:{}", second.port)]);
     drop(import);
     // Only the comparison can find these changes.
     assert_eq!(old.call(&["BF.ADD", "large filter", "b"]), Frame::Integer(1));
@@ -82,7 +82,7 @@ fn a_binary_document_is_read_after_each_change() {
     old.is_version("8.8.0");
     old.alter("d", Some(binary_json("[1]")));
     old.alter("other", Some(binary_json("[2]")));
-    let import = Import::start(&[&source, "--servers", &servers]);
+    let import = start_import(&[&source, "--servers", &servers]);
     catch_up(&old, &mut ours);
     assert_eq!(ours.call(&["DUMP", "d"]), document("[1]"));
     // The command would give another document than the source has, so it must not run.
@@ -106,8 +106,8 @@ fn a_binary_document_is_read_after_each_change() {
 #[test]
 fn a_redis_without_modules_is_refused_before_it_loses_its_data() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
-    let (url, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
-    let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+    let (url, servers) = (redis.url(), cluster.addresses());
+    let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "old", "x"]);
     let (status, out, err) = run(&["import", "--switch", &url, "--servers", &servers], b"");

@@ -1,18 +1,18 @@
 //! `quorate import` with the servers and files that people have.
 
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, Read as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::{fs, thread};
 
 use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::commands::dumps::assert_equal;
 use crate::migration::files::{Target, saved};
-use crate::migration::live::Import;
+use crate::migration::live::start_import;
 use crate::migration::redis_cluster::RedisCluster;
 use crate::support::scripted_source::{OldServer, list};
 
@@ -26,7 +26,7 @@ fn folder_of(redis: &mut Client) -> PathBuf {
 fn the_beginning_of_an_append_only_file_is_refused() {
     let target = Target::start();
     let redis = Redis::start_as("appendonly yes\n");
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
     theirs.call(&["BGREWRITEAOF"]);
     let base = folder_of(&mut theirs).join("appendonlydir/appendonly.aof.2.base.rdb");
@@ -49,7 +49,7 @@ fn the_beginning_of_an_append_only_file_is_refused() {
 #[test]
 fn the_output_of_redis_cli_can_be_piped() {
     let (target, redis) = (Target::start(), Redis::start_as("repl-diskless-sync-delay 0\n"));
-    Client::connect(redis.port).call(&["SET", "a", "1"]);
+    redis.client().call(&["SET", "a", "1"]);
     let dump =
         Command::new("redis-cli").args(["-p", &redis.port.to_string(), "--rdb", "-"]).output().unwrap();
     let (status, said) = target.import(&["-"], &dump.stdout);
@@ -97,14 +97,14 @@ fn a_redis_without_users_accepts_its_password() {
     old.requires("secret");
     old.set("a", "1");
     let source = format!("redis://:secret@127.0.0.1:{}", old.port);
-    let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+    let _import = start_import(&[&source, "--servers", &cluster.addresses()]);
     assert_eq!(cluster.server(0).client().call(&["GET", "a"]), bulk("1"));
 }
 
 #[test]
 fn an_address_can_end_with_a_database() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
-    Client::connect(redis.port).call(&["SET", "a", "1"]);
+    redis.client().call(&["SET", "a", "1"]);
     let check = |end: &str| {
         let source = format!("redis://127.0.0.1:{}{end}", redis.port);
         run(&["import", "--check", &source, "--servers", &cluster.addresses()], b"")
@@ -151,7 +151,7 @@ fn the_name_in_a_certificate_need_not_count() {
         let redis = Redis::start_as(&format!(
             "tls-port {port}\ntls-cert-file {certificate}\ntls-key-file {key}\ntls-ca-cert-file {authority}\ntls-auth-clients no\n"
         ));
-        Client::connect(redis.port).call(&["SET", "a", "1"]);
+        redis.client().call(&["SET", "a", "1"]);
         let check = |more: &[&str]| {
             let (source, servers) = (format!("rediss://127.0.0.1:{port}"), cluster.addresses());
             run(&[&["import", "--check", &source, "--servers", &servers], more].concat(), b"")
@@ -169,7 +169,7 @@ fn the_name_in_a_certificate_need_not_count() {
 #[test]
 fn the_password_can_be_in_the_environment_or_in_a_file() {
     let (redis, cluster, folder) = (Redis::start(), Cluster::start(1), TempDir::new().unwrap());
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "requirepass", "secret"]);
     theirs.call(&["AUTH", "secret"]);
     theirs.call(&["ACL", "SETUSER", "bob", "on", ">builder", "~*", "&*", "+@all"]);
@@ -210,8 +210,8 @@ fn the_password_of_sentinels_can_be_in_the_environment() {
 fn a_redis_that_closes_idle_connections_can_be_switched_off() {
     let settings = "timeout 1\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 4\n";
     let (redis, cluster) = (Redis::start_as(settings), Cluster::start(1));
-    let source = format!("redis://127.0.0.1:{}", redis.port);
-    Client::connect(redis.port).call(&["SET", "a", "1"]);
+    let source = redis.url();
+    redis.client().call(&["SET", "a", "1"]);
     let (status, out, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
 }
@@ -222,8 +222,8 @@ fn an_import_that_was_stopped_goes_on() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
     let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
     old.set("a", "1");
-    let mut import = Followed::start(&["import", &source, "--servers", &servers]);
-    let pid = Pid::from_child(&import.child);
+    let mut import = start_import(&[&source, "--servers", &servers]);
+    let pid = import.pid();
     let state = || {
         let line = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap();
         line.rsplit(") ").next().unwrap().chars().next().unwrap()
@@ -234,37 +234,9 @@ fn an_import_that_was_stopped_goes_on() {
     kill_process(pid, Signal::CONT).unwrap();
     let mut ours = cluster.server(0).client();
     wait_for("the change", || {
-        assert!(import.child.try_wait().unwrap().is_none(), "the import has ended");
+        assert!(import.status().is_none(), "the import has ended");
         (ours.call(&["GET", "b"]) == bulk("2")).then_some(())
     });
-}
-
-/// A `quorate import` that follows. Dropping this kills it.
-struct Followed {
-    child: Child,
-}
-
-impl Followed {
-    fn start(arguments: &[&str]) -> Self {
-        let mut child =
-            quorate().args(arguments).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut said = BufReader::new(child.stderr.take().unwrap());
-        let mut line = String::new();
-        while !line.contains("changes follow") {
-            line.clear();
-            assert!(said.read_line(&mut line).unwrap() > 0, "the copy has ended early");
-        }
-        thread::spawn(move || drop(said.read_to_end(&mut Vec::new())));
-        Self { child }
-    }
-}
-
-impl Drop for Followed {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 #[test]
@@ -281,8 +253,8 @@ fn a_small_limit_for_replicas_is_named(diskless: &str) {
          repl-diskless-sync-delay 0\nrdb-key-save-delay 3000\n"
     );
     let (redis, cluster) = (Redis::start_as(&settings), Cluster::start(1));
-    let source = format!("redis://127.0.0.1:{}", redis.port);
-    let mut theirs = Client::connect(redis.port);
+    let source = redis.url();
+    let mut theirs = redis.client();
     theirs.call(&["EVAL", "for i = 1, 1000 do redis.call('SET', 'key' .. i, i) end", "0"]);
     let servers = cluster.addresses();
     let import = thread::spawn(move || run(&["import", &source, "--servers", &servers], b""));
@@ -296,8 +268,8 @@ fn a_small_limit_for_replicas_is_named(diskless: &str) {
 #[test]
 fn a_redis_that_cannot_write_its_dump_is_named() {
     let (redis, cluster) = (Redis::start_as("repl-diskless-sync no\n"), Cluster::start(1));
-    let source = format!("redis://127.0.0.1:{}", redis.port);
-    let mut theirs = Client::connect(redis.port);
+    let source = redis.url();
+    let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
     // Root may write into any directory, but not into one that is gone.
     fs::remove_dir_all(folder_of(&mut theirs)).unwrap();
@@ -308,7 +280,7 @@ fn a_redis_that_cannot_write_its_dump_is_named() {
     let (status, _, err) = run(&["import", "--scan", &source, "--servers", &cluster.addresses()], b"");
     assert!(status == 1 && err.contains("CONFIG SET stop-writes-on-bgsave-error no"), "{err}");
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "0"]);
-    let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+    let _import = start_import(&[&source, "--servers", &cluster.addresses()]);
 }
 
 /// The cluster does not have a write yet when the import has received it.
@@ -317,10 +289,10 @@ fn an_import_does_not_count_for_wait() {
     for diskless in ["yes", "no"] {
         let settings = format!("repl-diskless-sync {diskless}\nrepl-diskless-sync-delay 0\n");
         let (redis, cluster) = (Redis::start_as(&settings), Cluster::start(1));
-        let source = format!("redis://127.0.0.1:{}", redis.port);
-        let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+        let source = redis.url();
+        let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
         theirs.call(&["SET", "a", "1"]);
-        let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+        let _import = start_import(&[&source, "--servers", &cluster.addresses()]);
         for number in ["2", "3"] {
             theirs.call(&["SET", "a", number]);
             assert_eq!(theirs.call(&["WAIT", "1", "1500"]), Frame::Integer(0));
@@ -340,7 +312,7 @@ fn a_redis_cluster_with_one_shard_moves() {
     count(&mut theirs);
     let (status, out, err) = run(&[&["import", "--check"], &arguments[..]].concat(), b"");
     assert!(status == 0, "{out}{err}");
-    let import = Import::start(&arguments);
+    let import = start_import(&arguments);
     // These keys differ, and are copied again.
     let silently = "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', KEYS[1])";
     (0..50).for_each(|key| drop(theirs.call(&["EVAL", silently, "1", &format!("n{key}")])));
@@ -358,15 +330,15 @@ fn a_redis_cluster_with_one_shard_moves() {
 #[test]
 fn large_values_are_compared_in_parts() {
     let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0\n"), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let (source, servers) = (redis.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
-    let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+    let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
     let fill = "for i = 1, 50000 do redis.call('SADD', 'set', 'm' .. i) redis.call('HSET', 'hash', 'f' .. i, i) \
                 redis.call('ZADD', 'zset', i / 4, 'm' .. i) redis.call('RPUSH', 'list', 'element with a number ' .. i) \
                 redis.call('XADD', 'stream', i .. '-1', 'field', 'value with a number ' .. i) end \
                 redis.call('SET', 'string', string.rep('x', 3000000))";
     theirs.call(&["EVAL", fill, "0"]);
-    let _import = Import::start(&arguments);
+    let _import = start_import(&arguments);
     let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
     // The only `DUMP` asks for the record of the import, which only the cluster has.
@@ -385,15 +357,15 @@ fn large_values_are_compared_in_parts() {
 #[test]
 fn a_difference_in_a_large_value_is_found() {
     let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0\n"), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let (source, servers) = (redis.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
-    let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+    let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
     let fill = "for i = 1, 30000 do redis.call('SADD', 'set', 'm' .. i) redis.call('HSET', 'hash', 'f' .. i, i) \
                 redis.call('ZADD', 'zset', i / 4, 'm' .. i) redis.call('RPUSH', 'list', 'element with a number ' .. i .. string.rep('x', 30)) \
                 redis.call('XADD', 'stream', i .. '-1', 'field', 'value with a number ' .. i .. string.rep('x', 30)) end \
                 redis.call('SET', 'string', string.rep('x', 3000000))";
     theirs.call(&["EVAL", fill, "0"]);
-    let _import = Import::start(&arguments);
+    let _import = start_import(&arguments);
     let change = "redis.set_repl(redis.REPL_NONE) redis.call('SMOVE', 'set', 'x', 'm7') redis.call('SREM', 'set', 'm7') \
                   redis.call('SADD', 'set', 'other') redis.call('HSET', 'hash', 'f20000', 'other') \
                   redis.call('ZADD', 'zset', 7.5, 'm3') redis.call('LSET', 'list', 20000, 'other') \

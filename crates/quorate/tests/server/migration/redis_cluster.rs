@@ -5,13 +5,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, pause, quorate, text, wait_for};
+use quorate_harness::{Client, Cluster, Process, Redis, bulk, free_port, ok, pause, quorate, text, wait_for};
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::migration::live::Import;
-use crate::migration::unusual_sources::{Running, import, redis};
+use crate::migration::live::start_import;
+use crate::migration::unusual_sources::{import, redis};
 
 /// The slots of three masters. The keys `b`, `c` and `a` are on the first, the second and the third.
 pub(crate) const THIRDS: [[&str; 2]; 3] = [["0", "5460"], ["5461", "10922"], ["10923", "16383"]];
@@ -187,8 +187,8 @@ fn all_masters_move_while_they_are_used_and_all_nodes_are_closed() {
     old.fill();
     let sums = old.counting(|| {
         // Each address leads to the same migration, also that of a replica.
-        drop(Import::start(&[&old.url(4), "--servers", &servers]));
-        let _import = Import::start(&[&old.url(1), "--servers", &servers]);
+        drop(start_import(&[&old.url(4), "--servers", &servers]));
+        let _import = start_import(&[&old.url(1), "--servers", &servers]);
         let library = "#!lua name=late\nredis.register_function('late', function() return 7 end)";
         old.call(2, &["FUNCTION", "LOAD", library]);
         switch(&[&old.url(2)], &cluster);
@@ -221,7 +221,7 @@ fn slots_move_and_a_master_is_emptied(flags: &[&str]) {
     let (old, cluster) = (RedisCluster::start(&THIRDS, 0), Cluster::start(1));
     let (mut ours, url, servers) = (cluster.server(0).client(), old.url(0), cluster.addresses());
     old.fill();
-    let _import = Import::start(&[&[&*url, "--servers", &servers], flags].concat());
+    let _import = start_import(&[&[&*url, "--servers", &servers], flags].concat());
     old.move_keys("b", 0, 2);
     let (status, said) = import(&[&["--check", &*url], flags].concat(), &cluster);
     assert!(status == 1 && said.contains("slot 3300 is moving"), "{said}");
@@ -262,7 +262,7 @@ fn a_dead_master_is_replaced_and_stops_the_cutover_until_it_is_declared_lost() {
     let (mut old, cluster) = (RedisCluster::start(&THIRDS, 1), Cluster::start(1));
     let (mut ours, url) = (cluster.server(0).client(), old.url(0));
     old.fill();
-    let following = Import::start(&[&url, "--servers", &cluster.addresses()]);
+    let following = start_import(&[&url, "--servers", &cluster.addresses()]);
     let mut master = old.client(0);
     master.call(&["SET", "b", "before"]);
     assert_eq!(master.call(&["WAIT", "1", "0"]), Frame::Integer(1));
@@ -293,7 +293,7 @@ fn a_master_that_is_lost_without_a_replica_keeps_its_copy_and_the_others_lose_no
     let (mut old, cluster) = (RedisCluster::start(&THIRDS, 0), Cluster::start(1));
     let (mut ours, url, lost) = (cluster.server(0).client(), old.url(1), old.address(0));
     old.fill();
-    drop(Import::start(&[&url, "--servers", &cluster.addresses()]));
+    drop(start_import(&[&url, "--servers", &cluster.addresses()]));
     old.kill(0);
     assert_eq!(old.call(1, &["SET", "c", "after the loss"]), ok());
     let (status, said) = import(&["--switch", "--source-lost", &url], &cluster);
@@ -312,7 +312,7 @@ fn the_copy_of_a_lost_master_stays_if_another_master_gets_its_empty_slots() {
     for mut master in (0..3).map(|node| old.client(node)) {
         (0..600).for_each(|key| drop(master.call(&["SET", &format!("key{key}"), "x"])));
     }
-    drop(Import::start(&[&old.url(1), "--servers", &cluster.addresses()]));
+    drop(start_import(&[&old.url(1), "--servers", &cluster.addresses()]));
     let id = old.id(0);
     old.kill(0);
     [1, 2].into_iter().for_each(|node| assert_eq!(old.call(node, &["CLUSTER", "FORGET", &id]), ok()));
@@ -346,7 +346,7 @@ fn slots_without_a_master_are_refused_before_anything_is_closed() {
 fn one_master_that_has_lost_its_data_does_not_empty_the_copy() {
     let (old, cluster) = (RedisCluster::start(&THIRDS, 0), Cluster::start(1));
     old.fill();
-    drop(Import::start(&[&old.url(0), "--servers", &cluster.addresses()]));
+    drop(start_import(&[&old.url(0), "--servers", &cluster.addresses()]));
     // As after a restart without a file, no stream has the deletions.
     let forget = "redis.set_repl(redis.REPL_NONE) for i = 0, 29 do redis.call('DEL', '{c}' .. i) end";
     old.call(1, &["EVAL", forget, "1", "c"]);
@@ -367,7 +367,7 @@ fn an_import_that_waits_for_a_slot_does_not_come_back_after_an_abort() {
     let (old, cluster) = (RedisCluster::start(&THIRDS, 0), Cluster::start(1));
     let (mut ours, url) = (cluster.server(0).client(), old.url(0));
     old.fill();
-    let following = Running::start(quorate().args(["import", &url, "--servers", &cluster.addresses()]));
+    let following = Process::spawn(quorate().args(["import", &url, "--servers", &cluster.addresses()]));
     wait_for("the copy", || import(&["--status", &url], &cluster).1.contains("following").then_some(()));
     old.move_keys("b", 0, 2);
     wait_for("the end of the run", || {
@@ -376,7 +376,7 @@ fn an_import_that_waits_for_a_slot_does_not_come_back_after_an_abort() {
     let (status, said) = import(&["--abort", &url], &cluster);
     assert!(status == 0, "{said}");
     old.hand_over("b", 0, 2);
-    let (status, said) = following.ended();
+    let (status, said) = following.finished();
     assert!(status == 1 && said.contains("another import has taken over"), "{said}");
     assert_eq!(ours.call(&["SET", "a", "b"]), ok());
 }
@@ -420,13 +420,13 @@ fn the_commands_of_the_guide_work() {
     for line in &lines[1..] {
         let words: Vec<&str> = line.split(' ').collect();
         if words == ["quorate", "import", &old.url(0)] {
-            following = Some(Import::start(&[words[2], "--servers", servers]));
+            following = Some(start_import(&[words[2], "--servers", servers]));
             continue;
         }
         let mut command = if words[0] == "quorate" { quorate() } else { Command::new(words[0]) };
         let (status, said) =
-            Running::start(command.args(&words[1..]).env("QUORATE_SERVERS", servers).current_dir(&folder))
-                .ended();
+            Process::spawn(command.args(&words[1..]).env("QUORATE_SERVERS", servers).current_dir(&folder))
+                .finished();
         assert_eq!(status, 0, "{line}: {said}");
         if words.contains(&"--switch") {
             has_switched = following.take().is_some();

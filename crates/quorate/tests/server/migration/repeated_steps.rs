@@ -1,5 +1,6 @@
 //! A migration cannot lose a write, whichever command is repeated, late, or interrupted.
 
+use crate::migration::unusual_sources::redis;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,15 +11,8 @@ use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::migration::live::Import;
+use crate::migration::live::start_import;
 use crate::support::scripted_source::OldServer;
-
-fn redis() -> (Redis, String) {
-    let redis = Redis::start();
-    Client::connect(redis.port).call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
-    let source = format!("redis://127.0.0.1:{}", redis.port);
-    (redis, source)
-}
 
 /// Runs `quorate import`, and returns its exit status and all its output.
 fn import(arguments: &[&str], cluster: &Cluster) -> (i32, String) {
@@ -36,7 +30,7 @@ fn an_import_that_is_repeated_after_the_switch_does_nothing() {
     ours.call(&["SET", "test", "x"]);
     let (status, said) = import(&["--switch", &source], &cluster);
     assert!(status == 1 && said.contains("With --replace"), "{said}");
-    let _import = Import::start(&[&source, "--replace", "--servers", &cluster.addresses()]);
+    let _import = start_import(&[&source, "--replace", "--servers", &cluster.addresses()]);
     let (status, said) = import(&["--switch", &source], &cluster);
     assert!(status == 0 && said.contains("the cluster has taken over"), "{said}");
     assert_eq!(ours.call(&["MGET", "a", "test"]), Frame::Array(vec![bulk("old"), Frame::Null]));
@@ -75,8 +69,8 @@ fn a_rehearsal_can_be_undone() {
 #[test]
 fn a_switch_after_a_failed_import_copies_everything() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
-    let source = format!("redis://127.0.0.1:{}", redis.port);
-    let mut theirs = Client::connect(redis.port);
+    let source = redis.url();
+    let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
     let (status, said) = import(&[&source, "--scan", "--replace"], &cluster);
     assert!(status == 1 && said.contains("notify-keyspace-events"), "{said}");
@@ -151,7 +145,7 @@ fn a_second_old_server_takes_only_its_own_databases() {
     assert_eq!(import(&["--switch", &one], &cluster).0, 0);
     let mut ours = cluster.server(0).client();
     assert_eq!(ours.call(&["SET", "order", "1"]), ok());
-    let following = Import::start(&[&two, "--replace", "--servers", &cluster.addresses()]);
+    let following = start_import(&[&two, "--replace", "--servers", &cluster.addresses()]);
     assert_eq!(ours.call(&["SET", "order", "2"]), ok());
     // The source begins to use another database, which is free, and then a database that is in use.
     theirs.call(&["SELECT", "5"]);
@@ -178,7 +172,7 @@ fn an_old_server_that_comes_back_empty_does_not_delete_the_copy() {
     let source = format!("redis://127.0.0.1:{}", old.port);
     let names = ["a", "b", "c", "d"];
     names.iter().for_each(|name| old.set(name, "1"));
-    drop(Import::start(&[&source, "--servers", &cluster.addresses()]));
+    drop(start_import(&[&source, "--servers", &cluster.addresses()]));
     names.iter().for_each(|name| old.alter(name, None));
     old.fail_over(false);
     for arguments in [&[&*source][..], &["--switch", &source], &["--abort", &source]] {
@@ -199,7 +193,7 @@ fn the_status_of_an_import_says_what_to_do() {
     Client::connect(old.port).call(&["SET", "a", "1"]);
     let status = || import(&["--status", &source], &cluster).1;
     assert!(status().contains("nothing of redis://"), "{}", status());
-    let running = Import::start(&[&source, "--servers", &cluster.addresses()]);
+    let running = start_import(&[&source, "--servers", &cluster.addresses()]);
     let said = status();
     assert!(
         said.contains("following since") && said.contains("runs") && said.contains("accepts writes"),

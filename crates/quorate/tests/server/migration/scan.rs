@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Redis, run, text};
+use quorate_harness::{Cluster, Redis, run, text};
 
-use crate::migration::live::{Import, assert_same, fill, write};
+use crate::migration::live::{assert_same, fill, start_import, write};
 
 /// What managed services forbid, and their setting for events.
 const SETTINGS: &str = "notify-keyspace-events AE\nrename-command PSYNC \"\"\nrename-command SYNC \"\"\nrename-command REPLCONF \"\"\n\
@@ -15,9 +15,9 @@ const SETTINGS: &str = "notify-keyspace-events AE\nrename-command PSYNC \"\"\nre
 #[test]
 fn a_managed_redis_moves_while_it_is_used() {
     let (redis, cluster) = (Redis::start_as(SETTINGS), Cluster::start(3));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let (source, servers) = (redis.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     fill(&mut theirs);
     theirs.call(&[
         "FUNCTION",
@@ -38,13 +38,13 @@ fn a_managed_redis_moves_while_it_is_used() {
             (seed, thread::spawn(move || write(port, seed, &stops)))
         })
         .collect();
-    drop(Import::start(&arguments));
+    drop(start_import(&arguments));
     // No event reports these.
     theirs.call(&["FLUSHDB"]);
     fill(&mut theirs);
     theirs.call(&["XGROUP", "CREATE", "queue", "g", "$", "MKSTREAM"]);
     theirs.call(&["XADD", "queue", "1-1", "job", "1"]);
-    let second = Import::start(&arguments);
+    let second = start_import(&arguments);
     theirs.call(&["XREADGROUP", "GROUP", "g", "worker", "STREAMS", "queue", ">"]);
     let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
@@ -64,7 +64,7 @@ fn a_managed_redis_moves_while_it_is_used() {
 #[test]
 fn a_redis_that_does_not_report_changes_is_refused() {
     let (redis, cluster) = (Redis::start_as("notify-keyspace-events E$gl\n"), Cluster::start(1));
-    let source = format!("redis://127.0.0.1:{}", redis.port);
+    let source = redis.url();
     let arguments = ["import", &source, "--scan", "--servers", &cluster.addresses()];
     let (status, _, err) = run(&arguments, b"");
     assert!(status == 1 && err.contains("set notify-keyspace-events to AE"), "{err}");

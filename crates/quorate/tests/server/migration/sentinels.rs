@@ -1,7 +1,7 @@
 //! Applications that ask a Redis Sentinel for their server follow the cutover to the cluster without a
 //! change.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
@@ -13,14 +13,13 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::{IOREDIS, REDIS_PY, node_packages, python_packages, run, script};
-use crate::migration::live::Import;
+use crate::migration::live::start_import;
 use crate::security::client_tls::Certificates;
 
 /// A Redis Sentinel that watches one master.
 struct Sentinel {
-    child: Child,
     port: u16,
-    _folder: TempDir,
+    _redis: Redis,
 }
 
 impl Sentinel {
@@ -30,17 +29,12 @@ impl Sentinel {
 
     /// With more lines in its file for settings.
     fn start_as(master: u16, more: &str) -> Self {
-        let (port, folder) = (free_port(), TempDir::new().unwrap());
         let settings = format!(
-            "port {port}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {master} 2\n\
+            "sentinel monitor main 127.0.0.1 {master} 2\n\
              sentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 5000\n{more}"
         );
-        let path = folder.path().join("sentinel.conf");
-        fs::write(&path, settings).unwrap();
-        let mut command = Command::new("redis-server");
-        let child = command.arg(path).arg("--sentinel").stdout(Stdio::null()).spawn().unwrap();
-        wait_for("the Sentinel", || Client::try_connect(port));
-        Self { child, port, _folder: folder }
+        let redis = Redis::sentinel(&settings);
+        Self { port: redis.port, _redis: redis }
     }
 
     /// Several that know each other.
@@ -84,14 +78,6 @@ fn flags(entry: &Frame) -> String {
     words.chunks(2).find(|pair| pair[0] == "flags").expect("flags")[1].clone()
 }
 
-impl Drop for Sentinel {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// The server that a Sentinel names.
 fn named_by(sentinel: u16) -> Option<u16> {
     let answer = Client::try_connect(sentinel)?.try_call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main"])?;
@@ -118,8 +104,8 @@ fn count(sentinel: u16, stops: &AtomicBool) -> i64 {
 #[test]
 fn applications_follow_their_sentinels() {
     let (redis, mut cluster) = (Redis::start(), Cluster::start(3));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
-    Client::connect(redis.port).call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    let (source, servers) = (redis.url(), cluster.addresses());
+    redis.client().call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     let sentinels = Sentinel::start_all(redis.port);
     let stops = Arc::new(AtomicBool::new(false));
     let counters: Vec<_> = sentinels
@@ -129,7 +115,7 @@ fn applications_follow_their_sentinels() {
             thread::spawn(move || count(port, &stops))
         })
         .collect();
-    let import = Import::start(&[&source, "--servers", &servers]);
+    let import = start_import(&[&source, "--servers", &servers]);
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[1].port);
     let arguments = ["import", "--switch", &source, "--servers", &servers, "--sentinel", &sentinel];
     let (status, out, err) = quorate_harness::run(&arguments, b"");
@@ -165,7 +151,7 @@ fn applications_follow_their_sentinels() {
 #[test]
 fn a_sentinel_that_is_away_prevents_the_switch() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let (source, servers) = (redis.url(), cluster.addresses());
     let mut sentinels = Sentinel::start_all(redis.port);
     drop(sentinels.pop());
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[0].port);
@@ -181,7 +167,7 @@ fn a_sentinel_that_is_away_prevents_the_switch() {
     let other = Sentinel::start(free_port());
     let (status, _, err) = switch(&format!("redis://127.0.0.1:{}", other.port));
     assert!(status == 1 && err.contains("does not watch the source. Its masters: main"), "{err}");
-    assert_eq!(Client::connect(redis.port).call(&["SET", "a", "1"]), ok());
+    assert_eq!(redis.client().call(&["SET", "a", "1"]), ok());
     assert_eq!(named_by(sentinels[0].port), Some(redis.port));
 }
 
@@ -256,7 +242,7 @@ fn sentinels_log_in_to_a_cluster_whose_servers_restart() {
     let (source, servers) = (format!("redis://:one@127.0.0.1:{}", redis.port), cluster.addresses());
     let login = ["--user", "admin", "--password-file", password.to_str().unwrap()];
     let arguments = [&[&*source, "--servers", &servers], &login[..]].concat();
-    let import = Import::start(&arguments);
+    let import = start_import(&arguments);
     let one = format!("redis://127.0.0.1:{}", sentinels[0].port);
     let (status, out, err) =
         quorate_harness::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");
@@ -309,10 +295,10 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
     let mut plan = Plan::alone(folder.path());
     plan.flags = ["--cluster-key", &key, "--require-tls"].map(str::to_owned).to_vec();
     let server = plan.start();
-    let source = format!("redis://127.0.0.1:{}", redis.port);
+    let source = redis.url();
     let sentinel = Sentinel::start(redis.port);
     sentinel.finds_its_master();
-    let (servers, one) = (format!("127.0.0.1:{}", plan.port), format!("redis://127.0.0.1:{}", sentinel.port));
+    let (servers, one) = (plan.address(), format!("redis://127.0.0.1:{}", sentinel.port));
     let switch = |more: &[&str]| {
         let arguments = ["import", "--switch", &source, "--servers", &servers, "--sentinel", &one];
         quorate_harness::run(&[&arguments[..], more].concat(), b"")
@@ -327,7 +313,7 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
     protect(&server);
     let (status, out, err) = switch(&[]);
     assert!(status == 1 && err.contains("NOAUTH "), "{out}{err}");
-    assert_eq!(Client::connect(redis.port).call(&["SET", "a", "1"]), ok());
+    assert_eq!(redis.client().call(&["SET", "a", "1"]), ok());
     assert_eq!(named_by(sentinel.port), Some(redis.port));
 }
 
@@ -348,12 +334,11 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
     let redis = Redis::start_as(&(encrypted(redis_port) + "repl-diskless-sync-delay 0"));
     let sentinel = Sentinel::start_as(redis.port, &encrypted(sentinel_port));
     sentinel.finds_its_master();
-    let mut plan = Plan::alone(folder.path());
-    plan.flags = ["--cluster-key", &key, "--require-tls"].map(str::to_owned).to_vec();
+    let plan = Plan::alone(folder.path()).with_flags(&["--cluster-key", &key, "--require-tls"]);
     let _server = plan.start();
-    let (source, servers) = (format!("rediss://127.0.0.1:{redis_port}"), format!("127.0.0.1:{}", plan.port));
+    let (source, servers) = (format!("rediss://127.0.0.1:{redis_port}"), plan.address());
     let arguments = [&*source, "--servers", &servers, "--ca", &ca, "--source-ca", &ca];
-    let import = Import::start(&arguments);
+    let import = start_import(&arguments);
     let one = format!("rediss://127.0.0.1:{sentinel_port}");
     let (status, out, err) =
         quorate_harness::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");

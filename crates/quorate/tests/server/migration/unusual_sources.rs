@@ -1,12 +1,11 @@
 //! `quorate import` with sources that are not an ordinary Redis, or that refuse something.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-use quorate_harness::{Client, Cluster, Redis, bulk, ok, quorate, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Process, Redis, bulk, ok, quorate, run, text};
 use quorate_resp::Frame;
 
-use crate::migration::live::Import;
+use crate::migration::live::start_import;
 use crate::migration::redis_cluster::RedisCluster;
 use crate::support::disguised_redis::{Disguise, Replacements};
 
@@ -18,38 +17,15 @@ const KVROCKS: Replacements = &[PLAIN_PONG, ("redis_git_sha1:0", "kvrocks_versio
 
 pub(crate) fn redis() -> (Redis, String) {
     let redis = Redis::start_as("repl-diskless-sync-delay 0\n");
-    let source = format!("redis://127.0.0.1:{}", redis.port);
+    let source = redis.url();
     (redis, source)
 }
 
 /// Runs `quorate import`, which must end by itself. Returns its exit status and all its output.
 #[track_caller]
 pub(crate) fn import(arguments: &[&str], cluster: &Cluster) -> (i32, String) {
-    Running::start(quorate().arg("import").args(arguments).args(["--servers", &cluster.addresses()])).ended()
-}
-
-/// A command that says little. Dropping this kills it.
-pub(crate) struct Running(std::process::Child);
-
-impl Running {
-    pub(crate) fn start(command: &mut Command) -> Self {
-        Self(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
-    }
-
-    #[track_caller]
-    pub(crate) fn ended(mut self) -> (i32, String) {
-        let status = wait_for("the end of the command", || self.0.try_wait().unwrap());
-        let out = std::io::read_to_string(self.0.stdout.take().unwrap()).unwrap();
-        (status.code().unwrap(), out + &std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+    Process::spawn(quorate().arg("import").args(arguments).args(["--servers", &cluster.addresses()]))
+        .finished()
 }
 
 #[test]
@@ -66,7 +42,7 @@ fn a_valkey_cluster_with_one_shard_moves() {
 fn only_a_source_that_does_not_answer_may_be_declared_lost() {
     let cluster = Cluster::start(1);
     let (old, source) = redis();
-    drop(Import::start(&[&source, "--servers", &cluster.addresses()]));
+    drop(start_import(&[&source, "--servers", &cluster.addresses()]));
     assert_eq!(Client::connect(old.port).call(&["CONFIG", "SET", "requirepass", "secret"]), ok());
     for source in [source.clone(), source.replace("//", "//:wrong@")] {
         let (status, said) = import(&["--switch", &source], &cluster);
@@ -109,7 +85,7 @@ fn an_import_that_the_source_refuses_leaves_the_cluster_as_it_was() {
         assert_eq!(ours.call(&["GETDEL", "kept"]), bulk("1"), "{said}");
     }
     // After the copy has begun, the database stays closed, and the message has the way out.
-    drop(Import::start(&[&source, "--servers", &cluster.addresses()]));
+    drop(start_import(&[&source, "--servers", &cluster.addresses()]));
     let (status, said) = import(&[&as_user("nosync")], &cluster);
     assert!(status == 1 && said.contains("refuses writes to database 0 until the import ends"), "{said}");
     assert!(said.contains(&format!("`quorate import {source} --abort`")), "{said}");

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_harness::{Cluster, Plan, Server, free_port, ok};
+use quorate_harness::{Cluster, Plan, free_port, ok};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::{node_packages, run, script};
@@ -39,12 +39,9 @@ fn people_log_in_to_the_console() {
 #[test]
 fn the_console_shows_a_cluster_that_falls_apart() {
     let mut cluster = Cluster::plan(3, &[]);
-    let ports = [free_port(), free_port(), free_port()];
-    for (plan, port) in cluster.plans.iter_mut().zip(ports) {
-        plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
-    }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(Plan::start(plan))).collect();
-    cluster.servers.iter().flatten().for_each(Server::serving);
+    let ports = cluster.add_ports("--http-listen");
+    cluster.start_all();
+    cluster.serving();
     let leader = cluster.leader();
     assert_eq!(cluster.server(leader).client().call(&["SET", "test:key", "v"]), ok());
     let servers = [leader, (leader + 1) % 3, (leader + 2) % 3];

@@ -2,14 +2,14 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 
-use quorate_harness::{Client, binary, bulk, free_port, free_ports, quorate, run, wait_for};
-use rustix::process::{Pid, Signal, kill_process};
+use quorate_harness::{Client, Process, binary, bulk, free_port, free_ports, quorate, run, wait_for};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 struct Demo {
-    child: Child,
+    process: Process,
     out: BufReader<ChildStdout>,
     port: u16,
 }
@@ -20,17 +20,12 @@ impl Demo {
     }
 
     fn start_with(folder: &Path, port: u16, flags: &[&str]) -> Self {
-        let mut child = quorate()
-            .args(["demo", "--port", &port.to_string()])
-            .args(flags)
-            .current_dir(folder)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let out = BufReader::new(child.stdout.take().unwrap());
-        Self { child, out, port }
+        let mut command = quorate();
+        command.args(["demo", "--port", &port.to_string()]).args(flags).current_dir(folder);
+        let mut process =
+            Process::spawn_as(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()));
+        let out = BufReader::new(process.child.stdout.take().unwrap());
+        Self { process, out, port }
     }
 
     /// The commands that it prints.
@@ -47,23 +42,12 @@ impl Demo {
         commands
     }
 
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
-    }
-
     fn wait_until_no_server_is_left(&self) {
         wait_for("the end of all servers", || {
             (0..3)
                 .all(|at| std::net::TcpStream::connect(("127.0.0.1", self.port + at)).is_err())
                 .then_some(())
         });
-    }
-}
-
-impl Drop for Demo {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -102,8 +86,8 @@ fn the_printed_commands_work_and_the_data_is_kept() {
         .map(|command| shell(command))
         .collect();
     assert!(redis.is_empty() || redis == ["OK\n", "11\n", "hello world\n"], "{redis:?}");
-    demo.signal(Signal::INT);
-    assert_eq!(demo.child.wait().unwrap().code(), Some(0));
+    demo.process.signal(Signal::INT);
+    assert_eq!(demo.process.child.wait().unwrap().code(), Some(0));
     demo.wait_until_no_server_is_left();
     assert!(folder.path().join("quorate-demo/3/identity").exists());
     let log = std::fs::read_to_string(folder.path().join("quorate-demo/log")).unwrap();
@@ -114,7 +98,7 @@ fn the_printed_commands_work_and_the_data_is_kept() {
     let mut client = Client::connect(port + 2);
     assert_eq!(client.call(&["GET", "greeting"]), bulk("hello world"));
     // Even if the demo is killed.
-    again.child.kill().unwrap();
+    again.process.child.kill().unwrap();
     again.wait_until_no_server_is_left();
 }
 
@@ -131,13 +115,13 @@ fn the_same_commands_work_with_two_groups() {
         "{others:?}"
     );
     assert!(status.contains("\nGroup 2: ") && status.matches("leader").count() >= 2, "{status}");
-    let mut input = demo.child.stdin.take().unwrap();
+    let mut input = demo.process.child.stdin.take().unwrap();
     input.write_all(b"2\n").unwrap();
     wait_for("the end of machine 2", || {
         [1, 11, 21].iter().all(|at| Client::try_connect(port + at).is_none()).then_some(())
     });
     assert_eq!(Client::connect(port).call(&["GET", "greeting"]), bulk("hello world"));
-    demo.child.kill().unwrap();
+    demo.process.child.kill().unwrap();
     demo.wait_until_no_server_is_left();
 }
 
@@ -146,7 +130,7 @@ fn the_user_can_kill_a_server_and_start_it_again() {
     let folder = TempDir::new().unwrap();
     let mut demo = Demo::start(folder.path(), free_row());
     demo.commands();
-    let mut input = demo.child.stdin.take().unwrap();
+    let mut input = demo.process.child.stdin.take().unwrap();
     let port = demo.port + 1;
     input.write_all(b"2\n").unwrap();
     wait_for("the end of server 2", || Client::try_connect(port).is_none().then_some(()));

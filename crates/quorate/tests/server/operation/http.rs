@@ -3,32 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use quorate_harness::{Cluster, Plan, SOON, Server, free_port, ok, wait_for};
+use quorate_harness::{Cluster, Plan, SOON, Server, ask, ask_with, free_port, ok, wait_for, words};
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-/// The status and the text of the answer.
-fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
-    get_at("127.0.0.1", port, path, headers)
-}
-
-fn get_at(host: &str, port: u16, path: &str, headers: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect((host, port)).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nConnection: close\r\n{headers}\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let (_, text) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{answer}"));
-    (status.unwrap_or_else(|| panic!("{answer}")), text.to_owned())
-}
-
-pub(crate) fn ask(port: u16, path: &str) -> (u16, String) {
-    ask_at("127.0.0.1", port, path)
-}
-
-pub(crate) fn ask_at(host: &str, port: u16, path: &str) -> (u16, String) {
-    get_at(host, port, path, &format!("Host: localhost:{port}\r\n"))
-}
 
 #[test]
 fn metrics_and_health_of_a_server() {
@@ -79,15 +56,15 @@ fn metrics_and_health_of_a_server() {
     assert!(ask(port, "/").1.contains("<title>Quorate</title>"));
 
     // A web page can give any name to this address, and can send requests to it.
-    assert_eq!(get(port, "/metrics", "Host: evil.example\r\n").0, 403);
-    assert_eq!(get(port, "/metrics", "").0, 403);
+    assert_eq!(ask_with(port, "/metrics", "Host: evil.example\r\n").0, 403);
+    assert_eq!(ask_with(port, "/metrics", "").0, 403);
     let from_elsewhere = format!("Host: localhost:{port}\r\nOrigin: http://evil.example\r\n");
     let from_image = format!("Host: localhost:{port}\r\nSec-Fetch-Site: cross-site\r\n");
     for path in ["/metrics", "/data?SERVERS"] {
-        assert_eq!(get(port, path, &from_elsewhere).0, 403);
-        assert_eq!(get(port, path, &from_image).0, 403);
+        assert_eq!(ask_with(port, path, &from_elsewhere).0, 403);
+        assert_eq!(ask_with(port, path, &from_image).0, 403);
     }
-    assert_eq!(get(port, "/", &from_image).0, 200, "the console of another server has a link here");
+    assert_eq!(ask_with(port, "/", &from_image).0, 200, "the console of another server has a link here");
 
     // Load balancers hear of the end before the clients do.
     server.signal(Signal::TERM);
@@ -148,13 +125,13 @@ fn users_log_in_as_on_the_port_for_clients() {
     server.serving();
     let mut admin = server.client();
     for command in ["ACL SETUSER bob on >secret +info", "ACL SETUSER default off"] {
-        assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
+        assert_eq!(admin.call(&words(command)), ok());
     }
     assert_eq!(ask(port, "/data?SERVERS").0, 401);
     let bob = |password: &str| {
         let login =
             base64::Engine::encode(&base64::engine::general_purpose::STANDARD, format!("bob:{password}"));
-        get(
+        ask_with(
             port,
             "/data?SERVERS&INFO",
             &format!("Host: localhost:{port}\r\nAuthorization: Basic {login}\r\n"),

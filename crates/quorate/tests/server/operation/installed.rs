@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use quorate_harness::{Client, Plan, binary, free_port, quorate};
+use quorate_harness::{Client, Plan, Server, binary, free_port, quorate, quorate_at};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::installed;
@@ -106,13 +106,13 @@ fn the_manual_creates_a_secured_cluster_with_explicit_members() {
     let here = |text: &str| {
         let text = text.replace("/etc/quorate", folder.path().to_str().unwrap());
         plans.iter().fold(text, |text, plan| {
-            let text = text.replace(&format!("host{}:6379", plan.id), &format!("127.0.0.1:{}", plan.port));
-            text.replace(&format!("host{}:7379", plan.id), &format!("127.0.0.1:{}", plan.peer_port))
+            let text = text.replace(&format!("host{}:6379", plan.id), &plan.address());
+            text.replace(&format!("host{}:7379", plan.id), &plan.peer_address())
         })
     };
     let run = |commands: &str| {
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-        let mut shell = Command::new("bash");
+        let mut shell = quorate_at("bash");
         let output = shell.args(["-euc", &here(commands)]).env("PATH", path).output().unwrap();
         assert!(output.status.success(), "{commands}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
@@ -130,10 +130,7 @@ fn the_manual_creates_a_secured_cluster_with_explicit_members() {
             .replace("127.0.0.1:8080", &format!("127.0.0.1:{}", free_port()));
         let file = folder.path().join(format!("{}.toml", plan.id));
         std::fs::write(&file, settings).unwrap();
-        let mut command = quorate();
-        command.args(["serve", "--config"]).arg(&file).stdin(std::process::Stdio::null());
-        command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-        servers.push(plan.spawn_as(&mut command));
+        servers.push(Server::spawn(quorate().args(["serve", "--config"]).arg(&file), plan.port));
     }
     for (server, plan) in servers.iter_mut().zip(&plans) {
         server.ready(plan.id);

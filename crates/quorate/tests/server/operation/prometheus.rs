@@ -4,12 +4,10 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quorate_harness::{free_port, ok, wait_for};
+use quorate_harness::{Fleet, ask, free_port, ok, wait_for};
 use tempfile::TempDir;
 
 use crate::clients::redis_clients::run;
-use crate::machines::Fleet;
-use crate::operation::http::ask;
 
 /// All values of this field in the dashboard.
 fn values<'a>(value: &'a serde_json::Value, field: &str, found: &mut Vec<&'a str>) {

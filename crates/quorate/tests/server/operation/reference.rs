@@ -8,13 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
 
 use page::{assert_current, sentence, table};
-use quorate_harness::{Cluster, Plan, free_port, free_ports, ok, text, wait_for};
+use quorate_harness::{Cluster, Fleet, Plan, Server, ask, free_port, free_ports, ok, text, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::clients::proxy;
-use crate::machines::Fleet;
-use crate::operation::http::ask;
 
 /// The labels that always have the same values. The page lists these values.
 const FIXED_LABELS: [&str; 3] = ["kind", "reason", "use"];
@@ -61,14 +57,10 @@ fn table_of(text: &str, prefix: &str) -> String {
 /// The metrics of a leader during a migration, because that state has samples of every metric.
 fn metrics_of_a_server() -> String {
     let mut cluster = Cluster::plan(2, &[]);
-    let ports = [free_port(), free_port()];
-    for (at, port) in ports.iter().enumerate() {
-        cluster.plans[at].flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
-        cluster.restart(at);
-    }
-    let level = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
+    let ports = cluster.add_ports("--http-listen");
+    cluster.start_all();
     let leader = cluster.server(cluster.leader());
-    wait_for("the newest format level", || (leader.info("quorate_level") == level).then_some(()));
+    leader.serving_at_newest_level();
     let mut client = leader.client();
     let session = text(&client.call(&["SESSION", "OPEN"]));
     assert_eq!(client.call(&["SESSION", "USE", &session, "1", "0"]), ok());
@@ -86,7 +78,7 @@ fn metrics_of_a_server() -> String {
 /// The metrics of a proxy for a sharded cluster, which has one metric more. No server needs to run.
 fn metrics_of_a_proxy() -> String {
     let (servers, http) = (format!("127.0.0.1:{}", free_ports([10, 20])), free_port());
-    let _proxy = proxy::start(&servers, &["--groups", "2", "--http-listen", &format!("127.0.0.1:{http}")]);
+    let _proxy = Server::proxy(&servers, &["--groups", "2", "--http-listen", &format!("127.0.0.1:{http}")]);
     metrics(http)
 }
 

@@ -7,12 +7,10 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, binary, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, ask, binary, free_port, ok, quorate, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::operation::http::ask;
 
 /// A text as editors on Windows save it: with a byte order mark.
 fn as_utf_8(text: &str) -> Vec<u8> {
@@ -87,7 +85,7 @@ fn files_work_as_windows_saves_them() {
         wait_for("the user", || (server.client().call(&["AUTH", "admin", "sécret"]) == ok()).then_some(()));
         let authority = run(&["certs", "ca", "--cluster-key", &key], b"").1;
         let authority = path(here, "ca.crt", &encode(&authority));
-        let target = ["--servers", &format!("127.0.0.1:{}", plan.port), "--ca", &authority];
+        let target = ["--servers", &plan.address(), "--ca", &authority];
         let login = ["--user", "admin", "--password-file", &password];
         let (code, out, err) = run(&[&["put", "k", "v"], &target[..], &login].concat(), b"");
         assert_eq!((code, &*out), (0, "OK\n"), "{err}");
@@ -101,7 +99,7 @@ fn files_work_as_windows_saves_them() {
 fn a_check_finds_settings_that_do_not_work() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let (data, listen) = (plan.data.display().to_string(), format!("127.0.0.1:{}", plan.port));
+    let (data, listen) = (plan.data.display().to_string(), plan.address());
     let usual = ["--id=1", "--data", &data, "--listen", &listen, "--peers", &plan.peers, "--check"];
     let with = |flags: &[&str]| serve(&[&usual, flags].concat());
     let found = with(&["--admin-password-file=/nowhere/password", "--memory-max=1000TiB"]);
@@ -143,11 +141,8 @@ fn a_server_that_hangs_can_be_the_first_address() {
     let cluster = Cluster::start(3);
     for at in [cluster.leader(), cluster.other(cluster.leader())] {
         let others = (0..3).filter(|other| *other != at);
-        let order: Vec<String> = [at]
-            .into_iter()
-            .chain(others)
-            .map(|at| format!("127.0.0.1:{}", cluster.plans[at].port))
-            .collect();
+        let order: Vec<String> =
+            [at].into_iter().chain(others).map(|at| cluster.plans[at].address()).collect();
         cluster.server(at).signal(Signal::STOP);
         let (code, out, _) = run(&["status", "--servers", &order.join(",")], b"");
         let (list, _, err) = run(&["members", "list", "--timeout", "3s", "--servers", &order.join(",")], b"");
@@ -187,7 +182,7 @@ fn the_status_warns_before_new_clients_fail() {
     let server = plan.start();
     server.serving();
     let mut client = server.client();
-    let servers = format!("127.0.0.1:{}", plan.port);
+    let servers = plan.address();
     let mut open = |count: usize| {
         (0..count).for_each(|_| client.send(&["SESSION", "OPEN"]));
         (0..count).filter(|_| !matches!(client.receive(), Some(Frame::Error(_)))).count()
@@ -234,7 +229,7 @@ fn the_port_for_servers_is_recognised() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
     let _server = plan.start();
-    let (code, out, _) = run(&["status", "--servers", &format!("127.0.0.1:{}", plan.peer_port)], b"");
+    let (code, out, _) = run(&["status", "--servers", &plan.peer_address()], b"");
     assert!(code == 1 && out.contains("use the port for clients"), "{out}");
 }
 
@@ -245,8 +240,7 @@ fn a_certificate_that_the_client_does_not_trust_is_no_outage() {
     let _server = plan.start();
     let key = folder.path().join("other.key").display().to_string();
     assert_eq!(run(&["certs", "init", &key], b"").0, 0);
-    let (code, out, _) =
-        run(&["status", "--ca", &key, "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    let (code, out, _) = run(&["status", "--ca", &key, "--servers", &plan.address()], b"");
     assert!(code == 1 && out.starts_with("Unknown: this client does not accept the servers: "), "{out}");
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use redis::Commands;
 use tempfile::TempDir;
@@ -84,9 +84,7 @@ fn one_port_serves_both_kinds_of_clients() {
     let (status, error) =
         quorate(&cluster, &["get", "k", "--timeout", "1s"], &["--ca".to_owned(), stranger.path("ca.crt")]);
     assert!(status == 1 && error.contains("no valid certificate from"), "{error}");
-    wait_for("the reason in the log", || {
-        cluster.server(1).log().contains("no connection to client").then_some(())
-    });
+    cluster.server(1).has_logged("no connection to client");
 }
 
 #[test]
@@ -150,10 +148,7 @@ fn redis_rs(port: &str, ca: &Path, identity: &Path) {
 /// A client that starts the handshake and then says nothing delays no one.
 #[test]
 fn unfinished_handshakes_delay_no_one() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = Server::alone(&[]);
     let mut halves: Vec<_> = (0..200).map(|_| server.client()).collect();
     for half in &mut halves {
         half.send_raw(&[0x16, 3, 1, 2, 0, 1]);

@@ -69,17 +69,13 @@ fn hostile() -> Vec<PeerMessage> {
     ]
 }
 
-fn counter(cluster: &Cluster, at: usize, field: &str) -> u64 {
-    cluster.server(at).info(field).parse().unwrap()
-}
-
 /// Checks that all servers still serve. On a busy machine there may be leader changes, but not in the terms
 /// of [`hostile`].
 #[track_caller]
 fn check_unmoved(cluster: &Cluster) {
     for at in 0..3 {
         assert_eq!(cluster.server(at).client().call(&["SET", "k", "v"]), ok());
-        assert!(counter(cluster, at, "raft_term") < HOSTILE_TERM_MIN, "{}", cluster.server(at).log());
+        assert!(cluster.server(at).number("raft_term") < HOSTILE_TERM_MIN, "{}", cluster.server(at).log());
         assert_eq!(cluster.server(at).info("quorate_standing"), "member");
     }
 }
@@ -89,7 +85,7 @@ fn greetings_of_another_cluster_stop_no_server() {
     let cluster = Cluster::start(3);
     let target = cluster.leader();
     let foreign = ClusterId::new(cluster_of(&cluster, target).get() ^ 1).unwrap();
-    let before = counter(&cluster, target, "quorate_peer_connections_refused");
+    let before = cluster.server(target).number("quorate_peer_connections_refused");
     // All other servers of --peers seem to be in another cluster.
     let others: Vec<usize> = (0..3).filter(|at| *at != target).collect();
     for round in 0..3 {
@@ -101,11 +97,9 @@ fn greetings_of_another_cluster_stop_no_server() {
         }
     }
     wait_for("six refusals", || {
-        (counter(&cluster, target, "quorate_peer_connections_refused") >= before + 6).then_some(())
+        (cluster.server(target).number("quorate_peer_connections_refused") >= before + 6).then_some(())
     });
-    wait_for("the refusal in the log", || {
-        cluster.server(target).log().contains("belongs to cluster").then_some(())
-    });
+    cluster.server(target).has_logged("belongs to cluster");
     check_unmoved(&cluster);
 }
 
@@ -120,7 +114,7 @@ fn messages_of_another_cluster_or_folder_are_dropped_and_counted() {
     let strange = Incarnation(known.0 ^ 1);
     let strangers = [(foreign, known), (None, known), (Some(own), strange), (foreign, Incarnation(7))];
     for (cluster_named, incarnation) in strangers {
-        let before = counter(&cluster, target, "quorate_dropped_messages");
+        let before = cluster.server(target).number("quorate_dropped_messages");
         // Sent in one piece. Otherwise the real server might reconnect in between and replace this
         // connection.
         let mut bytes = greeting(own, id(from), id(target));
@@ -138,7 +132,7 @@ fn messages_of_another_cluster_or_folder_are_dropped_and_counted() {
         let mut caller = peer_tls::connect(cluster.plans[target].peer_port, id(from).get());
         caller.write_all(&bytes).unwrap();
         wait_for("four dropped messages", || {
-            (counter(&cluster, target, "quorate_dropped_messages") >= before + 4).then_some(())
+            (cluster.server(target).number("quorate_dropped_messages") >= before + 4).then_some(())
         });
         drop(caller);
     }
@@ -153,7 +147,7 @@ fn a_message_with_the_id_of_another_server_ends_the_connection() {
     let from = cluster.other(target);
     let named = (0..3).find(|at| *at != target && *at != from).unwrap();
     let own = cluster_of(&cluster, target);
-    let before = counter(&cluster, target, "quorate_peer_connections_refused");
+    let before = cluster.server(target).number("quorate_peer_connections_refused");
     for message in hostile() {
         // From the server that it names, this message would be valid.
         let envelope = PeerEnvelope {
@@ -169,7 +163,7 @@ fn a_message_with_the_id_of_another_server_ends_the_connection() {
         peer_tls::exchange(cluster.plans[target].peer_port, id(from).get(), &bytes);
     }
     wait_for("a refusal each", || {
-        let refused = counter(&cluster, target, "quorate_peer_connections_refused");
+        let refused = cluster.server(target).number("quorate_peer_connections_refused");
         (refused >= before + hostile().len() as u64).then_some(())
     });
     check_unmoved(&cluster);

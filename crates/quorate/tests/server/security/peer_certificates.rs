@@ -50,7 +50,7 @@ fn only_servers_of_the_cluster_are_heard() {
         ("client", "client.example"),
         ("three", "it says that it is node 2, but its certificate belongs to another server"),
     ] {
-        let refused = || server.info("quorate_peer_connections_refused").parse::<u64>().unwrap();
+        let refused = || server.number("quorate_peer_connections_refused");
         let before = refused();
         let answer = greet_from(&plan, &server, &at(certificate));
         assert!(certificate == "three" || answer.is_empty(), "{certificate}: {answer:?}");

@@ -99,9 +99,7 @@ fn users_have_their_permissions_on_every_server() {
 
 #[test]
 fn a_program_with_an_old_password_delays_no_other_user() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER old on >new", "ACL SETUSER alice on >secret"]);
     let mut program = server.client();
     for _ in 0..12 {
@@ -117,9 +115,7 @@ fn a_program_with_an_old_password_delays_no_other_user() {
 /// they run.
 #[test]
 fn a_transaction_does_not_outlive_a_permission() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let [mut admin, mut bob] = [server.client(), server.client()];
     accepts(&mut admin, &["ACL SETUSER bob on nopass allkeys +@all"]);
     accepts(&mut bob, &["AUTH bob x", "MULTI", "CLIENT LIST", "EXEC", "MULTI", "CLIENT LIST", "SET k v"]);
@@ -135,9 +131,7 @@ fn a_transaction_does_not_outlive_a_permission() {
 /// Right passwords are remembered, so that logins are fast. That must not help those who guess.
 #[test]
 fn guessing_is_slow_even_if_the_password_is_remembered() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER bob on >secret"]);
     accepts(&mut server.client(), &["AUTH bob secret"]);
     let mut guessers: Vec<Client> = (0..40).map(|_| server.client()).collect();
@@ -166,9 +160,7 @@ fn guessing_is_slow_even_if_the_password_is_remembered() {
 
 #[test]
 fn strangers_can_send_only_small_commands() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER default >secret"]);
     let (long, mut stranger) = ("x".repeat(20 << 10), server.client());
     assert!(error(&mut stranger, &format!("AUTH {long}")).contains("unauthenticated"));
@@ -183,11 +175,9 @@ fn strangers_can_send_only_small_commands() {
 
 #[test]
 fn rules_with_hashes_of_redis_work_here() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let redis = Redis::start();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     accepts(&mut theirs, &["ACL SETUSER alice on >one >two ~* +@all -@dangerous"]);
     let Frame::Array(lines) = theirs.call(&["ACL", "LIST"]) else { panic!("no list") };
     let line = text(&lines[0]);
@@ -233,11 +223,9 @@ const COMMANDS: &str = "get a; get b; get c; set a 1; set a 1 get; set b 1 nx; a
 /// The decisions about random rules and commands are those of Redis.
 #[test]
 fn redis_decides_the_same_about_permissions() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let redis = Redis::start();
-    let (mut theirs, mut ours) = (Client::connect(redis.port), server.client());
+    let (mut theirs, mut ours) = (redis.client(), server.client());
     let (rules, commands): (Vec<&str>, Vec<&str>) =
         (RULES.split("; ").collect(), COMMANDS.split("; ").collect());
     let mut random = Random(1);
@@ -279,7 +267,7 @@ fn the_owner_needs_no_password() {
     let data = plan.data.display().to_string();
     let (status, password, hint) = run(&["users", "passwd", "--data", &data], b"");
     assert!(status == 0 && hint.contains("ACL SETUSER default off"), "{hint}");
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let quorate = |words: &str, password: &str| {
         let file = folder.path().join("password");
         std::fs::write(&file, password).unwrap();
@@ -334,9 +322,7 @@ fn the_first_password_can_come_from_a_file() {
 #[test]
 fn many_clients_log_in_at_once() {
     const CLIENTS: usize = 300;
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER bob on >secret"]);
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| server.client()).collect();
     let mut other = server.client();
@@ -374,8 +360,7 @@ fn clients_on_other_machines_need_tls_and_a_password() {
             .args(["--id", "1", "--peers", &plan.peers, "--data"])
             .arg(&plan.data)
             .args(&plan.flags);
-        command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-        let mut server = plan.spawn_as(&mut command);
+        let mut server = Server::spawn(&mut command, plan.port);
         server.ready_line();
         server.serving();
         let stream = TcpStream::connect((address, plan.port)).unwrap();
@@ -414,7 +399,7 @@ fn five_commands_start_a_secure_cluster() {
             .arg("--data")
             .arg(&plan.data);
         command.args(["--cluster-key", &path("cluster.key")]);
-        plan.spawn_as(command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()))
+        Server::spawn(&mut command, plan.port)
     };
     let mut servers: Vec<Server> = cluster.plans.iter().map(start).collect();
     servers.iter_mut().for_each(|server| assert!(server.ready_line().starts_with("ready ")));

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_harness::{quorate, run, wait_for};
+use quorate_harness::{Machines, quorate, run, wait_for};
 
-use super::{Machines, answers};
+use super::answers;
 use crate::backup::archive::{Keeper, history};
 use crate::operation::console::browse;
 

@@ -3,10 +3,10 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use quorate_harness::{Client, Server, run, text, wait_for};
+use quorate_harness::{Client, Machines, Server, port_for, run, text, wait_for};
 use quorate_resp::Frame;
 
-use super::{Machines, answers, items, port_for};
+use super::{answers, items};
 use crate::clients::proxy::{node, python};
 use crate::clients::redis_clients::{
     IOREDIS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, REDIS_PY,

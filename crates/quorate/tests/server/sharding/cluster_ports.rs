@@ -6,11 +6,11 @@ mod scenarios;
 
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Server, free_port, text, wait_for};
+use quorate_harness::{Client, Cluster, Machines, Server, port_for, text, wait_for};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 
-use super::{Machines, answers, call, items, port_for};
+use super::{answers, call, items};
 use crate::clients::proxy::node;
 use crate::clients::redis_clients::{IOREDIS, NODE_REDIS, run};
 
@@ -83,15 +83,10 @@ fn lone_proxy(machines: &Machines) -> (Server, u16) {
 
 /// One group of two servers, without proxies.
 fn one_group() -> (Cluster, Nodes) {
-    let (mut cluster, ports) = (Cluster::plan(2, &[]), [free_port(), free_port()]);
-    for (plan, port) in cluster.plans.iter_mut().zip(ports) {
-        plan.flags.push(format!("--cluster-listen=127.0.0.1:{port}"));
-    }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
-    let level = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
-    for server in cluster.servers.iter().flatten() {
-        wait_for("the newest level", || (server.info("quorate_level") == level).then_some(()));
-    }
+    let mut cluster = Cluster::plan(2, &[]);
+    let ports = cluster.add_ports("--cluster-listen");
+    cluster.start_all();
+    cluster.servers.iter().flatten().for_each(Server::serving_at_newest_level);
     (cluster, Nodes::agreed_by(&ports))
 }
 

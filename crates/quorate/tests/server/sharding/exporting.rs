@@ -2,19 +2,15 @@
 
 use std::process::{Command, Stdio};
 
-use quorate_harness::{Client, Redis, ok, quorate, text, wait_for};
+use quorate_harness::{Client, Machines, Redis, ok, quorate, text, wait_for};
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 
 use super::files::{LIBRARY, refuses};
-use super::{Machines, answers, call, items};
+use super::{answers, call, items};
 use crate::commands::dumps::{self, VALUES, assert_equal, words};
-use crate::migration::live::Import;
+use crate::migration::live::start_import;
 use crate::migration::redis_cluster::RedisCluster;
-
-fn url_of(redis: &Redis) -> String {
-    format!("redis://127.0.0.1:{}", redis.port)
-}
 
 #[test]
 fn a_redis_cluster_that_a_cutover_has_closed_gets_all_groups() {
@@ -60,8 +56,8 @@ fn a_redis_cluster_that_a_cutover_has_closed_gets_all_groups() {
 #[test]
 fn a_single_server_gets_all_databases_and_large_values() {
     let (machines, redis) = (Machines::start(1, 2, &[]), Redis::start());
-    let (proxy, url) = (machines.proxy(&[]), url_of(&redis));
-    let (mut ours, mut theirs) = (proxy.client(), Client::connect(redis.port));
+    let (proxy, url) = (machines.proxy(&[]), redis.url());
+    let (mut ours, mut theirs) = (proxy.client(), redis.client());
     for (score, letter) in [("0.1", "x"), ("1e30", "y"), ("-inf", "z")] {
         assert_eq!(ours.call(&["ZADD", "a", score, &letter.repeat(6 << 20)]), Frame::Integer(1));
     }
@@ -91,9 +87,9 @@ fn a_single_server_gets_all_databases_and_large_values() {
 #[test]
 fn the_source_of_a_running_import_is_not_emptied() {
     let (machines, redis) = (Machines::start(1, 2, &[]), Redis::start_as("repl-diskless-sync-delay 0"));
-    let (mut theirs, url) = (Client::connect(redis.port), url_of(&redis));
+    let (mut theirs, url) = (redis.client(), redis.url());
     assert_eq!(call(&mut theirs, "set a 1"), ok());
-    let _import = Import::start(&[&url, "--groups", "2", "--servers", &machines.addresses()]);
+    let _import = start_import(&[&url, "--groups", "2", "--servers", &machines.addresses()]);
     refuses(&machines, &["export", "--to", &url, "--replace"], "in the middle of an import");
     answers(&mut theirs, &[("get a", "$1 1")]);
 }
@@ -103,7 +99,7 @@ fn the_source_of_a_running_import_is_not_emptied() {
 fn export_while(machines: &Machines, redis: &Redis, meanwhile: impl FnOnce()) -> String {
     // The user may not run the command with which the export checks for a pause, so the export continues
     // until its first real write.
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     answers(&mut theirs, &[("acl setuser exporter on nopass ~* +@all -function|delete", "+OK")]);
     answers(&mut theirs, &[("client pause 600000 write", "+OK")]);
     let url = format!("redis://exporter:any@127.0.0.1:{}", redis.port);
@@ -134,10 +130,10 @@ fn writes_during_an_export_are_noticed() {
     });
     assert!(said.contains("has changed during the export, and the comparison finds 5 differences"), "{said}");
 
-    let mut other = Client::connect(redis.port);
+    let mut other = redis.client();
     let said = export_while(&machines, &redis, || {
         other.send(&["SET", "intruder", "1"]);
-        let mut theirs = Client::connect(redis.port);
+        let mut theirs = redis.client();
         wait_for("the other writer", || (theirs.info("blocked_clients") == "2").then_some(()));
     });
     assert!(said.contains("1 difference: intruder (database 0). Make sure that"), "{said}");

@@ -1,7 +1,9 @@
 //! The commands and ACL rules of Redis 8 and Valkey through the proxy of a sharded cluster. With two groups,
 //! `b` is in group 1, and `a` is in group 2.
 
-use super::{Machines, answers};
+use quorate_harness::Machines;
+
+use super::answers;
 
 #[test]
 fn a_proxy_routes_the_extensions_and_keeps_a_user_in_its_databases() {

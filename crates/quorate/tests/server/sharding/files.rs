@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use quorate_harness::{Client, Redis, ok, run, wait_for};
+use quorate_harness::{Machines, Redis, ok, run, wait_for};
 use quorate_resp::Frame;
 
-use super::{Machines, answers, call};
+use super::{answers, call};
 use crate::migration::files::saved;
 
 pub(super) const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
@@ -14,7 +14,7 @@ pub(super) const LIBRARY: &str = "#!lua name=one\nredis.register_function('one',
 /// Writes the file of a server that has [`LIBRARY`], and has run these commands. Returns its path.
 fn file_with(machines: &Machines, name: &str, lines: &[&str]) -> String {
     let redis = Redis::start();
-    let mut client = Client::connect(redis.port);
+    let mut client = redis.client();
     client.call(&["FUNCTION", "LOAD", LIBRARY]);
     lines.iter().for_each(|line| assert_eq!(call(&mut client, line), ok()));
     fs::write(machines.path(name), saved(&mut client)).unwrap();
@@ -114,7 +114,7 @@ fn redis_loads_the_one_file_of_all_groups() {
     let (out, backup) = (machines.path("dump.rdb"), machines.path("backup.snap"));
     let loads = |lines: &[(&str, &str)]| {
         let redis = Redis::start_with(&fs::read(&out).unwrap());
-        let mut theirs = Client::connect(redis.port);
+        let mut theirs = redis.client();
         wait_for("the keys", || matches!(theirs.call(&["DBSIZE"]), Frame::Integer(_)).then_some(()));
         answers(&mut theirs, lines);
         fs::remove_file(&out).unwrap();

@@ -1,6 +1,7 @@
 //! Users that an import copies into a sharded cluster.
 
-use super::Machines;
+use quorate_harness::Machines;
+
 use crate::migration::fencing::sleep_through_the_switch;
 
 #[test]

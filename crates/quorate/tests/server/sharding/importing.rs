@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Redis, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Machines, Redis, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 
-use super::{Machines, answers, items};
+use super::{answers, items};
 use crate::migration::files::saved;
-use crate::migration::live::{Import, assert_same, fill, write};
+use crate::migration::live::{assert_same, fill, start_import, write};
 
 const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
 
@@ -17,7 +17,7 @@ const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function()
 fn a_file_with_three_times_what_one_process_holds_fits_into_four_groups() {
     const LIMIT: usize = 12 << 20;
     let (redis, machines) = (Redis::start(), Machines::start(1, 4, &["--memory-max", &format!("{LIMIT}b")]));
-    let (mut theirs, value) = (Client::connect(redis.port), "x".repeat(10_000));
+    let (mut theirs, value) = (redis.client(), "x".repeat(10_000));
     let mut keys: BTreeSet<String> =
         (0..=3 * LIMIT / value.len()).map(|number| format!("key:{number}")).collect();
     assert_eq!(theirs.call(&["CONFIG", "SET", "rdbcompression", "no"]), ok());
@@ -62,7 +62,7 @@ fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
             (1..).zip(ports).map(|(seed, port)| scope.spawn(move || write(*port, seed, stops))).collect();
         let moved = scope.spawn(|| {
             for group in 1..=3 {
-                let _import = Import::start(&arguments);
+                let _import = start_import(&arguments);
                 let value = format!("before {group} restarts");
                 // A sharded source refuses keys of several slots.
                 if theirs.call(&["MSET", "a", &value, "b", &value]) != ok() {
@@ -97,9 +97,9 @@ fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
 #[test]
 fn a_redis_moves_into_groups_while_it_is_used() {
     let (redis, mut machines) = (Redis::start(), Machines::start(1, 3, &[]));
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
-    move_while_used(&format!("redis://127.0.0.1:{}", redis.port), &[redis.port; 3], &mut machines);
+    move_while_used(&redis.url(), &[redis.port; 3], &mut machines);
     // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     assert_same(&mut theirs, &mut machines.proxy(&[]).client());
@@ -155,7 +155,7 @@ fn three_groups_become_one_while_a_server_of_the_source_restarts_and_a_group_is_
     let (proxy, source) = (old.proxy(&[]), format!("redis://127.0.0.1:{}", old.plans[0].port + 10));
     let (mut theirs, mut ours) = (proxy.client(), cluster.server(0).client());
     fill(&mut theirs);
-    let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+    let _import = start_import(&[&source, "--servers", &cluster.addresses()]);
     old.kill_group(2);
     wait_for("the end of the run", || {
         let clients = text(&old.groups[0][0].client().call(&["CLIENT", "LIST"]));
@@ -176,8 +176,7 @@ fn three_groups_become_one_while_a_server_of_the_source_restarts_and_a_group_is_
 #[test]
 fn databases_that_are_emptied_or_exchanged_arrive_and_keys_in_use_stay() {
     let (redis, machines) = (Redis::start(), Machines::start(1, 2, &[]));
-    let (mut theirs, source, proxy) =
-        (Client::connect(redis.port), format!("redis://127.0.0.1:{}", redis.port), machines.proxy(&[]));
+    let (mut theirs, source, proxy) = (redis.client(), redis.url(), machines.proxy(&[]));
     let mut ours = proxy.client();
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     answers(&mut theirs, &[("set a 1", "+OK"), ("set b 1", "+OK")]);
@@ -185,7 +184,7 @@ fn databases_that_are_emptied_or_exchanged_arrive_and_keys_in_use_stay() {
     assert!(machines.run(&["import", &source]).1.contains("has 1 key already"));
     answers(&mut ours, &[("set b mine", "+OK")]);
 
-    let import = Import::start(&[&source, "--replace", "--servers", &machines.addresses(), "--groups", "2"]);
+    let import = start_import(&[&source, "--replace", "--servers", &machines.addresses(), "--groups", "2"]);
     answers(
         &mut theirs,
         &[

@@ -1,10 +1,10 @@
 //! One group is frozen. Its commands end at their time limit, and those for the other group are not
 //! disturbed.
 
-use quorate_harness::text;
+use quorate_harness::{Machines, text};
 use rustix::process::Signal;
 
-use super::{Machines, answers, call};
+use super::{answers, call};
 use crate::clients::outages::{Case, caching_client, forget_all_keys, is_given_up, run_libraries};
 
 /// A key in each of the two groups.

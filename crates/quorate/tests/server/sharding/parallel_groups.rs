@@ -8,16 +8,15 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::Pipeline;
-use quorate_harness::{Client, SOON, Server, bulk, free_port, ok, text, wait_for};
+use quorate_harness::{Client, Machines, SOON, Server, ask_at, bulk, free_port, ok, text, wait_for};
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
 use super::clients::{javascript_package, python_package};
-use super::{Machines, answers, call, items};
+use super::{answers, call, items};
 use crate::clients::proxy::python;
 use crate::clients::redis_clients::{PYTHON_APPLICATIONS, run};
 use crate::cluster::compatibility::unpacked;
-use crate::operation::http::ask_at;
 
 const PARALLEL: &str = "--parallel-groups";
 

@@ -4,10 +4,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use quorate_harness::{Client, free_port, text, wait_for};
+use quorate_harness::{Client, Machines, free_port, text, wait_for};
 use quorate_resp::Frame;
 
-use super::{Machines, answers, call};
+use super::{answers, call};
 
 #[test]
 fn settings_and_pauses_reach_all_groups() {

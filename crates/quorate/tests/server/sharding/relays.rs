@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::Pipeline;
-use quorate_harness::SOON;
+use quorate_harness::{Machines, SOON};
 use quorate_resp::{Frame, encode_command};
 
-use super::{Machines, answers};
+use super::answers;
 
 #[test]
 fn a_client_whose_setting_is_given_up_is_disconnected() {
@@ -31,7 +31,7 @@ fn a_client_with_a_session_waits_longer_than_the_proxy() {
         keys.iter().for_each(|key| encode_command(&mut bytes, &["INCR", key]));
         runtime.spawn(async move { db.request(bytes).await })
     };
-    let connect = || Pipeline::new(Config::new([format!("127.0.0.1:{}", proxy.port)])).unwrap();
+    let connect = || Pipeline::new(Config::new([proxy.address()])).unwrap();
     let (alone, together) = (connect(), connect());
     for (db, key) in [(&alone, "{b}1"), (&together, "{b}2")] {
         assert_eq!(runtime.block_on(request(db, &[key])).unwrap(), Ok(vec![Frame::Integer(1)]));

@@ -1,10 +1,10 @@
 //! Scripts, sessions and commands for all groups on the plain port of a proxy. The key `b` is in group 1, and
 //! `a` in group 2.
 
-use quorate_harness::{Server, text, wait_for};
+use quorate_harness::{Machines, Server, text, wait_for};
 use rustix::process::Signal;
 
-use super::{Machines, answers, call};
+use super::{answers, call};
 
 /// The SHA-1 of a script, which no server learns by this.
 fn sha_of(proxy: &Server, script: &str) -> String {

@@ -4,12 +4,10 @@ use std::fs;
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::utc;
-use quorate_harness::{Plan, free_port, quorate, run, wait_for};
+use quorate_harness::{Machines, Plan, Server, ask, free_port, port_for, quorate, run, wait_for};
 
-use super::{Machines, answers, port_for};
+use super::answers;
 use crate::backup::archive::{Keeper, history};
-use crate::clients::proxy;
-use crate::operation::http::ask;
 
 /// A new cluster of two groups from this backup.
 fn restored(backup: &str) -> Machines {
@@ -28,7 +26,7 @@ fn status_the_page_and_metrics_have_one_verdict() {
     let console = machines.plans[0].flags[3].rsplit(':').next().unwrap().parse::<u16>().unwrap() + 20;
     answers(&mut proxy.client(), &[("acl setuser shop on >secret +get", "+OK")]);
     // The proxy says how many groups there are.
-    let status = || run(&["status", "--servers", &format!("127.0.0.1:{}", proxy.port)], b"");
+    let status = || run(&["status", "--servers", &proxy.address()], b"");
     let said =
         wait_for("health", || Some(status().1).filter(|said| said.starts_with("Healthy: all 2 groups.\n\n")));
     assert!(said.contains("\nMACHINE ") && said.contains("\n\nGroup 1: Healthy"), "{said}");
@@ -147,7 +145,7 @@ fn a_group_moves_to_another_machine_while_it_serves() {
         data: machines.folder.path().join("4"),
         flags,
     });
-    let proxy = proxy::start(&machines.addresses(), &["--groups", "2"]);
+    let proxy = Server::proxy(&machines.addresses(), &["--groups", "2"]);
     let mut client = proxy.client();
     answers(&mut client, &[("incr a", ":1"), ("incr b", ":1")]);
 

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, ok, wait_for};
+use quorate_harness::{Client, Cluster, Plan, ok, wait_for};
 
 use super::cases::{VOTE, column, join, members};
 use crate::failures::failover::{append_until, each_append_is_there_once};
@@ -20,7 +20,7 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 #[test]
 fn a_cluster_grows_from_three_to_seven_and_shrinks_to_three_others() {
     let mut cluster = Cluster::start(3);
-    let servers: Vec<String> = cluster.plans.iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect();
+    let servers: Vec<String> = cluster.plans.iter().map(Plan::address).collect();
     let stays = cluster.plans[2].port;
     let over = AtomicBool::new(false);
     let (acknowledged, (calls, gap)) = std::thread::scope(|scope| {
