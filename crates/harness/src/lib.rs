@@ -42,7 +42,7 @@ pub use http::{ask, ask_at, ask_with};
 pub use machines::Machines;
 pub use ports::{free_port, free_ports, port_for};
 pub use preload::Preload;
-pub use process::Process;
+pub use process::{Dialogue, Process};
 pub use redis::Redis;
 pub use server::{Plan, Server};
 pub use waits::{Over, SOON, pause, try_for, wait_for, wait_long, wait_until};

@@ -1,9 +1,9 @@
 //! Any program as a child process, with its log.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read};
+use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -119,5 +119,34 @@ impl Drop for Process {
         // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// A program that reads lines and prints lines. Dropping this kills it.
+pub struct Dialogue {
+    /// For signals and its status.
+    pub process: Process,
+    out: BufReader<ChildStdout>,
+}
+
+impl Dialogue {
+    /// Starts the program with pipes for its standard input and output.
+    #[track_caller]
+    pub fn start(command: &mut Command) -> Self {
+        let mut process = Process::spawn_as(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        let out = BufReader::new(process.child.stdout.take().unwrap());
+        Self { process, out }
+    }
+
+    /// Sends a line.
+    pub fn say(&mut self, line: &str) {
+        writeln!(self.process.child.stdin.as_mut().unwrap(), "{line}").unwrap();
+    }
+
+    /// The next line that the program prints, without its end. It is empty if the program has ended.
+    pub fn line(&mut self) -> String {
+        let mut line = String::new();
+        self.out.read_line(&mut line).unwrap();
+        line.trim_end().to_owned()
     }
 }

@@ -1,5 +1,6 @@
 // Runs the JavaScript code of docs/guides/applications.md while a server is killed.
 // Arguments: the client library's directory, the page, and the addresses of the servers.
+// If the variable WITH_SESSIONS is set, it also runs the recipe for express-session, which needs connect-redis.
 const assert = require("node:assert");
 const fs = require("node:fs");
 const { promisify } = require("node:util");
@@ -22,11 +23,15 @@ async function useSession(store, turn) {
   assert.strictEqual(await call("length"), 0);
 }
 
-async function main() {
-  const db = new Redis(servers);
+async function sessionStore(db) {
   // It is an ES module, which NODE_PATH does not find.
   const { RedisStore } = await import(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
-  const store = new RedisStore({ client: recipes.forSessions(db) });
+  return new RedisStore({ client: recipes.forSessions(db) });
+}
+
+async function main() {
+  const db = new Redis(servers);
+  const store = process.env.WITH_SESSIONS && (await sessionStore(db));
   await db.set("stock:book", 150);
   const copy = new Map();
   let position = "0";
@@ -43,7 +48,7 @@ async function main() {
     const job = await recipes.nextJob(db, "worker");
     assert.deepStrictEqual([job, await recipes.nextJob(db, "worker")], [String(turn), String(turn)]);
     await recipes.finish(db, "worker", job);
-    if (turn % 10 === 0) await useSession(store, turn);
+    if (store && turn % 10 === 0) await useSession(store, turn);
     await db.set(`user:${turn % 7}`, turn);
     if (turn % 10 === 0) await db.del("user:3");
     position = await recipes.follow(db, copy, position);

@@ -1,6 +1,7 @@
-//! Mock servers and clients for these tests. `quorate_harness` starts the real ones.
+//! Mock servers, and programs in other languages. `quorate_harness` starts the real servers.
 
 pub(crate) mod disguised_redis;
 pub(crate) mod greetings;
 pub(crate) mod peer_tls;
+pub(crate) mod programs;
 pub(crate) mod scripted_source;

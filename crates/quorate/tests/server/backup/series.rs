@@ -1,13 +1,12 @@
 //! Backups that run again and again: into a directory or a bucket, where only the newest ones stay.
 
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
-use quorate_harness::{Plan, Server, ok, quorate, run};
+use quorate_harness::{Dialogue, Plan, Server, ok, quorate, run};
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{python_packages, script};
+use crate::support::programs::python;
 
 /// Python packages of a store with the interface of S3. Later versions of moto do not accept `?uploads=1`, as
 /// S3 does.
@@ -97,37 +96,20 @@ fn backups_at_the_same_time_do_not_disturb_each_other() {
 }
 
 pub(crate) struct Store {
-    process: Child,
-    stdin: ChildStdin,
-    stdout: BufReader<ChildStdout>,
+    program: Dialogue,
     endpoint: String,
 }
 
 impl Store {
     pub(crate) fn start() -> Self {
-        let mut process = Command::new("python3")
-            .env("PYTHONPATH", python_packages("s3-store", &STORE))
-            .arg(script("s3_store.py"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let (stdin, stdout) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
-        let mut store = Self { process, stdin, stdout: BufReader::new(stdout), endpoint: String::new() };
-        store.endpoint = format!("http://127.0.0.1:{}", store.line());
-        store
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.stdout.read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
+        let mut program = Dialogue::start(&mut python(&STORE, "s3_store.py"));
+        Self { endpoint: format!("http://127.0.0.1:{}", program.line()), program }
     }
 
     /// Sends a request to the store. Returns the names of all files.
     pub(crate) fn order(&mut self, order: &str) -> Vec<String> {
-        writeln!(self.stdin, "{order}").unwrap();
-        self.line().split_terminator(' ').map(str::to_owned).collect()
+        self.program.say(order);
+        self.program.line().split_terminator(' ').map(str::to_owned).collect()
     }
 
     /// The binary, with access to the store.
@@ -142,14 +124,6 @@ impl Store {
         let output = self.command().args(arguments).output().unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
-    }
-}
-
-impl Drop for Store {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

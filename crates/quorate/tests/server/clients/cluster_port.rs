@@ -6,9 +6,7 @@ use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for, words};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
-use crate::clients::redis_clients::{
-    IOREDIS, REDIS_PY, node_packages, python_packages, run_application, script,
-};
+use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run_application};
 
 /// A cluster whose servers have such a port, and these ports.
 fn cluster_with_ports() -> (Cluster, Vec<u16>) {
@@ -145,20 +143,10 @@ fn run_with_ports(program: impl Fn() -> Command) {
 
 #[test]
 fn redis_py_as_a_client_of_a_cluster_keeps_working_while_the_leader_dies() {
-    let packages = python_packages("redis-py", &[REDIS_PY]);
-    run_with_ports(|| {
-        let mut python = Command::new("python3");
-        python.env("PYTHONPATH", &packages).arg(script("cluster_port.py"));
-        python
-    });
+    run_with_ports(|| python(&[REDIS_PY], "cluster_port.py"));
 }
 
 #[test]
 fn ioredis_as_a_client_of_a_cluster_keeps_working_while_the_leader_dies() {
-    let packages = node_packages(IOREDIS, &[IOREDIS]);
-    run_with_ports(|| {
-        let mut node = Command::new("node");
-        node.env("NODE_PATH", &packages).arg(script("cluster_port.cjs"));
-        node
-    });
+    run_with_ports(|| node(&[IOREDIS], "cluster_port.cjs"));
 }

@@ -6,10 +6,9 @@ use quorate_harness::{Cluster, ok, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
-use crate::clients::redis_clients::{
-    node_packages, package, run, run_application, run_while_all_servers_die, script,
-};
+use crate::clients::redis_clients::run_while_all_servers_die;
 use crate::security::client_tls::Certificates;
+use crate::support::programs::{node_with_library, package, run, run_application, script};
 
 const OLDEST: &str = "ioredis@5.4.0";
 const NEWEST: &str = "ioredis@6.2.0";
@@ -17,10 +16,7 @@ const TYPES: [&str; 2] = ["typescript@5.9.3", "@types/node@20.19.43"];
 
 /// Runs a script that gets our client library as the first argument.
 fn node(ioredis: &str, name: &str) -> Command {
-    let mut node = Command::new("node");
-    let packages = node_packages(&format!("{ioredis}-with-types"), &[&[ioredis][..], &TYPES].concat());
-    node.env("NODE_PATH", packages).arg(script(name)).arg(package("javascript"));
-    node
+    node_with_library(&[&[ioredis][..], &TYPES].concat(), name)
 }
 
 #[test]

@@ -7,9 +7,7 @@ use quorate_harness::{Client, Cluster, Plan, Server, free_port, ok, quorate, tex
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
-use crate::clients::redis_clients::{
-    NODE_REDIS, REDIS_PY, node_packages, python_packages, run_application, script,
-};
+use crate::support::programs::{NODE_REDIS, REDIS_PY, node, python, run_application};
 
 const ASK: [&str; 5] = ["CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-ip"];
 
@@ -157,12 +155,10 @@ fn restart_under(program: &mut Command) {
 
 #[test]
 fn redis_py_notices_no_rolling_restart() {
-    let packages = python_packages("redis-py", &[REDIS_PY]);
-    restart_under(Command::new("python3").env("PYTHONPATH", packages).arg(script("notices.py")));
+    restart_under(&mut python(&[REDIS_PY], "notices.py"));
 }
 
 #[test]
 fn node_redis_notices_no_rolling_restart() {
-    let packages = node_packages(NODE_REDIS, &[NODE_REDIS]);
-    restart_under(Command::new("node").env("NODE_PATH", packages).arg(script("notices.cjs")));
+    restart_under(&mut node(&[NODE_REDIS], "notices.cjs"));
 }

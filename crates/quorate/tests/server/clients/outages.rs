@@ -1,9 +1,8 @@
 //! The time limits and health checks of the proxy, the Rust client and the client libraries for Python and
 //! JavaScript, while servers are frozen or gone.
 
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -11,29 +10,19 @@ use std::time::{Duration, Instant};
 
 use quorate_client::upstream::IDLE_AFTER;
 use quorate_client::{Config, Login, blocking};
-use quorate_harness::{Client, Cluster, SOON, Server, bulk, ok, text, wait_for, wait_until};
+use quorate_harness::{Client, Cluster, Dialogue, SOON, Server, bulk, ok, text, wait_for, wait_until};
 use quorate_resp::Frame;
 use redis::Commands as _;
 use rustix::process::Signal;
 
-use crate::clients::proxy::node;
-use crate::clients::redis_clients::{IOREDIS, REDIS_PY, package, python_packages, python_with, run, script};
+use crate::clients::redis_clients::{python_packages, python_with};
+use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python, run, script};
 
+/// redis-py uses hiredis whenever that is installed.
 const HIREDIS: &str = "hiredis==3.5.0";
 /// These times must equal those in `outages.py` and `outages.cjs`.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 const BLOCK_FOR_SECONDS: f64 = 9.0;
-
-/// Python with our client library. redis-py uses hiredis whenever that is installed.
-fn python_with_hiredis() -> Command {
-    python_with(python_packages("redis-py-with-hiredis", &[REDIS_PY, HIREDIS]))
-}
-
-fn javascript(file: &str) -> Command {
-    let mut node = node(IOREDIS, &[IOREDIS], file);
-    node.arg(package("javascript"));
-    node
-}
 
 /// What each of the three libraries does during an outage.
 #[derive(Clone, Debug)]
@@ -77,60 +66,32 @@ impl Case {
     }
 }
 
+/// Starts a script that prints "now" when it is ready, and then waits for a line.
+fn start_waiting(command: &mut Command) -> Dialogue {
+    let mut program = Dialogue::start(command);
+    assert_eq!(program.line(), "now", "{command:?}");
+    program
+}
+
 /// Connects the three libraries for each case, begins the outage, and checks what they do. `meanwhile` runs
 /// while they wait.
 pub(crate) fn run_libraries(cases: &[Case], begin_outage: impl FnOnce(), meanwhile: impl FnOnce()) {
-    let mut python = python_with_hiredis();
-    python.arg(script("outages.py"));
-    let mut programs = [python, javascript("outages.cjs")]
-        .map(|mut program| Program::start(program.args(cases.iter().map(Case::argument))));
+    let mut programs =
+        [python(&[REDIS_PY, HIREDIS], "outages.py"), node_with_library(&[IOREDIS], "outages.cjs")]
+            .map(|mut program| start_waiting(program.args(cases.iter().map(Case::argument))));
     let clients: Vec<_> = cases.iter().cloned().map(Case::start_in_rust).collect();
     begin_outage();
-    programs.iter_mut().for_each(Program::go_on);
+    programs.iter_mut().for_each(|program| program.say(""));
     clients.iter().for_each(|(go, _)| go.send(()).unwrap());
     meanwhile();
     let deadline = Instant::now() + SOON;
     let rest = || deadline.saturating_duration_since(Instant::now());
     let in_rust: Vec<_> = clients.iter().map(|(_, outcome)| outcome.recv_timeout(rest())).collect();
-    let in_packages = programs.each_mut().map(Program::line);
+    let in_packages = programs.each_mut().map(Dialogue::line);
     assert!(
         in_rust.iter().all(|outcome| *outcome == Ok(Ok(()))) && in_packages == ["all outages ok"; 2],
         "{in_rust:#?}\n{in_packages:#?}"
     );
-}
-
-/// A script that prints "now" when it is ready, and then waits for a line.
-struct Program {
-    child: Child,
-    out: BufReader<ChildStdout>,
-}
-
-impl Program {
-    fn start(command: &mut Command) -> Self {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let out = BufReader::new(child.stdout.take().unwrap());
-        let mut program = Self { child, out };
-        assert_eq!(program.line(), "now", "{command:?}");
-        program
-    }
-
-    fn go_on(&mut self) {
-        self.child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.out.read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// A client that has read this key into its cache.
@@ -281,13 +242,13 @@ fn idle_connections_of_the_python_package_notice_what_has_happened_to_their_serv
 
 #[test]
 fn idle_connections_of_the_javascript_package_notice_what_has_happened_to_their_servers() {
-    assert_eq!(run(&mut javascript("pauses.cjs")), "all pauses ok\n");
+    assert_eq!(run(&mut node_with_library(&[IOREDIS], "pauses.cjs")), "all pauses ok\n");
 }
 
 /// `packages_python` runs the same scenarios without hiredis, for each major version of redis-py.
 #[test]
 fn faults_stay_hidden_from_python_with_hiredis() {
-    assert_eq!(run(python_with_hiredis().arg(script("faults.py"))), "all faults ok\n");
+    assert_eq!(run(python(&[REDIS_PY, HIREDIS], "faults.py")), "all faults ok\n");
 }
 
 /// By default, Linux sends its first probe after two hours. Until then, a client that has lost power during

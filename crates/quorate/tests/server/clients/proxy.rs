@@ -14,10 +14,10 @@ use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
 use crate::clients::redis_clients::{
-    IOREDIS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, REDIS_PY,
-    cluster_for_applications, node_packages, python_packages, run_application, script,
+    NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, cluster_for_applications,
 };
 use crate::cluster::members::cases::done;
+use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run_application, script};
 
 /// Kills each server once, stops it for a while once, and cuts all connections, until the condition holds.
 fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
@@ -45,8 +45,8 @@ fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
 
 /// The programs of a shop, each with the plain library of its language.
 fn shops(port: u16, payments: &str) -> Vec<(&'static str, Child)> {
-    let python = python("redis-py", &[REDIS_PY], "shop/shop.py");
-    let node = node(IOREDIS, &[IOREDIS], "shop/shop.cjs");
+    let python = python(&[REDIS_PY], "shop/shop.py");
+    let node = node(&[IOREDIS], "shop/shop.cjs");
     let mut shops = vec![("python", python), ("javascript", node)];
     for (name, program, file) in
         [("php", "php", "shop.php"), ("ruby", "ruby", "shop.rb"), ("shell", "sh", "shop.sh")]
@@ -103,18 +103,6 @@ fn run_unchanged(mut program: Command) {
     });
 }
 
-pub(crate) fn python(name: &str, packages: &[&str], file: &str) -> Command {
-    let mut python = Command::new("python3");
-    python.env("PYTHONPATH", python_packages(name, packages)).arg(script(file));
-    python
-}
-
-pub(crate) fn node(name: &str, packages: &[&str], file: &str) -> Command {
-    let mut node = Command::new("node");
-    node.env("NODE_PATH", node_packages(name, packages)).arg(script(file));
-    node
-}
-
 /// Tools that rotate logs send this signal.
 #[test]
 fn a_proxy_survives_the_signal_to_open_its_log_again() {
@@ -129,27 +117,27 @@ fn a_proxy_survives_the_signal_to_open_its_log_again() {
 
 #[test]
 fn django_and_flask_run_unchanged() {
-    run_unchanged(python("python-applications", &PYTHON_APPLICATIONS, "applications.py"));
+    run_unchanged(python(&PYTHON_APPLICATIONS, "applications.py"));
 }
 
 #[test]
 fn celery_dramatiq_and_locks_run_unchanged() {
-    run_unchanged(python("python-scripts", &PYTHON_SCRIPTS, "scripted.py"));
+    run_unchanged(python(&PYTHON_SCRIPTS, "scripted.py"));
 }
 
 #[test]
 fn bull_and_redlock_run_unchanged() {
-    run_unchanged(node("node-scripts", &NODE_SCRIPTS, "scripted.cjs"));
+    run_unchanged(node(&NODE_SCRIPTS, "scripted.cjs"));
 }
 
 #[test]
 fn rq_runs_unchanged() {
-    run_unchanged(python("python-streams", &PYTHON_STREAMS, "streamed.py"));
+    run_unchanged(python(&PYTHON_STREAMS, "streamed.py"));
 }
 
 #[test]
 fn bullmq_runs_unchanged() {
-    run_unchanged(node("node-streams", &NODE_STREAMS, "streamed.cjs"));
+    run_unchanged(node(&NODE_STREAMS, "streamed.cjs"));
 }
 
 #[test]
@@ -389,8 +377,7 @@ fn the_proxy_checks_its_settings() {
         &servers,
         &["--user", "admin", "--password-file", &right, "--http-listen", &http, "--listen", &socket],
     );
-    let out =
-        crate::clients::redis_clients::run(Command::new("redis-cli").args(["-s", &socket, "SET", "a", "1"]));
+    let out = crate::support::programs::run(Command::new("redis-cli").args(["-s", &socket, "SET", "a", "1"]));
     assert_eq!(out, "OK\n");
     proxy.has_logged("serving on");
     for (path, expected) in

@@ -9,7 +9,7 @@ use quorate_client::relay::{Answer, Output, Relay};
 use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, text, words};
 use quorate_resp::{Frame, encode_command};
 
-use crate::clients::redis_clients::{IOREDIS, package};
+use crate::support::programs::{IOREDIS, package};
 
 fn call(client: &mut Client, line: &str) -> Frame {
     client.call(&words(line))
@@ -22,7 +22,7 @@ fn ioredis_keeps_its_database_if_it_starts_during_a_long_outage() {
     let mut cluster = Cluster::start(1);
     let proxy = Server::proxy(&cluster.addresses(), &["--wait", "200ms"]);
     cluster.take(0).kill();
-    let mut node = proxy::node(IOREDIS, &[IOREDIS], "late_select.cjs");
+    let mut node = proxy::node(&[IOREDIS], "late_select.cjs");
     node.arg(package("javascript")).args([proxy.port, cluster.plans[0].port].map(|port| port.to_string()));
     let mut node = node.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(node.stdout.take().unwrap()).lines().map(Result::unwrap);

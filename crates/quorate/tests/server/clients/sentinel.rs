@@ -7,10 +7,8 @@ use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{
-    IOREDIS, REDIS_PY, node_packages, python_packages, run_application, script,
-};
 use crate::migration::sentinels::replica_readers;
+use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run_application};
 
 /// A cluster whose servers have such a port, and these ports.
 pub(crate) fn cluster_with_sentinels(flags: &[&str]) -> (Cluster, Vec<u16>) {
@@ -277,20 +275,10 @@ fn run_with_sentinels(program: impl Fn() -> Command) {
 
 #[test]
 fn redis_py_finds_another_server_through_sentinel() {
-    let packages = python_packages("redis-py", &[REDIS_PY]);
-    run_with_sentinels(|| {
-        let mut python = Command::new("python3");
-        python.env("PYTHONPATH", &packages).arg(script("sentinel.py"));
-        python
-    });
+    run_with_sentinels(|| python(&[REDIS_PY], "sentinel.py"));
 }
 
 #[test]
 fn ioredis_finds_another_server_through_sentinel() {
-    let packages = node_packages(IOREDIS, &[IOREDIS]);
-    run_with_sentinels(|| {
-        let mut node = Command::new("node");
-        node.env("NODE_PATH", &packages).arg(script("sentinel.cjs"));
-        node
-    });
+    run_with_sentinels(|| node(&[IOREDIS], "sentinel.cjs"));
 }

@@ -12,9 +12,9 @@ use quorate_harness::{
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{IOREDIS, REDIS_PY, node_packages, python_packages, run, script};
 use crate::migration::live::start_import;
 use crate::security::client_tls::Certificates;
+use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run, script};
 
 /// A Redis Sentinel that watches one master.
 struct Sentinel {
@@ -375,16 +375,9 @@ fn clients_see_the_role_that_sentinels_give_to_a_server() {
 
 /// What programs print that write to the master and read from replicas, with all libraries.
 pub(crate) fn replica_readers(name: &str, sentinels: &[u16]) -> [String; 4] {
-    let (python, node) = (python_packages("redis-py", &[REDIS_PY]), node_packages(IOREDIS, &[IOREDIS]));
-    let programs = [
-        ("python3", "replicas.py", Some(("PYTHONPATH", python))),
-        ("node", "replicas.cjs", Some(("NODE_PATH", node))),
-        ("ruby", "replicas.rb", None),
-        ("php", "replicas.php", None),
-    ];
-    programs.map(|(program, name_of_script, packages)| {
-        let mut command = Command::new(program);
-        command.envs(packages).arg(script(name_of_script)).arg(name);
-        run(command.args(sentinels.iter().map(u16::to_string)))
-    })
+    let [mut ruby, mut php] = ["ruby", "php"].map(Command::new);
+    ruby.arg(script("replicas.rb"));
+    php.arg(script("replicas.php"));
+    [python(&[REDIS_PY], "replicas.py"), node(&[IOREDIS], "replicas.cjs"), ruby, php]
+        .map(|mut program| run(program.arg(name).args(sentinels.iter().map(u16::to_string))))
 }

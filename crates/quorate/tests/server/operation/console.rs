@@ -1,11 +1,9 @@
 //! The console in a real browser.
 
-use std::process::Command;
-
 use quorate_harness::{Cluster, Plan, free_port, ok};
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{node_packages, run, script};
+use crate::support::programs::{node, run};
 
 const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.11.0"];
 /// Names of the browser on different systems.
@@ -16,8 +14,7 @@ pub(crate) fn browse(name: &str, arguments: &[String]) -> String {
     let paths = std::env::var_os("PATH").unwrap();
     let mut programs = std::env::split_paths(&paths).flat_map(|path| BROWSERS.map(|name| path.join(name)));
     let browser = programs.find(|program| program.is_file()).expect("a browser; ./check installs chromium");
-    let packages = node_packages("console", &PACKAGES);
-    run(Command::new("node").env("NODE_PATH", packages).arg(script(name)).arg(browser).args(arguments))
+    run(node(&PACKAGES, name).arg(browser).args(arguments))
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::Command;
 use quorate_harness::{Client, Plan, Server, binary, free_port, quorate, quorate_at};
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::installed;
+use crate::support::programs::installed;
 
 const SECURED: &str = "A secured cluster on three machines";
 const EXPLICIT: &str = "Servers with explicit members";

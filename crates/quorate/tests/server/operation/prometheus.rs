@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use quorate_harness::{Fleet, ask, free_port, ok, wait_for};
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::run;
+use crate::support::programs::run;
 
 /// All values of this field in the dashboard.
 fn values<'a>(value: &'a serde_json::Value, field: &str, found: &mut Vec<&'a str>) {

@@ -8,9 +8,7 @@ use quorate_resp::Frame;
 use redis::Commands;
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{
-    NODE_APPLICATIONS, PYTHON_APPLICATIONS, node_packages, python_packages, script,
-};
+use crate::support::programs::{self, IOREDIS, NODE_REDIS, REDIS_PY, node_packages, python, script};
 
 /// The key of a cluster, and what its clients need.
 pub(crate) struct Certificates {
@@ -112,22 +110,15 @@ fn clients_must_encrypt_and_identify_themselves_if_the_server_asks_for_it() {
     assert_eq!(redis_cli(port, &certificates, true, &["GET", "k"]), "v\n");
 
     let (port, client) = (port.to_string(), certificates.path("client"));
-    let packages = python_packages("python-applications", &PYTHON_APPLICATIONS);
-    let python = Command::new("python3")
-        .env("PYTHONPATH", packages)
-        .arg(script("tls.py"))
-        .args([&port, &ca, &client])
-        .output()
-        .unwrap();
-    assert_eq!(String::from_utf8_lossy(&python.stdout), "redis-py ok\n", "{python:?}");
-    let packages = node_packages("node-applications", &NODE_APPLICATIONS);
-    let node = Command::new("node")
-        .env("NODE_PATH", packages)
-        .arg(script("tls.cjs"))
-        .args([&port, &ca, &client])
-        .output()
-        .unwrap();
-    assert_eq!(String::from_utf8_lossy(&node.stdout), "node ok\n", "{node:?}");
+    let arguments = [&port, &ca, &client];
+    assert_eq!(programs::run(python(&[REDIS_PY], "tls.py").args(arguments)), "redis-py ok\n");
+    // Other tests install each of these packages alone.
+    let both = std::env::join_paths([IOREDIS, NODE_REDIS].map(|package| node_packages(&[package]))).unwrap();
+    let mut node = Command::new("node");
+    assert_eq!(
+        programs::run(node.env("NODE_PATH", both).arg(script("tls.cjs")).args(arguments)),
+        "node ok\n"
+    );
     redis_rs(&port, Path::new(&ca), &PathBuf::from(client));
 }
 

@@ -7,12 +7,11 @@ use quorate_harness::{Client, Machines, Server, port_for, run, text, wait_for};
 use quorate_resp::Frame;
 
 use super::{answers, items};
-use crate::clients::proxy::{node, python};
 use crate::clients::redis_clients::{
-    IOREDIS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, REDIS_PY,
-    package, python_packages, python_with, run_application, script,
+    NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS,
 };
 use crate::security::client_tls::Certificates;
+use crate::support::programs::{IOREDIS, REDIS_PY, node, node_with_library, python, run_application, script};
 
 /// Runs a program without any `{tag}` while a server of each group dies. It uses database 5 in place of 0.
 #[track_caller]
@@ -29,27 +28,27 @@ fn run_unchanged(mut program: Command) {
 
 #[test]
 fn django_and_flask_run_in_whole_databases() {
-    run_unchanged(python("python-applications", &PYTHON_APPLICATIONS, "applications.py"));
+    run_unchanged(python(&PYTHON_APPLICATIONS, "applications.py"));
 }
 
 #[test]
 fn celery_dramatiq_and_locks_run_in_whole_databases() {
-    run_unchanged(python("python-scripts", &PYTHON_SCRIPTS, "scripted.py"));
+    run_unchanged(python(&PYTHON_SCRIPTS, "scripted.py"));
 }
 
 #[test]
 fn rq_runs_in_a_whole_database() {
-    run_unchanged(python("python-streams", &PYTHON_STREAMS, "streamed.py"));
+    run_unchanged(python(&PYTHON_STREAMS, "streamed.py"));
 }
 
 #[test]
 fn bull_and_redlock_run_in_a_whole_database() {
-    run_unchanged(node("node-scripts", &NODE_SCRIPTS, "scripted.cjs"));
+    run_unchanged(node(&NODE_SCRIPTS, "scripted.cjs"));
 }
 
 #[test]
 fn bullmq_runs_in_a_whole_database() {
-    run_unchanged(node("node-streams", &NODE_STREAMS, "streamed.cjs"));
+    run_unchanged(node(&NODE_STREAMS, "streamed.cjs"));
 }
 
 #[test]
@@ -59,18 +58,6 @@ fn sidekiq_runs_in_a_whole_database() {
     run_unchanged(sidekiq);
 }
 
-pub(super) fn python_package(file: &str) -> Command {
-    let mut python = python_with(python_packages("redis-py", &[REDIS_PY]));
-    python.arg(script(file));
-    python
-}
-
-pub(super) fn javascript_package(file: &str) -> Command {
-    let mut node = node(IOREDIS, &[IOREDIS], file);
-    node.arg(package("javascript"));
-    node
-}
-
 fn proxies(machines: &Machines) -> Vec<Server> {
     (0..machines.plans.len()).map(|machine| machines.proxy_of(machine, &[])).collect()
 }
@@ -78,7 +65,9 @@ fn proxies(machines: &Machines) -> Vec<Server> {
 /// The programs that test the client libraries with one group.
 #[test]
 fn the_packages_do_in_a_whole_database_what_they_do_with_one_group() {
-    for mut program in [python_package("exactly_once.py"), javascript_package("exactly_once.cjs")] {
+    for mut program in
+        [python(&[REDIS_PY], "exactly_once.py"), node_with_library(&[IOREDIS], "exactly_once.cjs")]
+    {
         let mut machines = Machines::start(3, 2, &[]);
         let mut proxies = proxies(&machines);
         run_application(program.env("FIRST_DATABASE", "5").args(["200", &machines.addresses()]), || {
@@ -123,7 +112,8 @@ fn a_shop_its_queues_and_a_leaderboard_run_while_servers_proxies_and_a_group_die
         program.arg(machines.addresses()).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
     };
     let mut programs =
-        [python_package("several_groups.py"), javascript_package("several_groups.cjs")].map(start);
+        [python(&[REDIS_PY], "several_groups.py"), node_with_library(&[IOREDIS], "several_groups.cjs")]
+            .map(start);
     for is_whole in [true, false] {
         let living: &[u8] = if is_whole { &[1, 2, 3] } else { &[1, 3] };
         if !is_whole {
@@ -195,10 +185,7 @@ fn a_session_continues_through_another_proxy() {
 
 #[test]
 fn clients_of_redis_cluster_keep_working_while_a_machine_dies() {
-    for mut program in [
-        python("redis-py", &[REDIS_PY], "cluster_groups.py"),
-        node(IOREDIS, &[IOREDIS], "cluster_groups.cjs"),
-    ] {
+    for mut program in [python(&[REDIS_PY], "cluster_groups.py"), node(&[IOREDIS], "cluster_groups.cjs")] {
         let mut machines = Machines::start(3, 2, &[]);
         let ports = [(); 3].map(|()| port_for(2));
         let mut proxies: Vec<Server> = (0..3)

@@ -11,8 +11,7 @@ use quorate_keyspace::Home;
 use quorate_resp::Frame;
 
 use super::{answers, call, items};
-use crate::clients::proxy::node;
-use crate::clients::redis_clients::{IOREDIS, NODE_REDIS, run};
+use crate::support::programs::{IOREDIS, NODE_REDIS, node, run};
 
 /// The ports of a cluster, in the order of their slots.
 #[derive(Clone, Debug, Default)]
@@ -181,7 +180,7 @@ fn socket_io_finds_its_servers_and_their_sockets() {
     let (machines, _proxies, nodes) = with_proxies(2);
     let beside = [lone_proxy(&machines), lone_proxy(&machines)];
     let ports = [servers.all(), nodes.masters, vec![beside[0].1, beside[1].1]].concat();
-    let mut program = node("socket-io-cluster", &packages, "socket_io_cluster.cjs");
+    let mut program = node(&packages, "socket_io_cluster.cjs");
     assert_eq!(run(program.args(ports.iter().map(u16::to_string))), "socket.io ok\n");
 }
 

@@ -12,11 +12,10 @@ use quorate_harness::{Client, Machines, SOON, Server, ask_at, bulk, free_port, o
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
-use super::clients::{javascript_package, python_package};
 use super::{answers, call, items};
-use crate::clients::proxy::python;
-use crate::clients::redis_clients::{PYTHON_APPLICATIONS, run};
+use crate::clients::redis_clients::PYTHON_APPLICATIONS;
 use crate::cluster::compatibility::unpacked;
+use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python, run};
 
 const PARALLEL: &str = "--parallel-groups";
 
@@ -190,7 +189,7 @@ fn the_proxy_reports_the_time_that_pipelines_wait_between_groups() {
 fn django_gets_and_deletes_many_keys_in_database_0() {
     let machines = Machines::start(1, 3, &[]);
     let proxy = machines.proxy(&[PARALLEL]);
-    let mut django = python("python-applications", &PYTHON_APPLICATIONS, "django_many.py");
+    let mut django = python(&PYTHON_APPLICATIONS, "django_many.py");
     assert_eq!(run(django.arg(proxy.port.to_string())), "django ok\n");
 }
 
@@ -220,7 +219,8 @@ fn the_client_libraries_run_each_write_once_while_servers_and_proxies_die() {
         program.arg(&servers).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
     };
     let programs =
-        [python_package("parallel_groups.py"), javascript_package("parallel_groups.cjs")].map(start);
+        [python(&[REDIS_PY], "parallel_groups.py"), node_with_library(&[IOREDIS], "parallel_groups.cjs")]
+            .map(start);
     let go_on = |machines: &Machines| {
         let mut client = machines.groups[0][0].client();
         for list in ["{b}python", "{b}javascript", "{b}rust"] {

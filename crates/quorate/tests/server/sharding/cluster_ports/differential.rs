@@ -12,8 +12,8 @@ use quorate_resp::Frame;
 
 use super::scenarios::{LIBRARY, READS, SCRIPT, WRITES, combine, sorted};
 use super::{Nodes, field_of, integer, lone_proxy, one_group, with_proxies};
-use crate::clients::redis_clients::package;
 use crate::sharding::{answers, call, items};
+use crate::support::programs::package;
 
 /// The keys in each cluster. All masters have some.
 const KEYS: usize = 20;
