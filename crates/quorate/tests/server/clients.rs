@@ -2,7 +2,6 @@
 
 pub(crate) mod cluster_port;
 pub(crate) mod javascript_library;
-pub(crate) mod load_balancer;
 pub(crate) mod maintenance_notices;
 pub(crate) mod outages;
 pub(crate) mod proxy;

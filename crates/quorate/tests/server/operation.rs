@@ -4,7 +4,6 @@ pub(crate) mod console;
 pub(crate) mod demo;
 pub(crate) mod http;
 pub(crate) mod installed;
-pub(crate) mod prometheus;
 pub(crate) mod reference;
 pub(crate) mod settings;
 pub(crate) mod setup_mistakes;

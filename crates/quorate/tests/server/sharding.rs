@@ -2,7 +2,7 @@
 
 mod backups;
 mod clients;
-mod cluster_ports;
+pub(crate) mod cluster_ports;
 mod exporting;
 mod extensions;
 mod files;

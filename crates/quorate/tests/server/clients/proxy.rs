@@ -13,11 +13,8 @@ use quorate_harness::{
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
-use crate::clients::redis_clients::{
-    NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, cluster_for_applications,
-};
 use crate::cluster::members::cases::done;
-use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run_application, script};
+use crate::support::programs::{IOREDIS, REDIS_PY, node, python, script};
 
 /// Kills each server once, stops it for a while once, and cuts all connections, until the condition holds.
 fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
@@ -87,22 +84,6 @@ fn each_payment_counts_once_in_every_language() {
     }
 }
 
-/// Runs a program that knows nothing of the proxy, while all servers die one after the other.
-#[track_caller]
-fn run_unchanged(mut program: Command) {
-    let mut cluster = cluster_for_applications();
-    let proxy = Server::proxy(&cluster.addresses(), &[]);
-    run_application(program.arg(proxy.port.to_string()), || {
-        // The proxy refuses a command if two of its servers crash within a second. The proxy begins with the
-        // first server, but can change to any other server during an election. So only one server dies before
-        // the first server: the leader, if the first server does not lead.
-        for server in [cluster.leader().max(1), 0] {
-            cluster.take(server).kill();
-            cluster.restart(server);
-        }
-    });
-}
-
 /// Tools that rotate logs send this signal.
 #[test]
 fn a_proxy_survives_the_signal_to_open_its_log_again() {
@@ -113,38 +94,6 @@ fn a_proxy_survives_the_signal_to_open_its_log_again() {
     proxy.signal(Signal::HUP);
     proxy.signal(Signal::TERM);
     assert_eq!(proxy.ended().0, Some(0), "it ends in order");
-}
-
-#[test]
-fn django_and_flask_run_unchanged() {
-    run_unchanged(python(&PYTHON_APPLICATIONS, "applications.py"));
-}
-
-#[test]
-fn celery_dramatiq_and_locks_run_unchanged() {
-    run_unchanged(python(&PYTHON_SCRIPTS, "scripted.py"));
-}
-
-#[test]
-fn bull_and_redlock_run_unchanged() {
-    run_unchanged(node(&NODE_SCRIPTS, "scripted.cjs"));
-}
-
-#[test]
-fn rq_runs_unchanged() {
-    run_unchanged(python(&PYTHON_STREAMS, "streamed.py"));
-}
-
-#[test]
-fn bullmq_runs_unchanged() {
-    run_unchanged(node(&NODE_STREAMS, "streamed.cjs"));
-}
-
-#[test]
-fn sidekiq_runs_each_job_once() {
-    let mut sidekiq = Command::new("ruby");
-    sidekiq.arg(script("sidekiq.rb"));
-    run_unchanged(sidekiq);
 }
 
 /// The server that the proxy chose when it started.

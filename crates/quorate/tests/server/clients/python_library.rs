@@ -9,9 +9,7 @@ use std::time::{Duration, Instant};
 use quorate_harness::{Cluster, Process, wait_until};
 use rustix::process::Signal;
 
-use crate::clients::redis_clients::{
-    PYTHON_SCRIPTS, PYTHON_STREAMS, cluster_for_applications, run_while_all_servers_die,
-};
+use crate::clients::redis_clients::cluster_for_applications;
 use crate::support::programs::{package, python, run};
 
 const VERSIONS: [&str; 3] = ["redis==5.1.0", "redis==7.4.0", "redis==8.2.1"];
@@ -76,30 +74,4 @@ fn a_shop_serves_clients_that_come_and_go_while_servers_hang() {
     }
     println!("{}", lines.next().expect("a summary"));
     assert!(shop.child.wait().unwrap().success());
-}
-
-#[test]
-fn frameworks_get_the_connections_of_the_python_package() {
-    run_while_all_servers_die(&mut python(&PYTHON_SCRIPTS, "frameworks.py"));
-}
-
-/// 1,500 jobs while all servers die, and two while their workers are killed.
-#[test]
-fn celery_runs_each_job_as_its_settings_promise() {
-    run_while_all_servers_die(&mut python(&PYTHON_SCRIPTS, "celery_jobs.py"));
-}
-
-#[test]
-fn celery_takes_over_the_jobs_of_its_transport_for_redis_and_gets_results_at_once() {
-    let cluster = Cluster::start(3);
-    let out = run(python(&PYTHON_SCRIPTS, "celery_arrives.py").arg(cluster.addresses()));
-    assert_eq!(out, "all applications ok\n");
-}
-
-/// RQ rebuilds the connection from the options of the pool, in processes of its own.
-#[test]
-fn the_workers_and_schedulers_of_rq_use_the_python_package() {
-    let cluster = Cluster::start(3);
-    let out = run(python(&PYTHON_STREAMS, "workers.py").arg(cluster.addresses()));
-    assert_eq!(out, "all jobs ok\n");
 }

@@ -6,29 +6,9 @@ use fred::interfaces::{ClientLike as _, KeysInterface as _, TransactionInterface
 use quorate_harness::{Client, Cluster, ok, words};
 use redis::Commands;
 
-use crate::security::client_tls::Certificates;
 use crate::support::programs::{
     IOREDIS, NODE_REDIS, REDIS_PY, node, node_with_library, package, python, run, run_application, script,
 };
-
-pub(crate) const PYTHON_APPLICATIONS: [&str; 4] =
-    [REDIS_PY, "django==5.2.20", "flask==3.1.3", "flask-session==0.8.0"];
-pub(crate) const NODE_APPLICATIONS: [&str; 4] =
-    [IOREDIS, NODE_REDIS, "connect-redis@11.0.0", "express-session@1.19.0"];
-pub(crate) const PYTHON_SCRIPTS: [&str; 7] = [
-    REDIS_PY,
-    "celery==5.7.0",
-    "django==5.2.20",
-    "django-redis==7.0.0",
-    "dramatiq==2.2.1",
-    "limits==5.8.0",
-    "python-redis-lock==4.0.1",
-];
-pub(crate) const NODE_SCRIPTS: [&str; 4] =
-    [IOREDIS, "bull@4.16.5", "rate-limiter-flexible@11.6.2", "redlock@4.2.0"];
-
-pub(crate) const PYTHON_STREAMS: [&str; 2] = [REDIS_PY, "rq==3.1.0"];
-pub(crate) const NODE_STREAMS: [&str; 2] = [IOREDIS, "bullmq@6.7.12"];
 
 pub(crate) fn ports(cluster: &Cluster) -> Vec<String> {
     cluster.plans.iter().map(|plan| plan.port.to_string()).collect()
@@ -85,90 +65,6 @@ fn cut_connections(cluster: &Cluster) {
     }
 }
 
-/// Connects a program to a follower, and kills the leader when the program prints "now".
-#[track_caller]
-fn run_while_the_leader_dies(command: &mut Command) {
-    let mut cluster = cluster_for_applications();
-    let leader = cluster.leader();
-    let port = cluster.plans[cluster.other(leader)].port;
-    run_application(command.arg(port.to_string()), || cluster.take(leader).kill());
-}
-
-/// Runs the applications with TLS and a password. Afterwards, the authority is replaced, and the applications
-/// run again.
-#[test]
-fn applications_with_tls_and_a_password_keep_working() {
-    let certificates = Certificates::create();
-    let [old, new, key] = ["cluster.key", "new.key", "used.key"].map(|name| certificates.path(name));
-    assert_eq!(quorate_harness::run(&["certs", "init", &new], b"").0, 0);
-    let trust = |first: &str, second: &str| {
-        let both = [first, second].map(|path| std::fs::read(path).unwrap()).concat();
-        std::fs::write(&key, both).unwrap();
-    };
-    trust(&old, &new);
-    let (status, ca, _) = quorate_harness::run(&["certs", "ca", "--cluster-key", &key], b"");
-    assert_eq!(status, 0);
-    std::fs::write(certificates.path("both.crt"), ca).unwrap();
-    let mut cluster = Cluster::start_with(3, &["--cluster-key", &key]);
-    let leader = cluster.leader();
-    let other = cluster.other(leader);
-    let mut admin = cluster.server(other).client();
-    for command in [&application_user("shop", ">secret"), "ACL SETUSER default off"] {
-        assert_eq!(admin.call(&words(command)), ok());
-    }
-    let arguments = [cluster.plans[other].port.to_string(), certificates.path("both.crt")];
-    run_application(python(&PYTHON_APPLICATIONS, "applications.py").args(&arguments), || {
-        cluster.take(leader).kill()
-    });
-    trust(&new, &old);
-    cluster.server(other).has_logged("read the certificates again");
-    run_application(node(&NODE_APPLICATIONS, "applications.cjs").args(&arguments), || {});
-}
-
-#[test]
-fn python_applications_keep_working_while_the_leader_dies() {
-    run_while_the_leader_dies(&mut python(&PYTHON_APPLICATIONS, "applications.py"));
-}
-
-#[test]
-fn node_applications_keep_working_while_the_leader_dies() {
-    run_while_the_leader_dies(&mut node(&NODE_APPLICATIONS, "applications.cjs"));
-}
-
-/// Locks, limits and queues that consist of scripts.
-#[test]
-fn python_scripts_keep_working_while_the_leader_dies() {
-    run_while_the_leader_dies(&mut python(&PYTHON_SCRIPTS, "scripted.py"));
-}
-
-/// Consumer groups, and queues that use streams.
-#[test]
-fn python_streams_keep_working_while_the_leader_dies() {
-    run_while_the_leader_dies(&mut python(&PYTHON_STREAMS, "streamed.py"));
-}
-
-#[test]
-fn node_streams_keep_working_while_the_leader_dies() {
-    run_while_the_leader_dies(&mut node(&NODE_STREAMS, "streamed.cjs"));
-}
-
-#[test]
-fn taskiq_keeps_working_while_the_leader_dies() {
-    run_while_the_leader_dies(&mut python(&["taskiq-redis==1.2.4"], "taskiq_streams.py"));
-}
-
-#[test]
-fn socket_io_with_streams_keeps_working_while_the_leader_dies() {
-    let adapter = "@socket.io/redis-streams-adapter@0.3.1";
-    let packages = ["socket.io@4.8.4", "socket.io-client@4.8.4", adapter, IOREDIS];
-    run_while_the_leader_dies(&mut node(&packages, "socket_io_streams.cjs"));
-}
-
-#[test]
-fn node_scripts_keep_working_while_the_leader_dies() {
-    run_while_the_leader_dies(&mut node(&NODE_SCRIPTS, "scripted.cjs"));
-}
-
 /// Runs a program that uses one of our client libraries, while connections are cut, and one server after the
 /// other is killed.
 #[track_caller]
@@ -181,12 +77,6 @@ pub(crate) fn run_while_all_servers_die(command: &mut Command) {
             cluster.restart(server);
         }
     });
-}
-
-#[test]
-fn queues_with_our_packages_run_each_job_once() {
-    run_while_all_servers_die(&mut python(&PYTHON_STREAMS, "queues.py"));
-    run_while_all_servers_die(&mut node_with_library(&NODE_STREAMS, "queues.cjs"));
 }
 
 #[test]
@@ -266,15 +156,6 @@ fn rust_clients_keep_working_while_the_leader_dies() {
 #[test]
 fn ioredis() {
     check_in_node(IOREDIS, "ioredis.cjs", "ioredis 6.0.0 ok\n");
-}
-
-#[test]
-fn socket_io() {
-    let adapters =
-        ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", NODE_REDIS];
-    let cluster = Cluster::start(3);
-    let out = run(node(&adapters, "socket_io.cjs").args(ports(&cluster)));
-    assert_eq!(out, "socket.io 4.8.4 ok\n");
 }
 
 #[test]

@@ -7,56 +7,8 @@ use quorate_harness::{Client, Machines, Server, port_for, run, text, wait_for};
 use quorate_resp::Frame;
 
 use super::{answers, items};
-use crate::clients::redis_clients::{
-    NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS,
-};
 use crate::security::client_tls::Certificates;
-use crate::support::programs::{IOREDIS, REDIS_PY, node, node_with_library, python, run_application, script};
-
-/// Runs a program without any `{tag}` while a server of each group dies. It uses database 5 in place of 0.
-#[track_caller]
-fn run_unchanged(mut program: Command) {
-    let mut machines = Machines::start(3, 2, &[]);
-    let proxy = machines.proxy(&[]);
-    run_application(
-        program.env("FIRST_DATABASE", "5").arg(proxy.port.to_string()).stdin(Stdio::null()),
-        || {
-            (1..=2).for_each(|group| machines.restart(0, group));
-        },
-    );
-}
-
-#[test]
-fn django_and_flask_run_in_whole_databases() {
-    run_unchanged(python(&PYTHON_APPLICATIONS, "applications.py"));
-}
-
-#[test]
-fn celery_dramatiq_and_locks_run_in_whole_databases() {
-    run_unchanged(python(&PYTHON_SCRIPTS, "scripted.py"));
-}
-
-#[test]
-fn rq_runs_in_a_whole_database() {
-    run_unchanged(python(&PYTHON_STREAMS, "streamed.py"));
-}
-
-#[test]
-fn bull_and_redlock_run_in_a_whole_database() {
-    run_unchanged(node(&NODE_SCRIPTS, "scripted.cjs"));
-}
-
-#[test]
-fn bullmq_runs_in_a_whole_database() {
-    run_unchanged(node(&NODE_STREAMS, "streamed.cjs"));
-}
-
-#[test]
-fn sidekiq_runs_in_a_whole_database() {
-    let mut sidekiq = Command::new("ruby");
-    sidekiq.arg(script("sidekiq.rb"));
-    run_unchanged(sidekiq);
-}
+use crate::support::programs::{IOREDIS, REDIS_PY, node, node_with_library, python, run_application};
 
 fn proxies(machines: &Machines) -> Vec<Server> {
     (0..machines.plans.len()).map(|machine| machines.proxy_of(machine, &[])).collect()

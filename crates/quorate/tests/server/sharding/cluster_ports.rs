@@ -11,12 +11,12 @@ use quorate_keyspace::Home;
 use quorate_resp::Frame;
 
 use super::{answers, call, items};
-use crate::support::programs::{IOREDIS, NODE_REDIS, node, run};
+use crate::support::programs::{node, run};
 
 /// The ports of a cluster, in the order of their slots.
 #[derive(Clone, Debug, Default)]
-struct Nodes {
-    masters: Vec<u16>,
+pub(crate) struct Nodes {
+    pub(crate) masters: Vec<u16>,
     replicas: Vec<u16>,
 }
 
@@ -49,7 +49,7 @@ impl Nodes {
         })
     }
 
-    fn all(&self) -> Vec<u16> {
+    pub(crate) fn all(&self) -> Vec<u16> {
         [&self.masters[..], &self.replicas].concat()
     }
 
@@ -66,7 +66,7 @@ fn integer(frame: &Frame) -> i64 {
 }
 
 /// Two machines, each with a server of every group and a proxy.
-fn with_proxies(groups: u8) -> (Machines, Vec<Server>, Nodes) {
+pub(crate) fn with_proxies(groups: u8) -> (Machines, Vec<Server>, Nodes) {
     let machines = Machines::start(2, groups, &[]);
     let ports = [(); 2].map(|()| port_for(groups));
     let start = |at: usize| machines.proxy_of(at, &["--cluster-listen", &format!("127.0.0.1:{}", ports[at])]);
@@ -75,13 +75,13 @@ fn with_proxies(groups: u8) -> (Machines, Vec<Server>, Nodes) {
 }
 
 /// A proxy beside an application, which names only itself, and its first port.
-fn lone_proxy(machines: &Machines) -> (Server, u16) {
+pub(crate) fn lone_proxy(machines: &Machines) -> (Server, u16) {
     let port = port_for(u8::try_from(machines.groups.len()).unwrap());
     (machines.proxy(&["--cluster-listen", &format!("127.0.0.1:{port}")]), port)
 }
 
 /// One group of two servers, without proxies.
-fn one_group() -> (Cluster, Nodes) {
+pub(crate) fn one_group() -> (Cluster, Nodes) {
     let mut cluster = Cluster::plan(2, &[]);
     let ports = cluster.add_ports("--cluster-listen");
     cluster.start_all();
@@ -170,18 +170,6 @@ fn a_subscriber_counts_at_one_node_until_it_leaves() {
     assert_eq!(sum(), 2);
     drop(subscribers);
     wait_for("no subscribers", || (sum() == 0).then_some(()));
-}
-
-#[test]
-fn socket_io_finds_its_servers_and_their_sockets() {
-    let packages =
-        ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", IOREDIS, NODE_REDIS];
-    let (_cluster, servers) = one_group();
-    let (machines, _proxies, nodes) = with_proxies(2);
-    let beside = [lone_proxy(&machines), lone_proxy(&machines)];
-    let ports = [servers.all(), nodes.masters, vec![beside[0].1, beside[1].1]].concat();
-    let mut program = node(&packages, "socket_io_cluster.cjs");
-    assert_eq!(run(program.args(ports.iter().map(u16::to_string))), "socket.io ok\n");
 }
 
 /// The value of a field in the answer to `INFO` or `CLUSTER INFO`.

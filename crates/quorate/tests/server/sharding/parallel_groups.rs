@@ -13,9 +13,8 @@ use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
 use super::{answers, call, items};
-use crate::clients::redis_clients::PYTHON_APPLICATIONS;
 use crate::cluster::compatibility::unpacked;
-use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python, run};
+use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python};
 
 const PARALLEL: &str = "--parallel-groups";
 
@@ -183,14 +182,6 @@ fn the_proxy_reports_the_time_that_pipelines_wait_between_groups() {
             }
         }
     }
-}
-
-#[test]
-fn django_gets_and_deletes_many_keys_in_database_0() {
-    let machines = Machines::start(1, 3, &[]);
-    let proxy = machines.proxy(&[PARALLEL]);
-    let mut django = python(&PYTHON_APPLICATIONS, "django_many.py");
-    assert_eq!(run(django.arg(proxy.port.to_string())), "django ok\n");
 }
 
 /// Does in Rust what `parallel_groups.py` does, while `goes_on` returns true.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/guides/install.md on three machines with a bare Debian: installed.sh DEBIAN FOLDER
+# Follows docs/guides/install.md on three machines with a bare Debian: bare_machines.sh DEBIAN FOLDER
 #
 # FOLDER has the archive of the release, and a file for each block of commands on the page. Each machine has a root, a network and a
 # host name of its own. Runs in new namespaces, with which everything disappears.
