@@ -1,5 +1,6 @@
 //! Mock servers, and programs in other languages. `quorate_harness` starts the real servers.
 
+pub(crate) mod abilities;
 pub(crate) mod disguised_redis;
 pub(crate) mod greetings;
 pub(crate) mod peer_tls;

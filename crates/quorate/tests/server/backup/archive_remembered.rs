@@ -48,7 +48,7 @@ fn last_suggested(text: &str) -> &str {
 }
 
 #[test]
-fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgotten() {
+fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgotten_needs_preloading() {
     let (folder, archive) = folder();
     let first = Plan::alone(&folder.path().join("1"));
     let one = first.start();

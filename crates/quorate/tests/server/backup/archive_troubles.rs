@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::backup::archive::{Keeper, folder, history, position};
 use crate::backup::series::Store;
-use crate::limits::capacity::{Mounted, NOT_TRIED};
+use crate::limits::capacity::Mounted;
 
 /// Waits until the archiver has printed this text.
 #[track_caller]
@@ -104,11 +104,9 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
 }
 
 #[test]
-fn nothing_is_lost_while_the_disk_of_the_archiver_is_full() {
+fn nothing_is_lost_while_the_disk_of_the_archiver_is_full_needs_mounts() {
     let (folder, archive) = folder();
-    let Some(disk) = Mounted::new(&folder.path().join("spool"), 1 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
+    let disk = Mounted::new(&folder.path().join("spool"), 1 << 20);
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let keeper = Keeper::start(folder.path(), &cluster.addresses());
@@ -138,11 +136,9 @@ fn nothing_is_lost_while_the_disk_of_the_archiver_is_full() {
 }
 
 #[test]
-fn nothing_is_lost_while_the_disk_of_the_archive_is_full() {
+fn nothing_is_lost_while_the_disk_of_the_archive_is_full_needs_mounts() {
     let (folder, archive) = folder();
-    let Some(disk) = Mounted::new(Path::new(&archive), 1 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
+    let disk = Mounted::new(Path::new(&archive), 1 << 20);
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let keeper = Keeper::start(folder.path(), &cluster.addresses());

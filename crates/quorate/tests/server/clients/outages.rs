@@ -15,8 +15,7 @@ use quorate_resp::Frame;
 use redis::Commands as _;
 use rustix::process::Signal;
 
-use crate::clients::redis_clients::{python_packages, python_with};
-use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python, run, script};
+use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python, run};
 
 /// redis-py uses hiredis whenever that is installed.
 const HIREDIS: &str = "hiredis==3.5.0";
@@ -232,10 +231,11 @@ fn the_first_write_after_a_pause_survives_a_lost_connection_and_an_expired_sessi
 
 #[test]
 fn idle_connections_of_the_python_package_notice_what_has_happened_to_their_servers() {
-    let plain = python_with(python_packages("redis-py", &[REDIS_PY]));
     std::thread::scope(|scope| {
-        for mut python in [plain, python_with_hiredis()] {
-            scope.spawn(move || assert_eq!(run(python.arg(script("pauses.py"))), "all pauses ok\n"));
+        for mut python in
+            [&[REDIS_PY][..], &[REDIS_PY, HIREDIS]].map(|packages| python(packages, "pauses.py"))
+        {
+            scope.spawn(move || assert_eq!(run(&mut python), "all pauses ok\n"));
         }
     });
 }
@@ -245,10 +245,10 @@ fn idle_connections_of_the_javascript_package_notice_what_has_happened_to_their_
     assert_eq!(run(&mut node_with_library(&[IOREDIS], "pauses.cjs")), "all pauses ok\n");
 }
 
-/// `packages_python` runs the same scenarios without hiredis, for each major version of redis-py.
+/// `python_library` runs the same scenarios without hiredis, for each major version of redis-py.
 #[test]
 fn faults_stay_hidden_from_python_with_hiredis() {
-    assert_eq!(run(python(&[REDIS_PY, HIREDIS], "faults.py")), "all faults ok\n");
+    assert_eq!(run(&mut python(&[REDIS_PY, HIREDIS], "faults.py")), "all faults ok\n");
 }
 
 /// By default, Linux sends its first probe after two hours. Until then, a client that has lost power during

@@ -32,14 +32,14 @@ fn the_python_package_follows_the_rules() {
 #[test]
 fn faults_stay_hidden_from_python() {
     for version in VERSIONS {
-        assert_eq!(run(python(&[version], "faults.py")), "all faults ok\n", "{version}");
+        assert_eq!(run(&mut python(&[version], "faults.py")), "all faults ok\n", "{version}");
     }
 }
 
 #[test]
 fn wrong_settings_are_named_at_once_in_python() {
     for version in VERSIONS {
-        assert_eq!(run(python(&[version], "wrong_settings.py")), "all refused\n", "{version}");
+        assert_eq!(run(&mut python(&[version], "wrong_settings.py")), "all refused\n", "{version}");
     }
 }
 

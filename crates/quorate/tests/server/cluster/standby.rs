@@ -67,7 +67,7 @@ fn a_standby_takes_over_with_what_it_has_received_and_says_how_old_that_is() {
 }
 
 #[test]
-fn a_standby_without_memory_stops_the_growth_of_the_data_until_it_is_gone() {
+fn a_standby_without_memory_stops_the_growth_of_the_data_until_it_is_gone_needs_preloading() {
     let mut cluster = with_standby();
     cluster.take(STANDBY).kill();
     // The standby's own limit does not count, but the memory of its machine does.

@@ -84,7 +84,7 @@ fn an_upgrade_server_by_server_and_back() {
 
 /// If a server of that version leads, TTLs follow its clock.
 #[test]
-fn a_slightly_wrong_clock_is_reported_beside_the_program_that_depends_on_it() {
+fn a_slightly_wrong_clock_is_reported_beside_the_program_that_depends_on_it_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let (program, _) = program_called(*b"0.1.", folder.path());
     let clock = folder.path().join("behind");

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use quorate_harness::{Client, Cluster, Plan, Server, bulk, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Plan, Server, binary, bulk, free_port, ok, quorate, quorate_at, run, text, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -325,10 +326,10 @@ fn the_command_line_does_not_wait_for_a_single_server_that_is_down() {
 fn bench_starts_the_program_of_that_name() {
     let folder = TempDir::new().unwrap();
     let program = folder.path().join("quorate");
-    std::fs::copy(env!("CARGO_BIN_EXE_quorate"), &program).unwrap();
+    std::fs::copy(binary(), &program).unwrap();
     let bench = |path: &Path| {
         let output =
-            Command::new(&program).args(["bench", "set", "-n", "5", "--help"]).env("PATH", path).output();
+            quorate_at(&program).args(["bench", "set", "-n", "5", "--help"]).env("PATH", path).output();
         output.unwrap()
     };
     let missing = String::from_utf8(bench(folder.path()).stderr).unwrap();

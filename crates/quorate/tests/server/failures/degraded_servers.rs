@@ -10,7 +10,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Resource, Rlimit, prlimit};
 use tempfile::TempDir;
 
-use crate::limits::capacity::{Mounted, NOT_TRIED};
+use crate::limits::capacity::Mounted;
 
 fn lead(cluster: &Cluster, at: usize) {
     let (id, servers) = ((at + 1).to_string(), cluster.addresses());
@@ -26,7 +26,7 @@ fn locks(client: &mut Client, owner: &str, ms: &str) -> bool {
 
 /// Regression: the server voted again before its vote was on the disk.
 #[test]
-fn a_single_server_with_a_slow_disk_serves() {
+fn a_single_server_with_a_slow_disk_serves_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let slow = folder.path().join("slow");
     std::fs::write(&slow, "").unwrap();
@@ -39,7 +39,7 @@ fn a_single_server_with_a_slow_disk_serves() {
 
 /// The clocks of the two remaining servers disagree, and the third one returns.
 #[test]
-fn a_lock_does_not_change_hands_because_of_a_slow_clock() {
+fn a_lock_does_not_change_hands_because_of_a_slow_clock_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let clock = folder.path().join("behind");
     std::fs::write(&clock, "-2").unwrap();
@@ -63,7 +63,7 @@ fn a_lock_does_not_change_hands_because_of_a_slow_clock() {
 
 /// The battery of its clock is empty.
 #[test]
-fn a_server_whose_clock_is_years_behind_takes_part() {
+fn a_server_whose_clock_is_years_behind_takes_part_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let clock = folder.path().join("behind");
     std::fs::write(&clock, "-1000000000").unwrap();
@@ -81,11 +81,9 @@ fn a_server_whose_clock_is_years_behind_takes_part() {
 }
 
 #[test]
-fn writes_go_on_if_one_disk_is_full_and_another_server_restarts() {
+fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_mounts() {
     let folder = TempDir::new().unwrap();
-    let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
+    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
     let mut cluster = Cluster::plan(3, &["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     cluster.plans[0].data = mounted.0.join("data");
     (0..3).for_each(|at| cluster.restart(at));

@@ -135,8 +135,7 @@ fn a_new_cluster_lacks_a_server() {
 }
 
 #[test]
-fn a_disk_is_full_or_slow() {
-    let folder = tempfile::tempdir().unwrap();
+fn a_disk_is_full() {
     let mut site = Site::start(&[]);
     site.cluster.take(0).stop();
     site.restart_with(0, &["--log-max", "1000TiB"]);
@@ -145,7 +144,15 @@ fn a_disk_is_full_or_slow() {
     site.restart_with(0, &["--disk-reserve", "1000TiB"]);
     site.shows(0, "disk-full", "--disk-reserve is");
     site.cluster.take(0).stop();
+    site.restart_with(0, &[]);
+    site.is_healthy(0);
+}
 
+#[test]
+fn a_disk_is_slow_needs_preloading() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut site = Site::start(&[]);
+    site.cluster.take(0).stop();
     let switch = folder.path().join("slow");
     site.start_with(0, Preload::SlowDisk(&switch));
     site.is_healthy(0);
@@ -161,7 +168,7 @@ fn a_disk_is_full_or_slow() {
 }
 
 #[test]
-fn a_clock_jumps() {
+fn a_clock_jumps_needs_preloading() {
     let folder = tempfile::tempdir().unwrap();
     let mut site = Site::start(&[]);
     site.cluster.take(2).stop();

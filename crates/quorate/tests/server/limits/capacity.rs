@@ -11,6 +11,8 @@ use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_f
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
+use crate::support::abilities::NEEDS_MOUNTS;
+
 #[test]
 fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
     let cluster = Cluster::start_with(3, &["--memory-max", "1MiB"]);
@@ -201,26 +203,20 @@ fn a_client_may_send_everything_before_it_reads() {
     server.has_logged("--client-memory-max 67108864 bytes");
 }
 
-/// Printed if a test cannot run.
-pub(crate) const NOT_TRIED: &str = "this user may not mount a small file system; nothing was tried";
-
 /// A small file system. Dropping this unmounts it.
 pub(crate) struct Mounted(pub(crate) PathBuf);
 
 impl Mounted {
-    /// `None` if this user may not mount file systems.
-    pub(crate) fn new(folder: &Path, bytes: u64) -> Option<Self> {
+    pub(crate) fn new(folder: &Path, bytes: u64) -> Self {
         Self::with(folder, &format!("size={bytes}"))
     }
 
-    fn with(folder: &Path, options: &str) -> Option<Self> {
+    fn with(folder: &Path, options: &str) -> Self {
         std::fs::create_dir_all(folder).unwrap();
-        let status =
-            Command::new("mount").args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(folder).status();
-        if status.is_ok_and(|status| status.success()) {
-            return Some(Self(folder.to_owned()));
-        }
-        None
+        let mut mount = Command::new("mount");
+        let status = mount.args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(folder).status();
+        assert!(status.is_ok_and(|status| status.success()), "{NEEDS_MOUNTS}");
+        Self(folder.to_owned())
     }
 
     fn ballast(&self) -> PathBuf {
@@ -278,11 +274,9 @@ fn wait_for_refusal(client: &mut Client, disks: &[(&Mounted, u64)], key: &str) -
 }
 
 #[test]
-fn a_full_disk_is_reported_and_the_server_recovers() {
+fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
     let folder = TempDir::new().unwrap();
-    let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
+    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     let server = plan.start();
@@ -332,13 +326,11 @@ fn a_full_disk_is_reported_and_the_server_recovers() {
 
 /// There is a lot of space, but no room for the name of another file.
 #[test]
-fn a_file_system_without_room_for_files_is_reported() {
+fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
     const FILES_MAX: u64 = 60;
     let folder = TempDir::new().unwrap();
     let options = format!("size=64m,nr_inodes={FILES_MAX}");
-    let Some(mounted) = Mounted::with(&folder.path().join("m"), &options) else {
-        return println!("{NOT_TRIED}");
-    };
+    let mounted = Mounted::with(&folder.path().join("m"), &options);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
     let server = plan.start();
@@ -366,11 +358,9 @@ fn a_file_system_without_room_for_files_is_reported() {
 }
 
 #[test]
-fn a_server_starts_again_and_again_without_a_free_byte() {
+fn a_server_starts_again_and_again_without_a_free_byte_needs_mounts() {
     let folder = TempDir::new().unwrap();
-    let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
+    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     let mut server = plan.start();
@@ -395,19 +385,19 @@ struct SmallDisks {
 }
 
 impl SmallDisks {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let folder = TempDir::new().unwrap();
         let mut cluster = Cluster::start_with(3, &["--log-max", "1MiB", "--disk-reserve", "4MiB"]);
         let mut disks = Vec::new();
         for at in 0..3 {
             cluster.take(at).kill();
-            let disk = Mounted::new(&folder.path().join(format!("disk{at}")), 32 << 20)?;
+            let disk = Mounted::new(&folder.path().join(format!("disk{at}")), 32 << 20);
             cluster.plans[at].data = disk.0.join("data");
             disks.push(disk);
         }
         (0..3).for_each(|at| cluster.restart(at));
         cluster.leader();
-        Some(Self { cluster, disks, _folder: folder })
+        Self { cluster, disks, _folder: folder }
     }
 
     fn client(&self, at: usize) -> Client {
@@ -437,8 +427,8 @@ fn write_a_megabyte(client: &mut Client, prefix: &str) {
 }
 
 #[test]
-fn one_full_disk_does_not_affect_clients_and_two_are_reported() {
-    let Some(small) = SmallDisks::start() else { return println!("{NOT_TRIED}") };
+fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_mounts() {
+    let small = SmallDisks::start();
     let leader = small.cluster.leader();
     let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
     let mut clients = [0, 1, 2].map(|at| small.client(at));
@@ -478,8 +468,8 @@ fn one_full_disk_does_not_affect_clients_and_two_are_reported() {
 }
 
 #[test]
-fn the_leader_dies_while_all_disks_are_full() {
-    let Some(mut small) = SmallDisks::start() else { return println!("{NOT_TRIED}") };
+fn the_leader_dies_while_all_disks_are_full_needs_mounts() {
+    let mut small = SmallDisks::start();
     let leader = small.cluster.leader();
     let other = small.cluster.other(leader);
     let mut client = small.client(other);

@@ -7,7 +7,7 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 #[test]
-fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
+fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let meminfo = folder.path().join("meminfo");
     let leave_available = |mib: u64| {
@@ -63,7 +63,8 @@ fn a_server_restarts_itself_after_a_package_manager_has_replaced_its_program() {
     std::fs::remove_dir_all(&plan.data).unwrap();
     std::fs::rename(old, &plan.data).unwrap();
 
-    std::fs::hard_link(binary(), &program).unwrap();
+    // A binary from `QUORATE_TEST_BINARY` may be on another file system.
+    std::fs::hard_link(binary(), &program).or_else(|_| std::fs::copy(binary(), &program).map(drop)).unwrap();
     let server = plan.start_as(&mut plan.command_of(&program));
     std::fs::remove_file(&program).unwrap();
     let notice =

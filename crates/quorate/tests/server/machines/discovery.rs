@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use quorate_harness::{Fleet, host, ok, text, wait_for};
+use quorate_replica::cluster::versions::LEVEL_MAX;
 use rustix::process::Signal;
 
 use super::payments;
@@ -73,10 +74,12 @@ fn a_stranger_at_a_learned_address_gets_no_password() {
         fleet.ports[0]
     );
     let _tool = fleet.spawn(&mut fleet.command(1, &line));
+    // The stranger claims to be group 1 of another cluster.
+    let claim = format!("*5\r\n:1\r\n:2\r\n$5\r\nother\r\n:1\r\n:{LEVEL_MAX}\r\n");
     for stream in stranger.incoming().take(20) {
         let (mut stream, mut heard) = (stream.unwrap(), Vec::new());
-        // The stranger claims to be group 1 of another cluster. The other side may have left already.
-        let _ = stream.write_all(b"*5\r\n:1\r\n:2\r\n$5\r\nother\r\n:1\r\n:12\r\n");
+        // The other side may have left already.
+        let _ = stream.write_all(claim.as_bytes());
         let _ = stream.read_to_end(&mut heard);
         assert!(!String::from_utf8_lossy(&heard).contains("the-secret"), "{}", heard.escape_ascii());
     }

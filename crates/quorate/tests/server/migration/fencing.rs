@@ -1,8 +1,8 @@
 //! Nothing that an import writes can arrive after the cutover, and nothing that was deleted comes back.
 
-use std::process::Command;
-
-use quorate_harness::{Client, Cluster, Process, Redis, binary, bulk, free_port, ok, quorate, run, text};
+use quorate_harness::{
+    Client, Cluster, Process, Redis, binary, bulk, free_port, ok, quorate, quorate_at, run, text,
+};
 use quorate_resp::Frame;
 
 use crate::migration::live::start_import;
@@ -148,7 +148,7 @@ fn the_way_back_names_the_databases_that_stay_open() {
 #[test]
 fn a_run_ends_the_connection_of_an_earlier_run_with_its_own_process_id() {
     let ((old, source), cluster) = (redis(), Cluster::start(1));
-    let mut shell = Command::new("sh");
+    let mut shell = quorate_at("sh");
     let script = format!(
         "printf 'CLIENT SETNAME quorate-move-{}-%s\\nBLPOP never 0\\n' $$ | redis-cli -p {1} >/dev/null 2>&1 & \
          until redis-cli -p {1} CLIENT LIST | grep -q blpop; do :; done; exec \"$@\"",

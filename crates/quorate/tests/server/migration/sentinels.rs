@@ -210,7 +210,7 @@ fn log_in(server: &Server, sentinels: usize) {
 /// A Sentinel logs in once for each connection. If the login failed and the connection stayed, each `PING`
 /// would fail, too.
 #[test]
-fn sentinels_find_a_server_that_was_loading_when_they_logged_in() {
+fn sentinels_find_a_server_that_was_loading_when_they_logged_in_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
     let server = plan.start();

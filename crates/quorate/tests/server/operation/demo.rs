@@ -2,9 +2,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Stdio};
 
-use quorate_harness::{Client, Process, binary, bulk, free_port, free_ports, quorate, run, wait_for};
+use quorate_harness::{
+    Client, Process, binary, bulk, free_port, free_ports, quorate, quorate_at, run, wait_for,
+};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -63,7 +65,7 @@ fn free_row() -> u16 {
 }
 
 fn shell(command: &str) -> String {
-    let output = Command::new("sh").args(["-c", command]).output().unwrap();
+    let output = quorate_at("sh").args(["-c", command]).output().unwrap();
     assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
@@ -85,7 +87,7 @@ fn the_printed_commands_work_and_the_data_is_kept() {
         .filter(|command| command.starts_with("redis-cli"))
         .map(|command| shell(command))
         .collect();
-    assert!(redis.is_empty() || redis == ["OK\n", "11\n", "hello world\n"], "{redis:?}");
+    assert_eq!(redis, ["OK\n", "11\n", "hello world\n"], "./check installs redis-cli");
     demo.process.signal(Signal::INT);
     assert_eq!(demo.process.child.wait().unwrap().code(), Some(0));
     demo.wait_until_no_server_is_left();

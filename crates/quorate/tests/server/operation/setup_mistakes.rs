@@ -12,6 +12,8 @@ use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::support::abilities::NEEDS_ROOT;
+
 /// A text as editors on Windows save it: with a byte order mark.
 fn as_utf_8(text: &str) -> Vec<u8> {
     [&b"\xef\xbb\xbf"[..], text.replace('\n', "\r\n").as_bytes()].concat()
@@ -199,10 +201,8 @@ fn the_status_warns_before_new_clients_fail() {
 }
 
 #[test]
-fn files_of_another_user_are_named_with_the_command_that_helps() {
-    if !rustix::process::geteuid().is_root() {
-        return println!("only root can become another user; nothing was tried");
-    }
+fn files_of_another_user_are_named_with_the_command_that_helps_needs_root() {
+    assert!(rustix::process::geteuid().is_root(), "{NEEDS_ROOT}");
     let folder = TempDir::new().unwrap();
     let key = folder.path().join("cluster.key").display().to_string();
     assert_eq!(run(&["certs", "init", &key], b"").0, 0);

@@ -7,6 +7,7 @@ use quorate_harness::binary;
 use tempfile::TempDir;
 
 use crate::operation::installed::{blocks, blocks_of};
+use crate::support::abilities::NEEDS_MOUNTS;
 use crate::support::programs::installed;
 
 const SECURED: &str = "A secured cluster on three machines";
@@ -26,13 +27,13 @@ fn release(folder: &Path, program: &str) {
 }
 
 #[test]
-fn the_manual_works_word_for_word_on_bare_machines() {
+fn the_manual_works_word_for_word_on_bare_machines_needs_mounts() {
     follow_on_bare_machines(&blocks(SECURED, "sh")[0], "Healthy: 3 of 3 servers are up, 1 may fail.");
 }
 
 /// `scripts/machines` follows the rest of that page, with the Debian package.
 #[test]
-fn the_page_about_groups_works_word_for_word_on_bare_machines() {
+fn the_page_about_groups_works_word_for_word_on_bare_machines_needs_mounts() {
     let [commands] = &blocks_of("sharding.md", "Install three machines", "sh")[..] else {
         panic!("one block")
     };
@@ -41,11 +42,8 @@ fn the_page_about_groups_works_word_for_word_on_bare_machines() {
 }
 
 /// Installs the release archive on three machines, and creates a cluster with these commands.
-#[expect(clippy::print_stdout, reason = "it is part of a test")]
 fn follow_on_bare_machines(create: &str, verdict: &str) {
-    if !rustix::process::geteuid().is_root() {
-        return println!("only root can create such machines; nothing was tried");
-    }
+    assert!(rustix::process::geteuid().is_root(), "{NEEDS_MOUNTS}");
     let debian = installed("debian-with-rsync", |folder| {
         let release = std::fs::read_to_string("/etc/os-release").unwrap();
         // The binary of these tests needs the C library of this machine.

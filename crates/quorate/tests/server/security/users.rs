@@ -1,6 +1,6 @@
 //! Users, passwords and permissions.
 
-use std::net::{TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::sync::mpsc;
 use std::time::Instant;
 
@@ -11,6 +11,7 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::commands::differential::Random;
+use crate::support::abilities::outer_address;
 
 #[track_caller]
 fn error(client: &mut Client, command: &str) -> String {
@@ -339,16 +340,9 @@ fn many_clients_log_in_at_once() {
     assert!(took.as_secs() < 5, "{took:?}, while a PING took {ping:?}");
 }
 
-/// An address of this machine that other machines could reach. Nothing is sent.
-fn outer_address() -> Option<std::net::IpAddr> {
-    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    socket.connect("192.0.2.1:9").ok()?;
-    Some(socket.local_addr().ok()?.ip()).filter(|address| !address.is_loopback())
-}
-
 #[test]
-fn clients_on_other_machines_need_tls_and_a_password() {
-    let Some(address) = outer_address() else { return eprintln!("skipped: this machine has no network") };
+fn clients_on_other_machines_need_tls_and_a_password_needs_network() {
+    let address = outer_address();
     let folder = TempDir::new().unwrap();
     let answer = |flags: &[&str]| {
         let mut plan = Plan::alone(&folder.path().join(flags.join("")));
@@ -384,8 +378,8 @@ fn clients_on_other_machines_need_tls_and_a_password() {
 /// From nothing to three servers that other machines can use, with TLS and a password: one command for the
 /// key, one for each server, and one for the password.
 #[test]
-fn five_commands_start_a_secure_cluster() {
-    let Some(address) = outer_address() else { return eprintln!("skipped: this machine has no network") };
+fn five_commands_start_a_secure_cluster_needs_network() {
+    let address = outer_address();
     let cluster = Cluster::plan(3, &[]);
     let folder = TempDir::new().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();

@@ -13,7 +13,7 @@ use quorate_resp::{Frame, encode_command};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use super::cases::{VOTE, column, join};
-use crate::limits::capacity::{Mounted, NOT_TRIED};
+use crate::limits::capacity::Mounted;
 
 /// Keys, unless `QUORATE_TEST_KEYS` says otherwise.
 const KEYS_DEFAULT: usize = 50_000;
@@ -93,7 +93,7 @@ fn on_a_terminal(arguments: &[&str]) -> (i32, String) {
 }
 
 #[test]
-fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause() {
+fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause_needs_mounts() {
     let flags = ["--log-tail", "0", "--disk-reserve", "1MiB", "--log-max", "4MiB"];
     let mut cluster = Cluster::start_with(3, &flags);
     let leader = cluster.leader();
@@ -106,9 +106,7 @@ fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause() {
     assert_eq!(run(&["snapshot", "--servers", &servers, "--timeout", "60s"], b"").0, 0);
     // The directory of the new server.
     let folder = cluster.plans[0].data.with_file_name("joined-4");
-    let Some(disk) = Mounted::new(&folder, 16 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
+    let disk = Mounted::new(&folder, 16 << 20);
     let new = join(&mut cluster, 4);
     let (old, address) = ((cluster.other(leader) + 1).to_string(), cluster.plans[new].peer_address());
     let (code, out, err) = run(&["members", "replace", &old, "4", &address, "--servers", &servers], b"");
