@@ -1,14 +1,14 @@
 //! `quorate proxy`: ordinary clients see one server that is always there, while the servers behind it are
 //! killed, hang, and lose their connections.
 
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::{Pipeline, Unanswered};
 use quorate_harness::{
-    Client, Cluster, Plan, SOON, Server, ask, bulk, free_port, ok, run, text, wait_for, wait_until,
+    Client, Cluster, Plan, Process, SOON, Server, ask, bulk, free_port, ok, run, text, wait_for, wait_until,
 };
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
@@ -41,7 +41,7 @@ fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
 }
 
 /// The programs of a shop, each with the plain library of its language.
-fn shops(port: u16, payments: &str) -> Vec<(&'static str, Child)> {
+fn shops(port: u16, payments: &str) -> Vec<(&'static str, Process)> {
     let python = python(&[REDIS_PY], "shop/shop.py");
     let node = node(&[IOREDIS], "shop/shop.cjs");
     let mut shops = vec![("python", python), ("javascript", node)];
@@ -53,13 +53,7 @@ fn shops(port: u16, payments: &str) -> Vec<(&'static str, Child)> {
         shops.push((name, command));
     }
     let start = |(name, mut command): (&'static str, Command)| {
-        (
-            name,
-            command
-                .args([&port.to_string(), payments])
-                .spawn()
-                .unwrap_or_else(|error| panic!("{name}: {error}")),
-        )
+        (name, Process::spawn_as(command.args([&port.to_string(), payments])))
     };
     shops.into_iter().map(start).collect()
 }
@@ -70,10 +64,10 @@ fn each_payment_counts_once_in_every_language() {
     let mut cluster = Cluster::start(3);
     let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut shops = shops(proxy.port, &payments);
-    trouble(&mut cluster, || shops.iter_mut().all(|(_, shop)| shop.try_wait().unwrap().is_some()));
+    trouble(&mut cluster, || shops.iter_mut().all(|(_, shop)| shop.status().is_some()));
     let mut db = proxy.client();
     for (name, mut shop) in shops {
-        assert!(shop.wait().unwrap().success(), "{name}");
+        assert!(shop.child.wait().unwrap().success(), "{name}");
         assert_eq!(db.call(&["GET", &format!("{name}:paid")]), bulk(&payments), "{name}");
         let Frame::Array(log) = db.call(&["LRANGE", &format!("{name}:log"), "0", "-1"]) else {
             panic!("no log")

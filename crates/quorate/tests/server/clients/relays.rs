@@ -1,15 +1,12 @@
 //! What the relays do with real servers and libraries in rare situations. The scripts in `clients/rules` have
 //! the details.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
-
 use bytes::BytesMut;
 use quorate_client::relay::{Answer, Output, Relay};
-use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, text, words};
+use quorate_harness::{Client, Cluster, Dialogue, Plan, Server, bulk, ok, text, words};
 use quorate_resp::{Frame, encode_command};
 
-use crate::support::programs::{IOREDIS, package};
+use crate::support::programs::{IOREDIS, node_with_library};
 
 fn call(client: &mut Client, line: &str) -> Frame {
     client.call(&words(line))
@@ -22,14 +19,12 @@ fn ioredis_keeps_its_database_if_it_starts_during_a_long_outage() {
     let mut cluster = Cluster::start(1);
     let proxy = Server::proxy(&cluster.addresses(), &["--wait", "200ms"]);
     cluster.take(0).kill();
-    let mut node = proxy::node(&[IOREDIS], "late_select.cjs");
-    node.arg(package("javascript")).args([proxy.port, cluster.plans[0].port].map(|port| port.to_string()));
-    let mut node = node.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(node.stdout.take().unwrap()).lines().map(Result::unwrap);
-    assert_eq!(lines.next().as_deref(), Some("both have failed"));
+    let ports = [proxy.port, cluster.plans[0].port].map(|port| port.to_string());
+    let mut node = Dialogue::start(node_with_library(&[IOREDIS], "late_select.cjs").args(ports));
+    assert_eq!(node.line(), "both have failed");
     cluster.restart(0);
-    assert_eq!(lines.next().as_deref(), Some("both have written"));
-    assert!(node.wait().unwrap().success());
+    assert_eq!(node.line(), "both have written");
+    assert!(node.process.child.wait().unwrap().success());
     let mut client = cluster.server(0).client();
     assert_eq!(call(&mut client, "EXISTS proxy package"), Frame::Integer(0));
     assert_eq!(call(&mut client, "SELECT 1"), ok());

@@ -43,9 +43,8 @@ fn applications_with_tls_and_a_password_keep_working() {
         assert_eq!(admin.call(&words(command)), ok());
     }
     let arguments = [cluster.plans[other].port.to_string(), certificates.path("both.crt")];
-    run_application(python(&PYTHON_APPLICATIONS, "applications.py").args(&arguments), || {
-        cluster.take(leader).kill()
-    });
+    let mut python = python(&PYTHON_APPLICATIONS, "applications.py");
+    run_application(python.args(&arguments), || cluster.take(leader).kill());
     trust(&new, &old);
     cluster.server(other).has_logged("read the certificates again");
     run_application(node(&NODE_APPLICATIONS, "applications.cjs").args(&arguments), || {});

@@ -5,7 +5,6 @@ use std::process::{Command, Stdio};
 use quorate_harness::Machines;
 
 use super::{NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, sidekiq};
-use crate::clients::redis_clients::ports;
 use crate::sharding::cluster_ports::{lone_proxy, one_group, with_proxies};
 use crate::support::programs::{IOREDIS, NODE_REDIS, node, python, run, run_application};
 

@@ -1,6 +1,5 @@
 //! `quorate import` with a Redis that runs and is used meanwhile.
 
-use std::io::BufRead;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,5 @@
 //! `quorate export --listen`: a Redis server follows the cluster, so that a migration can be undone.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -65,23 +63,12 @@ fn an_old_server_follows_the_cluster_and_takes_over_again() {
 #[test]
 fn users_that_change_are_named() {
     let cluster = Cluster::start(1);
-    let mut export = quorate()
-        .args(["export", "--listen", &format!("127.0.0.1:{}", free_port())])
-        .args(["--servers", &cluster.addresses()])
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let said = BufReader::new(export.stderr.take().unwrap()).lines();
-    let _export = Export(export);
-    let is_named = thread::spawn(move || {
-        said.map_while(Result::ok).any(|line| line.contains("the user bob has changed. The source"))
-    });
+    let export = start_export(free_port(), &cluster.addresses());
     let (mut client, mut count) = (cluster.server(0).client(), 0);
     // The export may look at the users only after the first change.
     wait_for("the name", || {
         count += 1;
         assert_eq!(client.call(&["ACL", "SETUSER", "bob", &format!("~{count}")]), ok());
-        is_named.is_finished().then_some(())
+        export.log().contains("the user bob has changed. The source").then_some(())
     });
-    assert!(is_named.join().unwrap());
 }

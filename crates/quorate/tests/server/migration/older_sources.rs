@@ -1,6 +1,5 @@
 //! `quorate import` with the servers and files that people have.
 
-use std::io::{BufRead as _, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, thread};

@@ -1,6 +1,6 @@
 //! Health checks and metrics over HTTP.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::TcpStream;
 
 use quorate_harness::{Cluster, Plan, SOON, Server, ask, ask_with, free_port, ok, wait_for, words};

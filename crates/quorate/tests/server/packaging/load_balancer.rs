@@ -3,12 +3,12 @@
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Plan, free_port, pause, wait_for};
+use quorate_harness::{Client, Process, Server, free_port, pause, try_for, wait_for};
 use tempfile::TempDir;
 
 /// After this time without an address, `HAProxy` gives up a server, unless its settings say otherwise.
@@ -43,7 +43,7 @@ fn dns(last_byte: Arc<AtomicU8>) -> u16 {
 
 /// Starts `HAProxy` with one server, as the file says for servers without TLS and passwords. Returns its
 /// port, too.
-fn start(folder: &Path, server: &str, dns: u16) -> (Child, u16) {
+fn start(folder: &Path, server: &str, dns: u16) -> (Process, u16) {
     let port = free_port();
     let settings = include_str!("../../../../../deploy/haproxy.cfg").lines();
     let settings: Vec<String> = settings
@@ -58,14 +58,16 @@ fn start(folder: &Path, server: &str, dns: u16) -> (Child, u16) {
         .collect();
     let file = folder.join("haproxy.cfg");
     std::fs::write(&file, settings.join("\n") + "\n").unwrap();
-    let haproxy = Command::new("haproxy")
-        .args(["-db", "-f"])
-        .arg(&file)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("./check installs HAProxy");
-    (haproxy, port)
+    (
+        Process::spawn_as(
+            Command::new("haproxy")
+                .args(["-db", "-f"])
+                .arg(&file)
+                .stdout(Stdio::null())
+                .stderr(Stdio::null()),
+        ),
+        port,
+    )
 }
 
 /// A server at 127.0.0.N that answers health checks, and all else with N.
@@ -93,7 +95,7 @@ fn haproxy_follows_a_server_that_gets_another_address() {
     numbered_server(3, server_port);
     let last_byte = Arc::new(AtomicU8::new(2));
     let dns = dns(last_byte.clone());
-    let (mut haproxy, port) = start(folder.path(), &format!("moving.test:{server_port}"), dns);
+    let (_haproxy, port) = start(folder.path(), &format!("moving.test:{server_port}"), dns);
     let reaches = |expected: u8| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
         stream.write_all(b"PING\r\n").ok()?;
@@ -103,25 +105,17 @@ fn haproxy_follows_a_server_that_gets_another_address() {
     };
     wait_for("the old address", || reaches(2));
     last_byte.store(3, Ordering::Relaxed);
-    let begun = Instant::now();
-    while reaches(3).is_none() && begun.elapsed() < Duration::from_secs(20) {
-        pause();
-    }
-    let has_moved = reaches(3).is_some();
-    haproxy.kill().unwrap();
-    haproxy.wait().unwrap();
-    assert!(has_moved, "still at the old address after {:?}", begun.elapsed());
+    let moved = try_for(Duration::from_secs(20), || reaches(3).ok_or("still at the old address"));
+    assert_eq!(moved, Ok(()));
 }
 
 #[test]
 fn haproxy_keeps_servers_whose_names_are_only_in_the_file_of_hosts() {
     let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = Server::alone(&[]);
     let begun = Instant::now();
     let dns = dns(Arc::new(AtomicU8::new(0)));
-    let (mut haproxy, port) = start(folder.path(), &format!("localhost:{}", plan.port), dns);
+    let (_haproxy, port) = start(folder.path(), &format!("localhost:{}", server.port), dns);
     let ping = || Client::try_connect(port)?.try_call(&["PING"]);
     wait_for("HAProxy", ping);
     let mut answers = true;
@@ -129,7 +123,5 @@ fn haproxy_keeps_servers_whose_names_are_only_in_the_file_of_hosts() {
         answers = ping().is_some();
         (0..20).for_each(|_| pause());
     }
-    haproxy.kill().unwrap();
-    haproxy.wait().unwrap();
     assert!(answers, "no server is left after {:?}", begun.elapsed());
 }

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quorate_harness::{Fleet, ask, free_port, ok, wait_for};
+use quorate_harness::{Fleet, Process, ask, free_port, ok, wait_for};
 use tempfile::TempDir;
 
 use crate::support::programs::run;
@@ -41,13 +41,12 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
         alerts.display()
     );
     std::fs::write(folder.path().join("prometheus.yml"), settings).unwrap();
-    let mut process = Command::new("prometheus")
+    let mut command = Command::new("prometheus");
+    command
         .arg(format!("--config.file={}", folder.path().join("prometheus.yml").display()))
         .arg(format!("--storage.tsdb.path={}", folder.path().join("tsdb").display()))
-        .arg(format!("--web.listen-address=127.0.0.1:{prometheus}"))
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("./check installs Prometheus");
+        .arg(format!("--web.listen-address=127.0.0.1:{prometheus}"));
+    let _process = Process::spawn(&mut command);
     let query = |text: &str| {
         let encoded: String = text.bytes().map(|byte| format!("%{byte:02X}")).collect();
         ask(prometheus, &format!("/api/v1/query?query={encoded}"))
@@ -74,8 +73,6 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
         let (status, answer) = query(&text);
         assert!(status == 200 && answer.contains(r#""status":"success""#), "{text}: {answer}");
     }
-    process.kill().unwrap();
-    process.wait().unwrap();
     let used = queries.join(" ") + &std::fs::read_to_string(alerts).unwrap();
     let names = used.split(|letter: char| letter != '_' && !letter.is_ascii_lowercase());
     for name in names.filter(|name| name.starts_with("quorate_")) {

@@ -11,7 +11,7 @@ use quorate_keyspace::Home;
 use quorate_resp::Frame;
 
 use super::{answers, call, items};
-use crate::support::programs::{node, run};
+use crate::support::programs::run;
 
 /// The ports of a cluster, in the order of their slots.
 #[derive(Clone, Debug, Default)]
