@@ -45,4 +45,4 @@ pub use preload::Preload;
 pub use process::{Dialogue, Process};
 pub use redis::Redis;
 pub use server::{Plan, Server};
-pub use waits::{Over, SOON, pause, try_for, wait_for, wait_long, wait_until};
+pub use waits::{Over, SOON, pause, try_for, wait_closely, wait_for, wait_long, wait_until};

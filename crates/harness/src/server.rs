@@ -9,7 +9,7 @@ use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::{Client, Preload, Process, binary, free_port, quorate, quorate_at, wait_for};
+use crate::{Client, Preload, Process, binary, free_port, quorate, quorate_at, wait_closely, wait_for};
 
 /// How to start a server.
 #[derive(Clone, Debug)]
@@ -204,7 +204,7 @@ impl Server {
     /// Waits until the port accepts a connection, and returns that connection.
     #[track_caller]
     pub fn listening(&self) -> Client {
-        wait_for("a server that listens", || Client::try_connect(self.port))
+        wait_closely("a server that listens", || Client::try_connect(self.port))
     }
 
     /// Waits until the server answers reads.

@@ -7,38 +7,57 @@ use std::time::{Duration, Instant};
 pub const SOON: Duration = Duration::from_secs(30);
 
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// Polls until the condition returns a value.
+/// Polls until the condition returns a value. The condition must last, because the looks become rarer.
 #[track_caller]
 pub fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
-    wait_at_most(SOON, what, condition)
+    wait_at_most(SOON, PAUSE_MAX, what, condition)
+}
+
+/// Like [`wait_for`], but looks every few milliseconds until the end. This is for a state that passes quickly,
+/// and for a condition that also does the work which leads to it.
+#[track_caller]
+pub fn wait_closely<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
+    wait_at_most(SOON, PAUSE_MIN, what, condition)
 }
 
 /// Like [`wait_for`], for something that the product itself delays by ten seconds or more, and may put off.
 #[track_caller]
 pub fn wait_long<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
-    wait_at_most(4 * SOON, what, condition)
+    wait_at_most(4 * SOON, PAUSE_MAX, what, condition)
 }
 
 #[track_caller]
-fn wait_at_most<T>(limit: Duration, what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let Ok(value) = try_for(limit, || condition().ok_or(())) else {
+fn wait_at_most<T>(
+    limit: Duration,
+    pause_max: Duration,
+    what: &str,
+    mut condition: impl FnMut() -> Option<T>,
+) -> T {
+    let Ok(value) = poll(limit, pause_max, || condition().ok_or(())) else {
         panic!("timeout while waiting for {what}")
     };
     value
 }
 
 /// Tries until `attempt` succeeds. After `limit`, returns its last error.
-///
+pub fn try_for<T, E>(limit: Duration, attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    poll(limit, PAUSE_MAX, attempt)
+}
+
 /// Each attempt costs processor time, which other tests need. So the pause between two attempts grows with
 /// the wait: it is a fifth of the time that has passed, within limits.
-pub fn try_for<T, E>(limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+fn poll<T, E>(
+    limit: Duration,
+    pause_max: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let begun = Instant::now();
     loop {
         match attempt() {
             Err(_) if begun.elapsed() < limit => {
-                std::thread::sleep((begun.elapsed() / 5).clamp(PAUSE_MIN, PAUSE_MAX));
+                std::thread::sleep((begun.elapsed() / 5).clamp(PAUSE_MIN, pause_max));
             }
             result => return result,
         }

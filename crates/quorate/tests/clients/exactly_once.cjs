@@ -1,10 +1,12 @@
 // A shop whose servers die: each order must be counted once. Prints "now" when the first server may die.
-// Arguments: the client library's directory, the number of orders, and the addresses of the servers.
+// Arguments: the client library's directory, the least number of orders, and the addresses of the servers.
+// More orders follow until standard input ends, which says that no more servers will die.
 const assert = require("node:assert");
 
 const [, , folder, count, servers] = process.argv;
 const { Redis } = require(folder);
-const ORDERS = Number(count);
+const ORDERS_MIN = Number(count);
+const STOCK = 1_000_000_000;
 const WORKERS = 8;
 
 const ways = [
@@ -24,11 +26,14 @@ async function watched(db) {
 
 async function main() {
   const db = new Redis(servers, { db: Number(process.env.FIRST_DATABASE ?? 0) });
-  await db.set("stock", ORDERS);
+  await db.set("stock", STOCK);
+  let [taken, isCalm] = [0, false];
+  process.stdin.on("end", () => (isCalm = true)).resume();
   // Each watches on its own connection.
   const watchers = Array.from({ length: WORKERS }, () => db.duplicate());
   const orders = watchers.map(async (watcher, worker) => {
-    for (let order = worker; order < ORDERS; order += WORKERS) {
+    for (let order = worker; order < ORDERS_MIN || !isCalm; order += WORKERS) {
+      taken += 1;
       const name = String(order);
       await ways[order % ways.length](db, name);
       await watched(watcher);
@@ -42,7 +47,7 @@ async function main() {
   const done = await db.lrange("done", 0, -1);
   assert.deepStrictEqual(
     [await db.get("stock"), log.length, new Set(log).size, await db.get("watched"), new Set(done).size],
-    ["0", ORDERS, ORDERS, String(ORDERS), ORDERS],
+    [String(STOCK - taken), taken, taken, String(taken), taken],
   );
   // Another client changes a watched key. The session ends before EXEC, as it does when it is idle.
   await watchers[0].watch("watched");

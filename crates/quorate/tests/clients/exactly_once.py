@@ -1,11 +1,14 @@
 """A shop whose servers die: each order must be counted once. Prints "now" when the first server may die.
 
-Arguments: the number of orders, and the addresses of the servers.
+Arguments: the least number of orders, and the addresses of the servers. More orders follow until standard input ends, which says
+that no more servers will die.
 """
 
 import asyncio
+import itertools
 import os
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import quorate.asyncio
@@ -13,6 +16,7 @@ from quorate import Redis
 from redis import WatchError
 
 WORKERS = 8
+STOCK = 1_000_000_000
 DATABASE = int(os.environ.get("FIRST_DATABASE", "0"))
 
 
@@ -42,8 +46,12 @@ def order(db, name):
                     pass
 
 
-def work(db, names):
-    for name in names:
+def work(db, worker, orders_min, calm):
+    """Returns the number of its orders."""
+    for taken, number in enumerate(itertools.count(worker, WORKERS)):
+        if number >= orders_min and calm.is_set():
+            return taken
+        name = str(number)
         order(db, name)
         db.rpush("jobs", name)
         assert db.blmove("jobs", "done", 5) is not None
@@ -123,18 +131,19 @@ def stop_a_command(db):
 
 
 def main():
-    orders, servers = int(sys.argv[1]), sys.argv[2]
+    orders_min, servers = int(sys.argv[1]), sys.argv[2]
     db = Redis(servers, db=DATABASE, decode_responses=True)
-    db.set("stock", orders)
-    shares = [[str(name) for name in range(worker, orders, WORKERS)] for worker in range(WORKERS)]
+    db.set("stock", STOCK)
+    calm = threading.Event()
     with ThreadPoolExecutor(WORKERS) as workers:
-        done = [workers.submit(work, db, names) for names in shares]
+        done = [workers.submit(work, db, worker, orders_min, calm) for worker in range(WORKERS)]
         print("now", flush=True)
-        for worker in done:
-            worker.result()
+        sys.stdin.read()
+        calm.set()
+        orders = sum(worker.result() for worker in done)
     log = db.lrange("log", 0, -1)
     counts = (db.get("stock"), len(log), len(set(log)), db.llen("jobs"), len(set(db.lrange("done", 0, -1))))
-    assert counts == ("0", orders, orders, 0, orders), counts
+    assert counts == (str(STOCK - orders), orders, orders, 0, orders), counts
 
     # A program that has restarted continues where it was.
     steps = db.continued()

@@ -32,12 +32,15 @@ const program = typescript.createProgram([file], {
   noEmit: true,
   esModuleInterop: true,
   target: typescript.ScriptTarget.ES2022,
+  lib: ["lib.es2022.d.ts"],
   module: typescript.ModuleKind.CommonJS,
   typeRoots: [path.join(modules, "@types")],
   types: ["node"],
   paths: { quorate: [path.resolve(process.argv[2], "index.d.ts")], "*": [path.join(modules, "*"), path.join(modules, "@types", "*")] },
 });
-const problems = typescript.getPreEmitDiagnostics(program).map((problem) => {
+// To check the declarations of Node.js and ioredis themselves would take most of the time.
+const ours = program.getSourceFiles().filter(({ fileName }) => !fileName.includes("/node_modules/"));
+const problems = ours.flatMap((source) => typescript.getPreEmitDiagnostics(program, source)).map((problem) => {
   const text = typescript.flattenDiagnosticMessageText(problem.messageText, "\n");
   return `${problem.file?.fileName}:${problem.file?.getLineAndCharacterOfPosition(problem.start).line + 1}: ${text}`;
 });

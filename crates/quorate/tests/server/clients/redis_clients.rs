@@ -91,7 +91,7 @@ fn our_packages_accept_the_arguments_of_the_libraries() {
 
 #[test]
 fn the_python_package_runs_every_write_once() {
-    run_while_all_servers_die(python(&[REDIS_PY], "exactly_once.py").arg("4000"));
+    run_while_all_servers_die(python(&[REDIS_PY], "exactly_once.py").arg("1000"));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_program_that_is_killed_again_and_again_does_every_step_once() {
 
 #[test]
 fn the_javascript_package_runs_every_write_once() {
-    run_while_all_servers_die(node_with_library(&[IOREDIS], "exactly_once.cjs").arg("4000"));
+    run_while_all_servers_die(node_with_library(&[IOREDIS], "exactly_once.cjs").arg("1000"));
 }
 
 #[test]

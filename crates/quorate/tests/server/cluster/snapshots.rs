@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Over, Plan, bulk, free_port, ok, run, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, free_port, ok, run, wait_closely, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -105,7 +105,7 @@ fn servers_killed_while_they_write_snapshots_lose_nothing() {
         for kill in 0..KILLS {
             let at = kill % 3;
             let data = cluster.plans[at].data.clone();
-            wait_for("a snapshot that is being written", || {
+            wait_closely("a snapshot that is being written", || {
                 (folder_bytes(&data, |name| name.ends_with(".tmp")) > 0).then_some(())
             });
             cluster.take(at).kill();

@@ -15,8 +15,7 @@ fn program_called(new: [u8; 4], folder: &Path) -> (PathBuf, String) {
     // The compiler may put the first four letters and the rest in different places.
     let (old, rest) = OLD.as_bytes().split_first_chunk::<4>().unwrap();
     let mut bytes = std::fs::read(binary()).unwrap();
-    let found: Vec<usize> =
-        bytes.windows(4).enumerate().filter(|(_, text)| text == old).map(|(at, _)| at).collect();
+    let found: Vec<usize> = memchr::memmem::find_iter(&bytes, old).collect();
     for at in found {
         bytes[at..at + 4].copy_from_slice(&new);
     }

@@ -1,6 +1,6 @@
 //! `--zone` and `--leader-zone`, for servers with explicit members and for a separate proxy.
 
-use quorate_harness::{Cluster, Server, bulk, ok, run, text, wait_for, wait_long};
+use quorate_harness::{Cluster, Server, bulk, ok, pause, run, text, wait_for, wait_long};
 use quorate_resp::Frame;
 
 fn in_zones(zones: [&str; 3], flags: &[&str]) -> Cluster {
@@ -57,8 +57,11 @@ fn a_proxy_leaves_its_zone_only_while_the_server_there_is_down() {
     cluster.restart(2);
     let mut count = 0;
     wait_long("the return to zone c", || {
-        count += 1;
-        assert_eq!(client.call(&["INCR", "count"]), Frame::Integer(count));
+        for _ in 0..20 {
+            count += 1;
+            assert_eq!(client.call(&["INCR", "count"]), Frame::Integer(count));
+            pause();
+        }
         (client.info("availability_zone") == "c").then_some(())
     });
     assert_eq!(text(&client.call(&["GET", "count"])), count.to_string());

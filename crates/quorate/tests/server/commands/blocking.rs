@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_for, words};
+use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_closely, wait_for, words};
 use quorate_resp::Frame;
 
 fn are_blocked(server: &Server, count: usize) {
@@ -178,7 +178,7 @@ fn no_element_is_lost_when_a_server_stops() {
                 }
                 client
             });
-            wait_for("some jobs", || stopping.load(std::sync::atomic::Ordering::Relaxed).then_some(()));
+            wait_closely("some jobs", || stopping.load(std::sync::atomic::Ordering::Relaxed).then_some(()));
             assert!(server.stop().success());
             pushes.join().unwrap()
         });

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
+use std::io::BufRead;
 
 use quorate_harness::{Client, Plan, Server, text, wait_for};
 use tempfile::TempDir;
@@ -43,10 +44,10 @@ impl Runner {
 
     fn show(&self, reply: &[u8]) -> String {
         let mut shown = String::new();
-        let reply = reply.strip_suffix(b"\r\n").unwrap_or(reply);
         let mut names_a_connection = false;
-        for line in reply.split(|byte| *byte == b'\n') {
-            let line = line.strip_suffix(b"\r").unwrap_or(line);
+        // Without optimisation, the `split` of slices needs seconds for the largest replies.
+        for line in BufRead::split(reply, b'\n').map(Result::unwrap) {
+            let line = line.strip_suffix(b"\r").unwrap_or(&line);
             if line.len() > LINE_SHOWN_MAX {
                 writeln!(shown, "<{} bytes>", line.len()).unwrap();
                 continue;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_harness::{Client, Plan, Redis, Server, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Plan, Redis, Server, bulk, ok, run, text, wait_closely, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -126,7 +126,9 @@ fn info_has_the_common_fields_with_plausible_values() {
     {
         wait_for(field, || (client.info(field).parse::<f64>().unwrap() > 0.0).then_some(()));
     }
-    wait_for("a second with commands", || (client.info("instantaneous_ops_per_sec") != "0").then_some(()));
+    wait_closely("a second with commands", || {
+        (client.info("instantaneous_ops_per_sec") != "0").then_some(())
+    });
     let all = text(&client.call(&["INFO", "ALL"]));
     assert!(all.contains("\r\ncmdstat_get:calls=2,usec="), "{all}");
     assert!(!text(&client.call(&["INFO"])).contains("cmdstat_"));

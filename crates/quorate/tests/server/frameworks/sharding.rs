@@ -1,6 +1,6 @@
 //! Frameworks with a sharded cluster.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use quorate_harness::Machines;
 
@@ -13,12 +13,9 @@ use crate::support::programs::{IOREDIS, NODE_REDIS, node, python, run, run_appli
 fn run_unchanged(mut program: Command) {
     let mut machines = Machines::start(3, 2, &[]);
     let proxy = machines.proxy(&[]);
-    run_application(
-        program.env("FIRST_DATABASE", "5").arg(proxy.port.to_string()).stdin(Stdio::null()),
-        || {
-            (1..=2).for_each(|group| machines.restart(0, group));
-        },
-    );
+    run_application(program.env("FIRST_DATABASE", "5").arg(proxy.port.to_string()), || {
+        (1..=2).for_each(|group| machines.restart(0, group));
+    });
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use quorate_harness::{Client, Cluster, Plan, Server, ok, pause, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, ok, pause, text, wait_closely, wait_for};
 use quorate_replica::wire::PROTOCOL_VERSION;
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -318,7 +318,7 @@ fn a_lingering_connection_counts_until_it_is_closed() {
         })
         .collect();
     // If the machine is too slow, they are closed already.
-    wait_for("a refusal", || {
+    wait_closely("a refusal", || {
         let _cut_off: Vec<Client> = (0..2)
             .map(|_| {
                 let mut client = server.client();

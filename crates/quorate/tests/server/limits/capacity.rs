@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_closely, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -263,7 +263,7 @@ fn wait_for_service(client: &mut Client, key: &str, value: &str) {
 #[track_caller]
 fn wait_for_refusal(client: &mut Client, disks: &[(&Mounted, u64)], key: &str) -> String {
     let mut number = 0;
-    wait_for("a refusal", || {
+    wait_closely("a refusal", || {
         disks.iter().for_each(|(disk, bytes)| disk.fill_but(*bytes));
         number += 1;
         let answer = set(client, key, &"v".repeat(number));
@@ -348,7 +348,7 @@ fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
         number += 1;
     }
     let mut client = server.client();
-    wait_for("a refusal", || {
+    wait_closely("a refusal", || {
         let answer = set(&mut client, "k", &"v".repeat(100_000));
         answer.starts_with("OOM disk").then_some(())
     });

@@ -33,7 +33,7 @@ fn large_folder(folder: &TempDir) -> Plan {
 }
 
 fn value(number: usize) -> String {
-    format!("{number:-<VALUE_BYTES$}")
+    format!("{number:-<8}{}", "-".repeat(VALUE_BYTES - 8))
 }
 
 /// The replies to many commands that are sent at once. The first and the last reply show whether the server

@@ -1,6 +1,6 @@
 //! The console of a machine in a real browser. `QUORATE_SCREENSHOTS=DIR` keeps a picture of each state.
 
-use quorate_harness::{Fleet, host, ok, text, wait_for};
+use quorate_harness::{Fleet, host, ok, text, wait_closely, wait_for};
 use rustix::process::{Signal, kill_process};
 
 use super::Shop;
@@ -42,7 +42,7 @@ fn the_console_shows_machines_and_groups_together() {
     // stays under way.
     fleet.start([4]);
     let command = fleet.spawn(&mut fleet.command(1, "machines replace #3 #4 --yes"));
-    let frozen = wait_for("a server that waits", || {
+    let frozen = wait_closely("a server that waits", || {
         let (group, server) = fleet.children(4).pop_last().filter(|(group, _)| *group > 0)?;
         command.signal(Signal::STOP);
         let (_, list) = fleet.run(1, &format!("members list --group {group} --json"));

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::{fs, thread};
 
-use quorate_harness::{Client, Cluster, Plan, Redis, Server, bulk, ok, run, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Redis, Server, bulk, ok, run, wait_closely, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -198,7 +198,7 @@ fn an_import_goes_on_when_the_leader_is_killed() {
         keys
     };
     let port = cluster.server(cluster.other(leader)).port;
-    wait_for("some keys", || (keys(port) > KEYS / 20).then_some(()));
+    wait_closely("some keys", || (keys(port) > KEYS / 20).then_some(()));
     cluster.take(leader).kill();
     let (status, out, err) = import.join().unwrap();
     assert!(status == 0 && out.starts_with(&format!("imported {KEYS} keys")), "{out}{err}");

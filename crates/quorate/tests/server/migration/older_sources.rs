@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, thread};
 
-use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Redis, bulk, free_port, ok, quorate, run, text, wait_closely, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
@@ -257,7 +259,7 @@ fn a_small_limit_for_replicas_is_named(diskless: &str) {
     theirs.call(&["EVAL", "for i = 1, 1000 do redis.call('SET', 'key' .. i, i) end", "0"]);
     let servers = cluster.addresses();
     let import = thread::spawn(move || run(&["import", &source, "--servers", &servers], b""));
-    wait_for("the copy", || (theirs.info("rdb_bgsave_in_progress") == "1").then_some(()));
+    wait_closely("the copy", || (theirs.info("rdb_bgsave_in_progress") == "1").then_some(()));
     let value = "x".repeat(1 << 20);
     (0..5).for_each(|_| assert_eq!(theirs.call(&["SET", "large", &value]), ok()));
     let (status, out, err) = import.join().unwrap();

@@ -3,7 +3,9 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use quorate_harness::{Cluster, Plan, SOON, Server, ask, ask_with, free_port, ok, wait_for, words};
+use quorate_harness::{
+    Cluster, Plan, SOON, Server, ask, ask_with, free_port, ok, wait_closely, wait_for, words,
+};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -68,7 +70,7 @@ fn metrics_and_health_of_a_server() {
 
     // Load balancers hear of the end before the clients do.
     server.signal(Signal::TERM);
-    wait_for("the announcement", || (ask(port, "/readyz").0 == 503).then_some(()));
+    wait_closely("the announcement", || (ask(port, "/readyz").0 == 503).then_some(()));
     assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
     assert_eq!(server.ended().0, Some(0));
 }

@@ -7,7 +7,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, ask, binary, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Plan, ask, binary, free_port, ok, quorate, run, text, wait_closely, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -165,7 +167,7 @@ fn the_status_does_not_contradict_itself_after_a_restart() {
     for _ in 0..3 {
         (0..3).for_each(|at| cluster.take(at).kill());
         cluster.servers = cluster.plans.iter().map(|plan| Some(plan.spawn())).collect();
-        wait_for("a server without a leader", || {
+        wait_closely("a server without a leader", || {
             let mut client = Client::try_connect(cluster.plans[0].port)?;
             text(&client.try_call(&["INFO"])?).contains("quorate_problem_no-leader").then_some(())
         });

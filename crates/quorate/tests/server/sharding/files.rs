@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use quorate_harness::{Machines, Redis, ok, run, wait_for};
+use quorate_harness::{Machines, Redis, ok, run, wait_closely, wait_for};
 use quorate_resp::Frame;
 
 use super::{answers, call};
@@ -80,7 +80,7 @@ fn a_rehearsal_leaves_nothing_behind_but_a_cluster_in_use_is_not_emptied() {
     let is_over = AtomicBool::new(false);
     let (status, said) = thread::scope(|scope| {
         scope.spawn(|| {
-            wait_for("the end of the import", || {
+            wait_closely("the end of the import", || {
                 assert!(matches!(client.call(&["INCR", "n"]), Frame::Integer(2..)));
                 is_over.load(Ordering::Relaxed).then_some(())
             });

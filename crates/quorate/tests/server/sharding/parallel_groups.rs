@@ -142,7 +142,7 @@ fn writes_are_split_only_after_the_upgrade_is_finished() {
     machines.plans[0].data = path.join("data");
     let servers = [1, 2].map(|group| machines.server(0, group));
     for server in &servers {
-        wait_for("the server", || Client::try_connect(server.port));
+        server.listening();
         server.serving();
     }
     let proxy = machines.proxy(&[PARALLEL]);

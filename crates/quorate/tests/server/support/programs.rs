@@ -1,11 +1,10 @@
 //! Programs in other languages, and the packages that they need. The packages are installed below the target
 //! directory once. That needs access to the package registries.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use quorate_harness::{Process, state_folder};
+use quorate_harness::{Dialogue, state_folder};
 
 pub(crate) const REDIS_PY: &str = "redis==8.1.0";
 pub(crate) const IOREDIS: &str = "ioredis@6.0.0";
@@ -20,15 +19,15 @@ pub(crate) fn run(command: &mut Command) -> String {
     out.into_owned()
 }
 
-/// Runs a program, and does something when it prints "now".
+/// Runs a program, and does something when it prints "now". Afterwards, the program's standard input ends.
 #[track_caller]
 pub(crate) fn run_application(command: &mut Command, interfere: impl FnOnce()) {
-    let mut program = Process::spawn_as(command.stdout(Stdio::piped()));
-    let mut lines = BufReader::new(program.child.stdout.take().unwrap()).lines();
-    assert_eq!(lines.next().unwrap().unwrap(), "now");
+    let mut program = Dialogue::start(command);
+    assert_eq!(program.line(), "now");
     interfere();
-    assert_eq!(lines.next().unwrap().unwrap(), "all applications ok");
-    assert!(program.child.wait().unwrap().success());
+    drop(program.process.child.stdin.take());
+    assert_eq!(program.line(), "all applications ok");
+    assert!(program.process.child.wait().unwrap().success());
 }
 
 /// Installs a package in its own directory, and keeps it for the next run.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_harness::{Client, Cluster, free_port, ok, wait_for};
+use quorate_harness::{Client, Cluster, free_port, ok, wait_closely, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -254,7 +254,7 @@ fn is_committed(report: &BTreeMap<String, Frame>) -> bool {
 /// Waits until this leader shows the step. A leader that was partitioned from the others may step down; then
 /// the step is in its log.
 fn observe(cluster: &Cluster, leader: usize, is_reached: impl Fn(&BTreeMap<String, Frame>) -> bool) {
-    wait_for("a step of the change", || {
+    wait_closely("a step of the change", || {
         let reply = Client::try_connect(cluster.server(leader).port)?.try_call(&["MEMBERS", "LIST"])?;
         if !matches!(reply, Frame::Array(_)) {
             println!("it leads no more: {reply:?}");
