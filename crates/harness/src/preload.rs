@@ -1,7 +1,7 @@
 //! C libraries that give a server a slow disk, a wrong clock or little memory.
 //!
-//! A static binary loads no libraries. So the name of each test that uses one ends in `_needs_preloading`, and
-//! `./check --long` leaves these tests out when it tests the binary of a release.
+//! A static binary loads no libraries. So the name of each test that uses one ends in `_needs_preloading`,
+//! and `./check --long` leaves these tests out when it tests the binary of a release.
 
 use std::io::Write as _;
 use std::path::Path;

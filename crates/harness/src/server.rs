@@ -92,6 +92,14 @@ impl Plan {
         self.start_as(&mut self.command())
     }
 
+    /// Starts the server and waits until it answers reads.
+    #[track_caller]
+    pub fn start_serving(&self) -> Server {
+        let server = self.start();
+        server.serving();
+        server
+    }
+
     /// Starts the server with a modified [`Plan::command`], and waits until it is ready.
     #[track_caller]
     pub fn start_as(&self, command: &mut Command) -> Server {
@@ -158,8 +166,7 @@ impl Server {
     #[track_caller]
     pub fn alone(flags: &[&str]) -> Self {
         let directory = TempDir::new().unwrap();
-        let server = Plan::alone(directory.path()).with_flags(flags).start();
-        server.serving();
+        let server = Plan::alone(directory.path()).with_flags(flags).start_serving();
         Self { _directory: Some(directory), ..server }
     }
 

@@ -15,8 +15,8 @@ pub fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
     wait_at_most(SOON, PAUSE_MAX, what, condition)
 }
 
-/// Like [`wait_for`], but looks every few milliseconds until the end. This is for a state that passes quickly,
-/// and for a condition that also does the work which leads to it.
+/// Like [`wait_for`], but looks every few milliseconds until the end. This is for a state that passes
+/// quickly, and for a condition that also does the work which leads to it.
 #[track_caller]
 pub fn wait_closely<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
     wait_at_most(SOON, PAUSE_MIN, what, condition)

@@ -1,5 +1,5 @@
-//! The frameworks of other projects, such as Celery, Django, Bull and Sidekiq. Only `./check --long` runs these
-//! tests, so no other test may need their packages.
+//! The frameworks of other projects, such as Celery, Django, Bull and Sidekiq. Only `./check --long` runs
+//! these tests, so no other test may need their packages.
 
 mod libraries;
 mod proxy;

@@ -17,7 +17,7 @@ mod tools;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_harness::{Client, Machines, Plan, Server, bulk, ok, run, text, wait_for, words};
+use quorate_harness::{Client, Machines, Plan, Server, bulk, ok, run, succeeds, text, wait_for, words};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 use rustix::process::Signal;
@@ -271,7 +271,7 @@ fn a_server_does_not_start_with_the_data_of_another_group() {
     let (proxy, plan) = (machines.proxy(&[]), machines.plans[0].clone());
     answers(&mut proxy.client(), &[("set a 1", "+OK")]);
     // Group 1 finds its number in its log, and group 2 in a snapshot.
-    assert_eq!(run(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port + 20)], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port + 20)]);
     (1..=2).for_each(|group| machines.kill_group(group));
     let swap = || {
         for (from, to) in [("group-1", "aside"), ("group-2", "group-1"), ("aside", "group-2")] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Process, bulk, ok, quorate, run, wait_for, words};
+use quorate_harness::{Client, Cluster, Process, bulk, ok, quorate, run, succeeds, wait_for, words};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -66,14 +66,12 @@ pub(crate) fn position(line: &str) -> String {
 fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
     let backup = folder.path().join("backup");
     let backup = backup.to_str().unwrap();
-    let (status, out, err) = run(&[&["restore", "--from", archive, "--out", backup], moment].concat(), b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&[&["restore", "--from", archive, "--out", backup], moment].concat());
     let mut cluster = Cluster::plan(3, &[]);
     for at in 0..3 {
         let (id, data) =
             (cluster.plans[at].id.to_string(), cluster.plans[at].data.to_str().unwrap().to_owned());
-        let (status, _, err) = run(&["restore", "--from", backup, "--data", &data, "--id", &id], b"");
-        assert_eq!(status, 0, "{err}");
+        succeeds(&["restore", "--from", backup, "--data", &data, "--id", &id]);
         cluster.restart(at);
     }
     cluster.serving();
@@ -265,9 +263,7 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     let restore = |flags: &[&str]| {
         let moment =
             ["restore", "--from", &archive, "--before", &position, "--only", "user:*", "--servers", &servers];
-        let (status, out, err) = run(&[&moment, &decrypts[..], flags].concat(), b"");
-        assert_eq!(status, 0, "{out}{err}");
-        out
+        succeeds(&[&moment, &decrypts[..], flags].concat())
     };
     let shown = restore(&[]);
     for line in [

@@ -51,8 +51,7 @@ fn last_suggested(text: &str) -> &str {
 fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgotten_needs_preloading() {
     let (folder, archive) = folder();
     let first = Plan::alone(&folder.path().join("1"));
-    let one = first.start();
-    one.serving();
+    let one = first.start_serving();
     let (second, two) = add(&first, 2, folder.path());
     let keeper = Keeper::start(folder.path(), &first.address());
     has_snapshot(&archive);

@@ -16,8 +16,7 @@ const STORE: [&str; 3] = ["moto[s3]==5.0.28", "flask==3.1.3", "flask-cors==6.0.5
 fn server_with(megabytes: usize) -> (TempDir, Plan, Server) {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     for number in 0..megabytes {
         let value = number.to_string().repeat(1_000_000 / number.to_string().len());
@@ -180,8 +179,7 @@ fn the_newest_backups_in_a_bucket_stay_and_can_be_restored() {
     let (status, _, err) =
         store.run(&["restore", "--from", &place, "--id", "1", "--data", copy.data.to_str().unwrap()]);
     assert_eq!(status, 0, "{err}");
-    let restored = copy.start();
-    restored.serving();
+    let restored = copy.start_serving();
     assert_eq!(restored.info("quorate_data_digest"), server.info("quorate_data_digest"));
 
     for (place, sentence) in [

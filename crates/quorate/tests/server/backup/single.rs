@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Over, Plan, bulk, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Over, Plan, bulk, free_port, ok, quorate, run, succeeds, text, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -26,8 +28,7 @@ fn fill(client: &mut Client, numbers: std::ops::Range<usize>) {
 fn backup_of(keys: usize) -> (TempDir, PathBuf) {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     fill(&mut server.client(), 0..keys);
     let out = folder.path().join("backup");
     back_up(&plan.address(), &out);
@@ -134,7 +135,7 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
         assert!(!data.exists(), "cut to {cut}");
     }
     std::fs::write(&backup, &whole).unwrap();
-    assert_eq!(run(&restored, b"").0, 0);
+    succeeds(&restored);
     let (status, _, err) = run(&restored, b"");
     assert!(status == 1 && err.contains("not empty: it holds "), "{err}");
     for wrong in [&restored[..5], &["restore", "--from", "x", "--data", "y", "--id", "0"]] {
@@ -157,8 +158,7 @@ fn a_backup_can_be_read_from_a_read_only_folder() {
     assert!(out.contains("100 keys") && out.ends_with(": intact\n"), "{out}");
     let plan = Plan::alone(&folder.path().join("data"));
     restore(&backup, &plan);
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["GET", "k99"]), bulk("99"));
     // To be removed with the rest.
     std::fs::set_permissions(&shelf, Permissions::from_mode(0o700)).unwrap();
@@ -168,8 +168,7 @@ fn a_backup_can_be_read_from_a_read_only_folder() {
 fn a_restored_cluster_has_the_data_and_no_old_sessions() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     fill(&mut client, 0..50);
     let session = text(&client.call(&["SESSION", "OPEN"]));
@@ -218,7 +217,7 @@ fn a_restored_cluster_has_the_data_and_no_old_sessions() {
     });
     for at in 0..3 {
         assert_eq!(cluster.take(at).stop().code(), Some(0));
-        assert_eq!(run(&["verify", "--data", path(&cluster.plans[at].data)], b"").0, 0);
+        succeeds(&["verify", "--data", path(&cluster.plans[at].data)]);
     }
 }
 
@@ -364,8 +363,7 @@ fn ready(client: &mut Client, id: &str) -> u64 {
 fn a_backup_outlives_newer_snapshots_and_lost_connections() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     for number in 0..300 {
         assert_eq!(client.call(&["SET", &format!("k{number}"), &format!("{number:-<10000}")]), ok());
@@ -392,7 +390,7 @@ fn a_backup_outlives_newer_snapshots_and_lost_connections() {
         // Each time another connection, and a newer snapshot.
         client = server.client();
         assert_eq!(client.call(&["SET", "k", &whole.len().to_string()]), ok());
-        assert_eq!(run(&["snapshot", "--servers", &plan.address()], b"").0, 0);
+        succeeds(&["snapshot", "--servers", &plan.address()]);
     }
     assert!(!snapshots().contains(&first), "it is not one of the newest two any more");
     assert_eq!(client.call(&["BACKUP", "READ", &id, &bytes.to_string(), "10"]), bulk(""));
@@ -410,8 +408,7 @@ fn a_backup_outlives_newer_snapshots_and_lost_connections() {
 fn the_number_of_backups_is_limited_and_errors_say_why() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     fill(&mut client, 0..10);
     let ids: Vec<String> = (0..4).map(|_| begin(&mut client)).collect();
@@ -487,8 +484,7 @@ fn the_tool_discards_damaged_data_and_asks_another_server() {
         bytes[length_at] ^= 0x40;
         std::fs::write(&file, &bytes).unwrap();
         back_up(&servers, &out);
-        let (status, said, _) = run(&["verify", path(&out)], b"");
-        assert_eq!(status, 0, "{said}");
+        succeeds(&["verify", path(&out)]);
         snapshot().is_some_and(|now| now == file)
     });
     assert!(was_asked);
@@ -519,7 +515,7 @@ fn the_tool_writes_a_complete_file_or_none() {
     let output = quorate().args(["backup", "--servers", &servers, "--out", "-"]).output().unwrap();
     assert_eq!(output.status.code(), Some(0));
     std::fs::write(&out, output.stdout).unwrap();
-    assert_eq!(run(&["verify", path(&out)], b"").0, 0);
+    succeeds(&["verify", path(&out)]);
     assert_eq!(run(&["backup"], b"").0, 2);
     let nowhere = folder.path().join("no/such/folder");
     let (status, _, err) = run(&["backup", "--servers", &servers, "--out", path(&nowhere)], b"");

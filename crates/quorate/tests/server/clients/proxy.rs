@@ -8,7 +8,8 @@ use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::{Pipeline, Unanswered};
 use quorate_harness::{
-    Client, Cluster, Plan, Process, SOON, Server, ask, bulk, free_port, ok, run, text, wait_for, wait_until,
+    Client, Cluster, Plan, Process, SOON, Server, ask, bulk, free_port, ok, run, succeeds, text, wait_for,
+    wait_until,
 };
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
@@ -262,7 +263,7 @@ fn a_new_key_of_the_cluster_needs_no_restart_of_the_proxy() {
     let [old, new, key, ca] =
         ["old", "new", "key", "ca"].map(|name| folder.path().join(name).display().to_string());
     let authority = |key: &str| {
-        assert_eq!(run(&["certs", "init", key], b"").0, 0);
+        succeeds(&["certs", "init", key]);
         run(&["certs", "ca", "--cluster-key", key], b"").1
     };
     let (old_ca, new_ca) = (authority(&old), authority(&new));

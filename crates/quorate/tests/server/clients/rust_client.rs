@@ -135,8 +135,7 @@ fn errors_say_what_to_do() {
     let text = error.to_string();
     assert!(text.contains(&format!("no answer from {address} in time")), "{text}");
 
-    let server = plan.start();
-    server.serving();
+    let _server = plan.start_serving();
     let mut db = db.retry_for(Duration::from_secs(30));
     assert_eq!(db.set::<_, _, String>("a", "text").unwrap(), "OK");
     assert_eq!(db.incr::<_, _, u64>("a", 1).unwrap_err().code(), Some("ERR"));

@@ -229,8 +229,7 @@ fn the_port_needs_the_same_login_and_encryption() {
     let port = free_port();
     let mut plan = Plan::alone(folder.path());
     plan.flags = vec![format!("--sentinel-listen=127.0.0.1:{port}")];
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     all_name(&[port], plan.port);
     let mut admin = server.client();
     for rules in ["shop on >secret ~* &* +@all -@dangerous", "default off"] {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Client, Plan, Redis, bulk, free_ports, ok, run, text, wait_for};
+use quorate_harness::{Client, Plan, Redis, bulk, free_ports, ok, run, succeeds, text, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -43,33 +43,27 @@ fn has_user(client: &mut Client, name: &str) -> bool {
 fn a_folder_and_a_backup_of_766b211_open() {
     let (_folder, path) = unpacked("766b211");
     let plan = Plan::alone(&path.join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     assert_eq!(server.info("quorate_level"), "1", "the older program can still come back");
     // An older version could not read a script in the log.
     let refusal = server.client().call(&["SCRIPT", "LOAD", "return 1"]);
     assert!(text(&refusal).contains("run `quorate upgrade finish`"), "{refusal:?}");
     let address = plan.address();
-    let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["upgrade", "finish", "--servers", &address]);
     server.serving_at_newest_level();
     let name = text(&server.client().call(&["SCRIPT", "LOAD", "return 1"]));
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     assert_eq!(server.client().call(&["EVALSHA", &name, "0"]), Frame::Integer(1));
 
     let backup = path.join("backup.snap").display().to_string();
-    let (status, out, err) = run(&["verify", &backup], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["verify", &backup]);
     let restored = Plan::alone(&path.join("restored"));
     let data = restored.data.display().to_string();
-    let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &data], b"");
-    assert_eq!(status, 0, "{out}{err}");
-    let server = restored.start();
-    server.serving();
+    succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &data]);
+    let server = restored.start_serving();
     check(&mut server.client(), "hello");
 }
 
@@ -88,29 +82,24 @@ fn check_newer_types(client: &mut Client) {
 fn a_folder_and_a_backup_of_186eaae_open() {
     let (_folder, path) = unpacked("186eaae");
     let plan = Plan::alone(&path.join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     check_newer_types(&mut server.client());
     assert_eq!(server.info("quorate_level"), "9", "the older program can still come back");
     let address = plan.address();
-    let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["upgrade", "finish", "--servers", &address]);
     server.serving_at_newest_level();
     assert_eq!(server.client().call(&["INCR", "counter"]), Frame::Integer(2));
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     assert_eq!(server.client().call(&["FCALL", "double", "1", "counter"]), Frame::Integer(4));
 
     let backup = path.join("backup.snap").display().to_string();
     let restored = Plan::alone(&path.join("restored"));
     let data = restored.data.display().to_string();
-    let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &data], b"");
-    assert_eq!(status, 0, "{out}{err}");
-    let server = restored.start();
-    server.serving();
+    succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &data]);
+    let server = restored.start_serving();
     check(&mut server.client(), "hello");
     check_newer_types(&mut server.client());
 }
@@ -129,8 +118,7 @@ fn a_folder_and_a_backup_of_4d840e8c_open() {
 fn opens_with_its_archive(commit: &str, level: &str) {
     let (_folder, path) = unpacked(commit);
     let plan = Plan::alone(&path.join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     check_newer_types(&mut server.client());
     assert_eq!(server.info("quorate_level"), level, "the older program can still come back");
@@ -140,23 +128,18 @@ fn opens_with_its_archive(commit: &str, level: &str) {
     }
     assert!(matches!(server.client().call(&["ACL", "SETUSER", "u", "+@bloom"]), Frame::Error(_)));
     let address = plan.address();
-    let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["upgrade", "finish", "--servers", &address]);
     server.serving_at_newest_level();
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     let [archive, last] = ["archive", "last.snap"].map(|name| path.join(name).display().to_string());
-    let (status, out, err) = run(&["restore", "--from", &archive, "--out", &last], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["restore", "--from", &archive, "--out", &last]);
     for (source, text_value) in [("backup.snap", "hello"), ("last.snap", "hello after the snapshot")] {
         let restored = Plan::alone(&path.join(format!("restored-{source}")));
         let (from, data) = (path.join(source).display().to_string(), restored.data.display().to_string());
-        let (status, out, err) = run(&["restore", "--from", &from, "--id", "1", "--data", &data], b"");
-        assert_eq!(status, 0, "{out}{err}");
-        let server = restored.start();
-        server.serving();
+        succeeds(&["restore", "--from", &from, "--id", "1", "--data", &data]);
+        let server = restored.start_serving();
         check(&mut server.client(), text_value);
         check_newer_types(&mut server.client());
     }
@@ -169,8 +152,7 @@ fn opens_with_its_archive(commit: &str, level: &str) {
 fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
     let (_folder, path) = unpacked("4d840e8c-groups");
     let [backup, restored] = ["backup.snap", "restored"].map(|name| path.join(name).display().to_string());
-    let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &restored], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &restored]);
     for (folder, value) in [("data", "size 1"), ("restored", "size ")] {
         for (group, key) in [(1, "b"), (2, "a")] {
             let [port, peer_port] = [(); 2].map(|()| free_ports([0, 10 * group]));
@@ -205,20 +187,17 @@ fn an_import_that_bcc8f6d5_has_begun_starts_again() {
     for command in ["--switch", "--abort"] {
         let (_folder, path) = unpacked("bcc8f6d5-import");
         let plan = Plan::alone(&path.join("data"));
-        let server = plan.start();
-        server.serving();
+        let server = plan.start_serving();
         let mut ours = server.client();
         assert!(text(&ours.call(&["SET", "a", "b"])).starts_with("READONLY "));
         let address = plan.address();
         let import = ["import", command, &source, "--servers", &address];
         let (status, _, err) = run(&import, b"");
         assert!(status == 1 && err.contains("quorate upgrade finish"), "{err}");
-        let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
-        assert_eq!(status, 0, "{out}{err}");
+        succeeds(&["upgrade", "finish", "--servers", &address]);
         wait_for("the move", || (server.info("quorate_moves") == "another server=given-back").then_some(()));
         assert_eq!(ours.call(&["GET", "followed"]), bulk("1"));
-        let (status, out, err) = run(&import, b"");
-        assert_eq!(status, 0, "{out}{err}");
+        succeeds(&import);
         assert_eq!(ours.call(&["SET", "a", "b"]), ok());
         let (copied, is_open) = (ours.call(&["GET", "copied"]), theirs.call(&["SET", "a", "1"]) == ok());
         assert_eq!((copied == bulk("1"), is_open), (command == "--switch", command == "--abort"));
@@ -235,8 +214,7 @@ fn a_backup_of_8ad3ecf_is_restored() {
     let data = folder.path().join("data").display().to_string();
     let (status, out, err) = run(&["restore", "--from", backup, "--data", &data, "--id", "1"], b"");
     assert!(status == 0 && out.contains("4 keys"), "{out}{err}");
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     for (key, value) in
         [("greeting", "hello"), ("empty", ""), ("list", "item 1;item 2;item 3;"), ("clerk", "wrote")]
@@ -274,8 +252,7 @@ fn an_archive_of_format_1_opens() {
         status == 0 && out.contains(": every point in time from ") && !out.contains("missing"),
         "{out}{err}"
     );
-    let (status, history, err) = run(&["history", &archive], b"");
-    assert_eq!(status, 0, "{err}");
+    let history = succeeds(&["history", &archive]);
     let rest_of = |line: &str| line.split("  ").skip(2).collect::<Vec<_>>().join(" ");
     assert_eq!(history.lines().map(rest_of).collect::<Vec<_>>(), HISTORY);
 
@@ -288,10 +265,8 @@ fn an_archive_of_format_1_opens() {
         let folder = TempDir::new().unwrap();
         let plan = Plan::alone(&folder.path().join("data"));
         let data = plan.data.display().to_string();
-        let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &data], b"");
-        assert_eq!(status, 0, "{out}{err}");
-        let server = plan.start();
-        server.serving();
+        succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &data]);
+        let server = plan.start_serving();
         check(&mut server.client(), text);
         check_newer_types(&mut server.client());
     }

@@ -47,8 +47,7 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
     wait_for("ways to all", || (connected(&server) == 3 && connected(cluster.server(0)) == 3).then_some(()));
     // After a restart --join is ignored.
     server.stop();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     server.has_logged("--join is ignored");
     wait_for("ways to all", || (connected(&server) == 3).then_some(()));
 }

@@ -181,8 +181,7 @@ const HALVES: (&[u8], &[u8]) = (b"*3\r\n$3\r\nSET\r\n$4\r\nha", b"lf\r\n$1\r\nv\
 fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let (mut idle, mut half, mut many) = (server.client(), server.client(), server.client());
     assert_eq!(idle.call(&["PING"]), Frame::simple("PONG"));
     half.send_raw(HALVES.0);
@@ -205,8 +204,7 @@ fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
     assert_eq!(half.receive(), None);
     let (status, log) = server.ended();
     assert!(status == Some(0) && log.contains("INFO stopped\n"), "{log}");
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["STRLEN", "log"]), Frame::Integer(2_000));
     assert_eq!(server.client().call(&["GET", "half"]), bulk("v"));
 }

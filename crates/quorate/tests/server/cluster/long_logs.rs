@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, Over, ok, run, wait_for};
+use quorate_harness::{Client, Cluster, Over, ok, succeeds, wait_for};
 
 use crate::backup::archive::{Keeper, folder, history};
 use crate::cluster::members::cases::join;
@@ -25,8 +25,7 @@ fn write(client: &mut Client, count: usize) {
 
 fn snapshot(cluster: &Cluster, at: usize) {
     let server = cluster.plans[at].address();
-    let (status, out, err) = run(&["snapshot", "--servers", &server, "--timeout", "60s"], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["snapshot", "--servers", &server, "--timeout", "60s"]);
 }
 
 /// The most memory that a server has had, in bytes.
@@ -102,9 +101,7 @@ fn a_new_server_needs_one_snapshot_while_a_client_writes_at_full_speed() {
                 write(&mut client, 10);
             }
         });
-        let (status, out, err) =
-            run(&["members", "replace", &old, "4", &address, "--servers", &servers], b"");
-        assert_eq!(status, 0, "{out}{err}");
+        succeeds(&["members", "replace", &old, "4", &address, "--servers", &servers]);
     });
     assert_eq!(cluster.server(new).info("quorate_snapshots_installed"), "1");
 }

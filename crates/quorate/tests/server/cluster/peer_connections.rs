@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use quorate_harness::{Cluster, Plan, Server, free_port, ok, run, wait_for};
+use quorate_harness::{Cluster, Plan, Server, free_port, ok, succeeds, wait_for};
 use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::wire::PROTOCOL_VERSION;
 use tempfile::TempDir;
@@ -46,8 +46,7 @@ pub(crate) fn read_greeting(stream: &mut impl Read) -> Option<Greeting> {
 fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let cluster = cluster_of(&server);
     let usual = Greeting::new(2, 1, cluster);
     let (newer, level) = (PROTOCOL_VERSION + 1, LEVEL_MAX + 1);
@@ -110,8 +109,7 @@ fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
 fn a_server_with_a_newer_program_that_supports_this_version_is_accepted() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let before = refused(&server);
     let newer = Greeting {
         protocol: (PROTOCOL_VERSION, PROTOCOL_VERSION + 1),
@@ -131,8 +129,7 @@ fn the_oldest_silent_connection_makes_room_for_a_server() {
     const UNIDENTIFIED_MAX: usize = 64;
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let connect = |_| TcpStream::connect(("127.0.0.1", plan.peer_port)).unwrap();
     let mut silent: Vec<TcpStream> = (0..UNIDENTIFIED_MAX).map(connect).collect();
     let (_stream, theirs) = greet(plan.peer_port, &Greeting::new(2, 1, cluster_of(&server)));
@@ -212,8 +209,7 @@ fn all_addresses_of_a_name_are_tried() {
 fn members(cluster: &Cluster, words: &[&str]) {
     let servers = cluster.addresses();
     let all = [&["members"], words, &["--servers", &servers, "--timeout", "20s"]].concat();
-    let (status, out, notes) = run(&all, b"");
-    assert_eq!(status, 0, "{words:?}: {out}{notes}");
+    succeeds(&all);
 }
 
 fn address_of(port: u16) -> String {

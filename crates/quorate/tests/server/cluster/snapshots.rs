@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Over, Plan, bulk, free_port, ok, run, wait_closely, wait_for};
+use quorate_harness::{
+    Client, Cluster, Over, Plan, bulk, free_port, ok, run, succeeds, wait_closely, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -42,8 +44,7 @@ fn the_folder_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
     let folder = TempDir::new().unwrap();
     let mut plan = Plan::alone(folder.path());
     plan.flags = SMALL_LOG.map(str::to_owned).into();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     let mut largest = 0;
     for round in 0..40 {
@@ -60,8 +61,7 @@ fn the_folder_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
     assert!(client.number("quorate_log_bytes") < 2 << 20);
     let last = client.number("raft_last");
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     assert!(client.number("raft_snapshot") >= snapshot);
     assert!(client.number("raft_applied") > applied, "an entry of its own term");
@@ -215,11 +215,10 @@ fn a_snapshot_is_taken_on_request() {
 fn verify_checks_every_byte_of_a_stopped_folder_and_of_a_snapshot() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     fill(&mut server.client(), 0..300, 100);
     let address = plan.address();
-    assert_eq!(run(&["snapshot", "--servers", &address], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &address]);
     fill(&mut server.client(), 300..400, 100);
     let data = folder.path().to_str().unwrap();
     let (status, _, err) = run(&["verify", "--data", data], b"");
@@ -252,7 +251,7 @@ fn verify_checks_every_byte_of_a_stopped_folder_and_of_a_snapshot() {
         }
     }
     std::fs::write(&snapshot, &whole).unwrap();
-    assert_eq!(run(&["verify", "--data", data], b"").0, 0);
+    succeeds(&["verify", "--data", data]);
     let log = Path::new(data).join("log-0000000001");
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[3_000] ^= 1;

@@ -55,8 +55,7 @@ fn a_standby_takes_over_with_what_it_has_received_and_says_how_old_that_is() {
     let (status, said, err) =
         run(&["recover", "--data", plan.data.to_str().unwrap(), "--yes-lose-data"], b"");
     assert!(status == 0 && said.contains("time of the last entry 20"), "{said}{err}");
-    let new = Plan { peers: format!("4={}", plan.peer_address()), flags: Vec::new(), ..plan }.start();
-    new.serving();
+    let new = Plan { peers: format!("4={}", plan.peer_address()), flags: Vec::new(), ..plan }.start_serving();
     let values = new.client().call(&["MGET", "received", "missed"]);
     assert_eq!(values, Frame::Array(vec![bulk("1"), Frame::Null]));
 

@@ -147,8 +147,7 @@ fn a_stopped_server_continues_with_its_data() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
     for (round, signal) in [Signal::TERM, Signal::INT, Signal::TERM].into_iter().enumerate() {
-        let server = plan.start();
-        server.serving();
+        let server = plan.start_serving();
         let mut client = server.client();
         assert_eq!(client.call(&["APPEND", "k", "x"]), Frame::Integer(round as i64 + 1));
         server.signal(signal);

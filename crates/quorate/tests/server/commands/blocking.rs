@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_closely, wait_for, words};
 use quorate_resp::Frame;
 
-fn are_blocked(server: &Server, count: usize) {
+pub(super) fn are_blocked(server: &Server, count: usize) {
     wait_for("clients that wait", || (server.info("blocked_clients") == count.to_string()).then_some(()));
 }
 

@@ -1,6 +1,6 @@
 //! Bloom filters on a real server.
 
-use quorate_harness::{Plan, Server, ok, run, text};
+use quorate_harness::{Plan, Server, ok, succeeds, text};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -26,8 +26,7 @@ fn each_protocol_has_its_replies() {
 #[test]
 fn filters_come_back_from_a_backup() {
     let folder = TempDir::new().unwrap();
-    let server = Plan::alone(&folder.path().join("first")).start();
-    server.serving();
+    let server = Plan::alone(&folder.path().join("first")).start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["BF.RESERVE", "large", "0.01", "10000000"]), ok());
     for key in ["small", "large"] {
@@ -40,11 +39,9 @@ fn filters_come_back_from_a_backup() {
         &["backup", "--out", backup, "--servers", &servers][..],
         &["restore", "--from", backup, "--id", "1", "--data", data],
     ] {
-        let (status, out, err) = run(words, b"");
-        assert_eq!(status, 0, "{out}{err}");
+        succeeds(words);
     }
-    let restored = second.start();
-    restored.serving();
+    let restored = second.start_serving();
     for key in ["small", "large"] {
         let found = restored.client().call(&["BF.MEXISTS", key, "a", "b"]);
         assert_eq!(found, Frame::Array([1, 0].map(Frame::Integer).into()));

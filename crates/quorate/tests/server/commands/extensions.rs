@@ -4,9 +4,10 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Plan, Server, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, succeeds, text};
 use quorate_resp::Frame;
 
+use super::blocking::are_blocked;
 use crate::cluster::compatibility::unpacked;
 
 const UPGRADE: &str = "run `quorate upgrade finish`";
@@ -31,10 +32,6 @@ fn answers(client: &mut Client, lines: &[(&str, &str)]) {
     }
 }
 
-fn is_blocked(server: &Server) {
-    wait_for("a client that waits", || (server.info("blocked_clients") == "1").then_some(()));
-}
-
 #[test]
 fn a_waiting_consumer_claims_an_entry_that_becomes_idle_or_is_released() {
     let cluster = Cluster::start(3);
@@ -45,12 +42,12 @@ fn a_waiting_consumer_claims_an_entry_that_becomes_idle_or_is_released() {
     answers(&mut second, &[("xreadgroup group g second block 0 claim 400 streams s >", "1-0")]);
     assert!(begun.elapsed() >= Duration::from_millis(390), "the entry was not idle yet");
     send(&mut third, "xreadgroup group g third block 0 claim 3600000 streams s >");
-    is_blocked(cluster.server(2));
+    are_blocked(cluster.server(2), 1);
     answers(&mut second, &[("xnack s g fail ids 1 1", ":1")]);
     let entry = next(&mut third);
     assert!(entry.contains("1-0") && entry.ends_with(" :2 "), "{entry}");
     send(&mut first, "xreadgroup group g first block 0 claim 3600000 streams s >");
-    is_blocked(cluster.server(0));
+    are_blocked(cluster.server(0), 1);
     answers(&mut third, &[("xackdel s g acked ids 1 1", "*1 :1"), ("xadd s 2 n 2", "2-0")]);
     assert!(next(&mut first).ends_with("2-0 *2 $1 n $1 2 :0 :0 "));
 }
@@ -153,8 +150,7 @@ fn a_user_stays_in_its_databases() {
 fn extensions_begin_when_the_upgrade_is_finished() {
     let (_folder, path) = unpacked("4d840e8c");
     let plan = Plan::alone(&path.join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     assert_eq!(server.info("quorate_level"), "11");
     let extensions = "delex k; digest k; increx n; set k v ifne w; bitop diff d k k; bitcount text 1; \
@@ -180,12 +176,10 @@ fn extensions_begin_when_the_upgrade_is_finished() {
             ("exec", "*1 -ERR syntax error"),
         ],
     );
-    let (status, out, err) = run(&["upgrade", "finish", "--servers", &plan.address()], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["upgrade", "finish", "--servers", &plan.address()]);
     server.serving_at_newest_level();
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     answers(&mut client, &[("mget count flag", "*2 $-1 $-1"), (script, "*2 $1 2 $1 1")]);
     for line in extensions.split("; ") {

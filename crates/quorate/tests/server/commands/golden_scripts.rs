@@ -14,8 +14,7 @@ use std::error::Error;
 use std::fmt::Write as _;
 use std::io::BufRead;
 
-use quorate_harness::{Client, Plan, Server, text, wait_for};
-use tempfile::TempDir;
+use quorate_harness::{Client, Server, text, wait_for};
 
 /// Longer lines are shown as their length.
 const LINE_SHOWN_MAX: usize = 300;
@@ -181,12 +180,8 @@ scripts! {
 }
 
 fn run(name: &str) {
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
     // The default depends on the machine.
-    plan.flags.push("--client-memory-max=1GiB".to_owned());
-    let server = plan.start();
-    server.serving();
+    let server = Server::alone(&["--client-memory-max=1GiB"]);
     // The connections that checked whether it serves are closed.
     wait_for("a server without clients", || (server.info("connected_clients") == "1").then_some(()));
     let mut runner = Runner { server, clients: BTreeMap::new(), session: None };

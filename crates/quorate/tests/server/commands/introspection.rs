@@ -242,8 +242,7 @@ fn a_hangup_does_not_end_the_server() {
 fn the_owner_reaches_a_server_with_a_long_path() {
     let folder = TempDir::new().unwrap();
     let data = folder.path().join("d".repeat(130));
-    let server = Plan::alone(&data).start();
-    server.serving();
+    let _server = Plan::alone(&data).start_serving();
     let (code, out, error) = run(
         &["users", "passwd", "default", "--data", &data.display().to_string()],
         b"a long password\na long password\n",

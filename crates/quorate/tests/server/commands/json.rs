@@ -1,7 +1,7 @@
 //! JSON documents on real servers: both protocols, sessions, permissions, and a cluster that has not finished
 //! its upgrade. `crates/keyspace/tests/json.rs` has the replies of each command.
 
-use quorate_harness::{Client, Cluster, Plan, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, succeeds, text, wait_for};
 
 use crate::cluster::compatibility::unpacked;
 
@@ -65,20 +65,17 @@ fn the_category_json_allows_documents_and_nothing_else() {
 fn documents_begin_when_the_upgrade_is_finished() {
     let (_folder, path) = unpacked("4d840e8c");
     let plan = Plan::alone(&path.join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let script = "eval return(redis.call('json.set','document','$','1')) 0";
     answers(
         &mut server.client(),
         &[("json.set document $ 1", "unknown command 'json.set'"), (script, "Unknown Redis command")],
     );
-    let (status, out, err) = run(&["upgrade", "finish", "--servers", &plan.address()], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["upgrade", "finish", "--servers", &plan.address()]);
     server.serving_at_newest_level();
     // The restarted server replays the script, which must fail again.
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     answers(
         &mut server.client(),
         &[("exists document", ":0"), (script, "+OK"), ("json.get document", "$1 1 ")],

@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_for, words};
+use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for, words};
 use quorate_resp::Frame;
 
-fn are_blocked(server: &Server, count: usize) {
-    wait_for("clients that wait", || (server.info("blocked_clients") == count.to_string()).then_some(()));
-}
+use super::blocking::are_blocked;
 
 /// The values of the field `n` in the answer of a read of one stream.
 fn values(answer: Option<Frame>) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! Messages from clients of any server to subscribers on any server.
 
-use quorate_harness::{Client, Cluster, bulk, ok, run, text, wait_for, words};
+use quorate_harness::{Client, Cluster, bulk, ok, succeeds, text, wait_for, words};
 use quorate_resp::Frame;
 
 /// A frame of several parts; numbers are written as digits.
@@ -249,7 +249,7 @@ fn clients_of_a_removed_server_are_told() {
     let mut worker = cluster.server(2).client();
     worker.send(&words("BLPOP jobs 0"));
     let servers = cluster.addresses();
-    assert_eq!(run(&["members", "remove", "3", "--servers", &servers], b"").0, 0);
+    succeeds(&["members", "remove", "3", "--servers", &servers]);
     assert_eq!(receiver.receive(), None);
     assert!(text(&worker.receive().unwrap()).starts_with("TRYAGAIN"));
 }

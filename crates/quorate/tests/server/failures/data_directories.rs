@@ -41,13 +41,11 @@ fn the_folder_of_another_node_is_refused() {
 fn a_later_peers_flag_does_not_add_a_member() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     server.stop();
     let mut other = plan.clone();
     other.peers.push_str(",2=127.0.0.1:1");
-    let server = other.start();
-    server.serving();
+    let server = other.start_serving();
     server.has_logged("server 2 of --peers is not a member");
     server.has_logged("members add 2 127.0.0.1:1");
     assert_eq!(
@@ -135,8 +133,7 @@ pub(crate) fn segment(folder: &Path) -> PathBuf {
 /// A stopped single server with some data.
 fn written(folder: &Path) -> Plan {
     let plan = Plan::alone(folder);
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     for number in 0..100 {
         assert_eq!(client.call(&["SET", &format!("k{number}"), "some value"]), ok());
@@ -161,8 +158,7 @@ fn a_flipped_bit_in_the_log_is_reported() {
     assert!(log.contains("To recover: restore a backup"), "{log}");
     // Nothing was changed: with the original bit, all data is there.
     file.write_all_at(&byte, 3_000).unwrap();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["DBSIZE"]), Frame::Integer(100));
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_harness::{
-    Client, Cluster, Plan, Preload, Server, ask, ok, pause, run, run_suggested, suggested, wait_for,
+    Client, Cluster, Plan, Preload, Server, ask, ok, pause, run, run_suggested, succeeds, suggested, wait_for,
 };
 use rustix::process::Signal;
 
@@ -306,7 +306,7 @@ fn a_certificate_expires_soon() {
     let issue = |days: &str| {
         let out = certificates.path(&format!("valid{days}"));
         let arguments = ["certs", "issue", "1", "--cluster-key", &key, "--days", days, "--out", &out];
-        assert_eq!(run(&arguments, b"").0, 0);
+        succeeds(&arguments);
         out
     };
     let (short, long) = (issue("1"), issue("100"));

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_harness::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, bulk, ok, run, succeeds, text, wait_for};
 use quorate_raft::Index;
 use quorate_resp::Frame;
 use quorate_storage::process_record::PROCESS_FILE;
@@ -121,8 +121,7 @@ fn the_operator_decides_if_a_standby_is_absent() {
             .then_some(())
     });
     let folder = cluster.plans[0].data.display().to_string();
-    let (code, said, error) = run(&["skip", "--data", &folder, "--yes-lose-data"], b"");
-    assert_eq!(code, 0, "{said}{error}");
+    succeeds(&["skip", "--data", &folder, "--yes-lose-data"]);
     serves_without_it(&cluster);
     cluster.restart(STANDBY);
     cluster.server(STANDBY).serving();
@@ -140,8 +139,7 @@ fn a_new_cluster_from_one_server_has_no_write_that_has_ended_servers() {
         code == 0 && said.contains("without SET of the key \"bad\" (write 1 of log entry "),
         "{said}{error}"
     );
-    let server = Plan { peers: format!("1=127.0.0.1:{}", plan.peer_port), ..plan.clone() }.start();
-    server.serving();
+    let server = Plan { peers: format!("1=127.0.0.1:{}", plan.peer_port), ..plan.clone() }.start_serving();
     let mut client = server.client();
     let values = ["before", "bad", "after"].map(|key| client.call(&["GET", key]));
     assert_eq!(values, [bulk("v"), Frame::Null, bulk("v")]);

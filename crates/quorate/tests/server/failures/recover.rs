@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use quorate_harness::{Cluster, Plan, Server, bulk, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{Cluster, Plan, Server, bulk, free_port, ok, quorate, run, succeeds, text, wait_for};
 use quorate_resp::Frame;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tempfile::TempDir;
@@ -61,8 +61,7 @@ fn make_three_of_it(plan: &Plan, survivor: Server, new_cluster: &str) {
             let mut server = Plan { id, port, peer_port, peers: String::new(), data, flags }.spawn();
             server.ready_line();
             let add = ["members", "add", &id.to_string(), &own, "--servers", &servers, "--timeout", "30s"];
-            let (status, out, notes) = run(&add, b"");
-            assert_eq!(status, 0, "{out}{notes}");
+            succeeds(&add);
             server
         })
         .into();
@@ -97,8 +96,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
     let (status, verified, _) = run(&["verify", path(&data)], b"");
     assert!(status == 0 && verified.contains(&new_cluster), "{verified}");
 
-    let survivor = alone(&cluster.plans[0]).start();
-    survivor.serving();
+    let survivor = alone(&cluster.plans[0]).start_serving();
     let mut client = survivor.client();
     assert_eq!(client.info("quorate_cluster"), new_cluster);
     assert_eq!(client.info("quorate_data_digest"), word(&shown, "data digest "));
@@ -122,8 +120,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
 
     // With its old --peers, the survivor is still the new cluster.
     survivor.kill();
-    let survivor = cluster.plans[0].start();
-    survivor.serving();
+    let survivor = cluster.plans[0].start_serving();
     assert_eq!(survivor.info("quorate_cluster"), new_cluster);
     assert_eq!(survivor.client().call(&["GET", "side"]), bulk("new"));
     assert_eq!(other.call(&["APPEND", "side", "er"]), Frame::Integer(5));
@@ -140,8 +137,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
     }
     assert!(removed >= 2, "identity and log, at least");
     let plan = alone(&cluster.plans[0]);
-    let survivor = plan.start();
-    survivor.serving();
+    let survivor = plan.start_serving();
     assert_eq!(survivor.client().call(&["GET", "side"]), bulk("new"));
 
     make_three_of_it(&plan, survivor, &new_cluster);
@@ -188,8 +184,7 @@ fn the_words_on_a_terminal_confirm() {
         };
         let (status, err) = recover_on_a_terminal(&plan.data, &words);
         assert_eq!(status, 0, "{err}");
-        let server = plan.start();
-        server.serving();
+        let server = plan.start_serving();
         assert_eq!(server.client().call(&["DBSIZE"]), Frame::Integer(101));
     }
 }
@@ -220,8 +215,7 @@ fn a_folder_that_cannot_be_recovered_is_refused() {
     refused(folder.path(), "no server was ever started on it");
 
     let plan = Plan::alone(&folder.path().join("running"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
     refused(&plan.data, "in use by another server");
     assert_eq!(server.stop().code(), Some(0));
@@ -242,7 +236,6 @@ fn a_folder_that_cannot_be_recovered_is_refused() {
     let (status, _, err) = run(&["recover", "--data", path(&plan.data), "--yes-lose-data"], b"");
     assert_eq!((status, &err), (1, &verified));
     std::fs::write(&log, whole).unwrap();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_closely, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, succeeds, text, wait_closely, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -49,9 +49,7 @@ fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
             assert_eq!(client.call(&["DEL", &format!("k{key}")]), Frame::Integer(1));
         }
     }
-    let (status, _, error) =
-        run(&["put", "big", &"x".repeat(60_000), "--servers", &cluster.addresses()], b"");
-    assert_eq!(status, 0, "{error}");
+    succeeds(&["put", "big", &"x".repeat(60_000), "--servers", &cluster.addresses()]);
 }
 
 /// However fast clients write, old keys go in time.
@@ -279,8 +277,7 @@ fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
     let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     let value = "x".repeat(1 << 20);
     let mut keys = 0;
@@ -317,8 +314,7 @@ fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
     assert_eq!(server.info("quorate_disk_full"), "0");
     // Everything is there after a restart.
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["GET", "after"]), bulk(&value));
     assert_eq!(client.call(&["GET", "again"]), bulk("v"));
@@ -333,8 +329,7 @@ fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
     let mounted = Mounted::with(&folder.path().join("m"), &options);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let problem = |name: &str| {
         wait_for(name, || {
             let field = format!("quorate_problem_{name}:");
@@ -363,15 +358,13 @@ fn a_server_starts_again_and_again_without_a_free_byte_needs_mounts() {
     let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
-    let mut server = plan.start();
-    server.serving();
+    let mut server = plan.start_serving();
     assert_eq!(set(&mut server.client(), "k", "v"), "OK");
     for _ in 0..3 {
         mounted.fill_but(0);
         server.kill();
         mounted.fill_but(0);
-        server = plan.start();
-        server.serving();
+        server = plan.start_serving();
         assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
     }
 }

@@ -24,8 +24,7 @@ fn a_list_above_256_mib_survives_a_restart_an_export_and_an_import() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
     let servers = plan.address();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     for first in (0..JOBS).step_by(BATCH) {
         let words = ["RPUSH", "jobs"].map(String::from).into_iter().chain((first..first + BATCH).map(job));
@@ -33,8 +32,7 @@ fn a_list_above_256_mib_survives_a_restart_an_export_and_an_import() {
     }
     succeeds(&["snapshot", "--servers", &servers]);
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     let file = folder.path().join("dump.rdb").into_os_string().into_string().unwrap();
     succeeds(&["export", "--out", &file, "--servers", &servers]);

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use quorate_harness::{Client, Plan, Server, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Plan, Server, bulk, ok, succeeds, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -15,8 +15,7 @@ const VALUE_BYTES: usize = 60_000;
 /// The data directory of a stopped server with a snapshot of a hundred megabytes.
 fn large_folder(folder: &TempDir) -> Plan {
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     let numbers: Vec<usize> = (0..KEYS).collect();
     for batch in numbers.chunks(50) {
@@ -27,7 +26,7 @@ fn large_folder(folder: &TempDir) -> Plan {
             assert_eq!(client.receive(), Some(ok()));
         }
     }
-    assert_eq!(run(&["snapshot", "--servers", &plan.address()], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &plan.address()]);
     assert_eq!(server.stop().code(), Some(0));
     plan
 }
@@ -132,8 +131,7 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
         stopped_early += usize::from(is_loading && log.contains("while loading the data folder"));
     }
     assert!(stopped_early > 0, "no start was stopped in its middle");
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(KEYS as i64));
     assert!(client.call(&["GET", "k7"]) == bulk(&value(7)));
@@ -155,13 +153,11 @@ fn changes_after_a_start_reuse_the_memory_of_loaded_keys() {
             assert_eq!(client.call(&words), Frame::Integer(1));
         }
     };
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     append(&server, 1, &"v".repeat(150));
-    assert_eq!(run(&["snapshot", "--servers", &plan.address()], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &plan.address()]);
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let number = |field| server.number(field);
     let before = number("used_memory_rss");
     append(&server, 5, "v");

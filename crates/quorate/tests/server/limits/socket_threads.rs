@@ -49,8 +49,7 @@ impl Random {
 fn server_with(threads: &str, folder: &TempDir) -> Server {
     let mut plan = Plan::alone(&folder.path().join(threads));
     plan.flags = vec!["--socket-threads".to_owned(), threads.to_owned()];
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.info("quorate_socket_threads"), threads);
     server
 }

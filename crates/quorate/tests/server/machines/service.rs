@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use quorate_harness::{Client, Fleet, Server, free_port, host, ok, quorate, run, text, wait_for};
+use quorate_harness::{Client, Fleet, Server, free_port, host, ok, quorate, succeeds, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process, test_kill_process};
 
@@ -98,8 +98,8 @@ fn the_proxy_enforces_tls_and_client_certificates() {
     let mut fleet = Fleet::plan(2);
     let other = fleet.path("other.key").display().to_string();
     let client = fleet.path("client").display().to_string();
-    assert_eq!(run(&["certs", "init", &other], b"").0, 0);
-    assert_eq!(run(&["certs", "client", "shop", "--cluster-key", &other, "--out", &client], b"").0, 0);
+    succeeds(&["certs", "init", &other]);
+    succeeds(&["certs", "client", "shop", "--cluster-key", &other, "--out", &client]);
     let password = fleet.path("etc/admin-password");
     fleet.settings = format!("client-ca = \"{client}/ca.crt\"\nadmin-password-file = {password:?}\n");
     let fleet = fleet.founded();

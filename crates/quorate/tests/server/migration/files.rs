@@ -20,8 +20,7 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn start() -> Self {
         let folder = TempDir::new().unwrap();
-        let server = Plan::alone(&folder.path().join("data")).start();
-        server.serving();
+        let server = Plan::alone(&folder.path().join("data")).start_serving();
         Self { port: server.port, _server: server, folder }
     }
 

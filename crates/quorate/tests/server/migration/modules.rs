@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, run};
+use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, run, succeeds};
 use quorate_keyspace::dump::of_document;
 use quorate_rdb::{Key, Writer};
 use quorate_resp::Frame;
@@ -98,8 +98,7 @@ fn a_binary_document_is_read_after_each_change() {
     catch_up(&old, &mut ours);
     assert_eq!(ours.call(&["GET", "other"]), bulk("ab"));
     drop(import);
-    let (status, out, err) = run(&["import", "--switch", &source, "--servers", &servers], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["import", "--switch", &source, "--servers", &servers]);
     assert_eq!(ours.call(&["DUMP", "d"]), document("[1,5]"));
 }
 
@@ -110,8 +109,7 @@ fn a_redis_without_modules_is_refused_before_it_loses_its_data() {
     let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "old", "x"]);
-    let (status, out, err) = run(&["import", "--switch", &url, "--servers", &servers], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["import", "--switch", &url, "--servers", &servers]);
     assert_eq!(ours.call(&["BF.ADD", "f", "a"]), Frame::Integer(1));
     let mut is_refused = |arguments: &[&str]| {
         let (status, out, err) = run(&[&["export", "--servers", &servers], arguments].concat(), b"");

@@ -308,8 +308,7 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
     server.stop();
     // The cutover is also refused if applications connect without a login.
     plan.flags.pop();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     protect(&server);
     let (status, out, err) = switch(&[]);
     assert!(status == 1 && err.contains("NOAUTH "), "{out}{err}");

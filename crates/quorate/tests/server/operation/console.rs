@@ -23,8 +23,7 @@ fn people_log_in_to_the_console() {
     let port = free_port();
     let mut plan = Plan::alone(folder.path());
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut admin = server.client();
     let password = "päss:wörd";
     assert_eq!(admin.call(&["ACL", "SETUSER", "bob", "on", &format!(">{password}"), "~*", "+@all"]), ok());

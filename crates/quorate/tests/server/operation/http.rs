@@ -18,8 +18,7 @@ fn metrics_and_health_of_a_server() {
     plan.flags.extend(["--stop-delay".to_owned(), "1s".to_owned()]);
     let metrics_port = free_port();
     plan.flags.extend(["--metrics-listen".to_owned(), format!("127.0.0.1:{metrics_port}")]);
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "secret-key", "v"]), ok());
     for key in ["secret-key", "none", "other"] {
@@ -123,8 +122,7 @@ fn users_log_in_as_on_the_port_for_clients() {
     let port = free_port();
     let mut plan = Plan::alone(folder.path());
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut admin = server.client();
     for command in ["ACL SETUSER bob on >secret +info", "ACL SETUSER default off"] {
         assert_eq!(admin.call(&words(command)), ok());

@@ -97,8 +97,7 @@ fn the_page_of_metrics_is_current() {
 fn the_page_of_info_has_each_field_in_its_section() {
     let page = include_str!("../../../../../docs/reference/info.md");
     let directory = TempDir::new().unwrap();
-    let server = Plan::alone(directory.path()).start();
-    server.serving();
+    let server = Plan::alone(directory.path()).start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "k", "v"]), ok());
     for section in text(&client.call(&["INFO", "all"])).split("\r\n\r\n") {

@@ -369,8 +369,7 @@ fn the_tools_trim_lists_and_warn_about_secrets() {
 #[test]
 fn a_proxy_checks_its_settings_and_can_have_no_limit_of_clients() {
     let machine = Machine::new();
-    let server = machine.plan.start();
-    server.serving();
+    let _server = machine.plan.start_serving();
     let (ports, servers) = ([free_port(), free_port()], machine.listen());
     let listen = format!("127.0.0.1:{}, 127.0.0.1:{}, ./socket", ports[0], ports[1]);
     let variables = [

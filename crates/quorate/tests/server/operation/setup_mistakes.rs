@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_harness::{
-    Client, Cluster, Plan, ask, binary, free_port, ok, quorate, run, text, wait_closely, wait_for,
+    Client, Cluster, Plan, ask, binary, free_port, ok, quorate, run, succeeds, text, wait_closely, wait_for,
 };
 use quorate_resp::Frame;
 use rustix::process::Signal;
@@ -54,7 +54,7 @@ fn the_console_and_the_metrics_need_no_tls_on_the_same_machine() {
     // With --client-ca, only a certificate gives access to names of keys. The metrics contain none.
     let state = path(folder.path(), "cluster.key", b"");
     std::fs::remove_file(&state).unwrap();
-    assert_eq!(run(&["certs", "init", &state], b"").0, 0);
+    succeeds(&["certs", "init", &state]);
     let authority = run(&["certs", "ca", "--cluster-key", &state], b"").1;
     let authority = path(folder.path(), "ca.crt", authority.as_bytes());
     plan.flags.extend(["--client-ca".to_owned(), authority]);
@@ -69,7 +69,7 @@ fn files_work_as_windows_saves_them() {
     let folder = TempDir::new().unwrap();
     let here = folder.path();
     let key = here.join("cluster.key").display().to_string();
-    assert_eq!(run(&["certs", "init", &key], b"").0, 0);
+    succeeds(&["certs", "init", &key]);
     let key = std::fs::read_to_string(&key).unwrap();
     let plan = Plan::alone(&here.join("data"));
     for encode in [as_utf_8, as_utf_16] {
@@ -183,8 +183,7 @@ fn the_status_does_not_contradict_itself_after_a_restart() {
 fn the_status_warns_before_new_clients_fail() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     let servers = plan.address();
     let mut open = |count: usize| {
@@ -207,7 +206,7 @@ fn files_of_another_user_are_named_with_the_command_that_helps_needs_root() {
     assert!(rustix::process::geteuid().is_root(), "{NEEDS_ROOT}");
     let folder = TempDir::new().unwrap();
     let key = folder.path().join("cluster.key").display().to_string();
-    assert_eq!(run(&["certs", "init", &key], b"").0, 0);
+    succeeds(&["certs", "init", &key]);
     let plan = Plan::alone(&folder.path().join("data"));
     plan.start().stop();
     let everyone = std::fs::Permissions::from_mode(0o755);
@@ -241,7 +240,7 @@ fn a_certificate_that_the_client_does_not_trust_is_no_outage() {
     let plan = Plan::alone(&folder.path().join("data"));
     let _server = plan.start();
     let key = folder.path().join("other.key").display().to_string();
-    assert_eq!(run(&["certs", "init", &key], b"").0, 0);
+    succeeds(&["certs", "init", &key]);
     let (code, out, _) = run(&["status", "--ca", &key, "--servers", &plan.address()], b"");
     assert!(code == 1 && out.starts_with("Unknown: this client does not accept the servers: "), "{out}");
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, succeeds, text, wait_for};
 use quorate_resp::Frame;
 use redis::Commands;
 use tempfile::TempDir;
@@ -19,12 +19,12 @@ impl Certificates {
     pub(crate) fn create() -> Self {
         let certificates = Self { folder: TempDir::new().unwrap() };
         let key = certificates.path("cluster.key");
-        assert_eq!(run(&["certs", "init", &key], b"").0, 0);
+        succeeds(&["certs", "init", &key]);
         let (status, ca, _) = run(&["certs", "ca", "--cluster-key", &key], b"");
         assert!(status == 0 && !ca.contains("PRIVATE"), "{ca}");
         std::fs::write(certificates.path("ca.crt"), ca).unwrap();
         let client = certificates.path("client");
-        assert_eq!(run(&["certs", "client", "alice", "--cluster-key", &key, "--out", &client], b"").0, 0);
+        succeeds(&["certs", "client", "alice", "--cluster-key", &key, "--out", &client]);
         certificates
     }
 

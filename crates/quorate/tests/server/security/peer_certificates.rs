@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Cluster, Plan, Server, ok, run, wait_for};
+use quorate_harness::{Cluster, Plan, Server, ok, run, succeeds, wait_for};
 use tempfile::TempDir;
 
 use crate::support::greetings::Greeting;
@@ -34,8 +34,7 @@ fn greet_from(plan: &Plan, server: &Server, folder: &Path) -> Vec<u8> {
 fn only_servers_of_the_cluster_are_heard() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let foreign = new_key(folder.path(), "foreign.key");
     let at = |name: &str| folder.path().join(name);
     issue_into(&at("foreign"), 2, &foreign, &[]);
@@ -124,8 +123,7 @@ fn a_certificate_that_expires_soon_is_reported() {
     issue_into(&certificates, 1, &key, &["--days", "5"]);
     let mut plan = Plan::alone(&folder.path().join("data"));
     plan.flags = vec!["--peer-certs".to_owned(), certificates.display().to_string()];
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     server.has_logged("the certificate of --peer-certs expires");
     assert!(server.info("quorate_notice").contains("the certificate of --peer-certs expires"));
 }
@@ -174,12 +172,12 @@ fn certificates_are_valid_by_the_letter() {
     let folder = TempDir::new().unwrap();
     let at = |name: &str| folder.path().join(name).display().to_string();
     let key = at("key");
-    assert_eq!(run(&["certs", "init", &key], b"").0, 0);
+    succeeds(&["certs", "init", &key]);
     let (_, ca, _) = run(&["certs", "ca", "--cluster-key", &key], b"");
     std::fs::write(at("ca"), ca).unwrap();
     for issue in [["issue", "1"], ["client", "alice"]] {
         let out = at(issue[0]);
-        assert_eq!(run(&["certs", issue[0], issue[1], "--cluster-key", &key, "--out", &out], b"").0, 0);
+        succeeds(&["certs", issue[0], issue[1], "--cluster-key", &key, "--out", &out]);
         let verified = Command::new("openssl")
             .args(["verify", "-x509_strict", "-CAfile", &at("ca"), &format!("{out}/tls.crt")])
             .output()

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use quorate_harness::{
-    Client, Cluster, Plan, Redis, Server, bulk, ok, run, run_suggested, suggested, text, wait_for,
+    Client, Cluster, Plan, Redis, Server, bulk, ok, run, run_suggested, succeeds, suggested, text, wait_for,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -263,8 +263,7 @@ fn redis_decides_the_same_about_permissions() {
 fn the_owner_needs_no_password() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let data = plan.data.display().to_string();
     let (status, password, hint) = run(&["users", "passwd", "--data", &data], b"");
     assert!(status == 0 && hint.contains("ACL SETUSER default off"), "{hint}");
@@ -383,7 +382,7 @@ fn five_commands_start_a_secure_cluster_needs_network() {
     let cluster = Cluster::plan(3, &[]);
     let folder = TempDir::new().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    assert_eq!(run(&["certs", "init", &path("cluster.key")], b"").0, 0);
+    succeeds(&["certs", "init", &path("cluster.key")]);
     let peers = cluster.plans[0].peers.replace("127.0.0.1", &address.to_string());
     let start = |plan: &Plan| {
         let (id, listen) = (plan.id.to_string(), format!("{address}:{}", plan.port));
@@ -407,7 +406,7 @@ fn five_commands_start_a_secure_cluster_needs_network() {
     std::fs::write(path("password"), password).unwrap();
     let target = ["--servers", &format!("{address}:{}", cluster.plans[2].port), "--ca", &path("ca.crt")];
     let login = ["--user", "admin", "--password-file", &path("password")];
-    assert_eq!(run(&[&["put", "k", "v"], &target[..], &login].concat(), b"").0, 0);
+    succeeds(&[&["put", "k", "v"], &target[..], &login].concat());
     let (status, _, refused) = run(&[&["get", "k", "--timeout", "1s"], &target[..]].concat(), b"");
     assert!(status == 1 && refused.contains("NOAUTH"), "{refused}");
 }

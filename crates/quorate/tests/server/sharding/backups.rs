@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_harness::{Machines, quorate, run, wait_for};
+use quorate_harness::{Machines, quorate, run, succeeds, wait_for};
 
 use super::answers;
 use crate::backup::archive::{Keeper, history};
@@ -95,8 +95,7 @@ fn a_debug_bundle_has_all_groups() {
     let machines = Machines::start(1, 2, &[]);
     let _proxy = machines.proxy_of(0, &[]);
     let file = machines.path("bundle.json");
-    let (status, _, err) = run(&["debug", "bundle", "--out", &file, "--servers", &machines.addresses()], b"");
-    assert_eq!(status, 0, "{err}");
+    succeeds(&["debug", "bundle", "--out", &file, "--servers", &machines.addresses()]);
     let bundle: serde_json::Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
     assert_eq!(bundle["servers"].as_object().unwrap().len(), 2);
     for (group, servers) in (1..).zip(&machines.groups) {
@@ -117,7 +116,7 @@ fn verify_and_restore_name_the_gap_between_the_archives_of_groups() {
         history(&format!("{archive}/group-{group}"), &["--key", key]);
     }
     drop(keeper);
-    assert_eq!(run(&["verify", &archive], b"").0, 0);
+    succeeds(&["verify", &archive]);
 
     // The name of a part of the log says when it ends.
     for file in fs::read_dir(format!("{archive}/group-2")).unwrap().flatten() {

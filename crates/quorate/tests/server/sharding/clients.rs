@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use quorate_harness::{Client, Machines, Server, port_for, run, text, wait_for};
+use quorate_harness::{Client, Machines, Server, port_for, run, succeeds, text, wait_for};
 use quorate_resp::Frame;
 
 use super::{answers, items};
@@ -187,10 +187,7 @@ fn a_proxy_without_a_login_notices_a_group_without_a_majority() {
 fn a_proxy_encrypts_and_lets_no_stranger_count_as_local() {
     let certificates = Certificates::create();
     let [key, folder, ca] = ["cluster.key", "proxy", "ca.crt"].map(|name| certificates.path(name));
-    assert_eq!(
-        run(&["certs", "issue", "1", "--cluster-key", &key, "--out", &folder, "--names", "127.0.0.1"], b"").0,
-        0
-    );
+    succeeds(&["certs", "issue", "1", "--cluster-key", &key, "--out", &folder, "--names", "127.0.0.1"]);
     let machines = Machines::start(1, 2, &["--cluster-key", &key]);
     let proxy = machines.proxy_of(0, &["--tls-certs", &folder, "--ca", &ca]);
     let (servers, value) = (machines.addresses(), "x".repeat(3 << 20));

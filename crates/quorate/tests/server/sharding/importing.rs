@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Machines, Redis, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Machines, Redis, bulk, ok, run, succeeds, text, wait_for};
 use quorate_resp::Frame;
 
 use super::{answers, items};
@@ -115,7 +115,7 @@ fn a_cluster_with_one_group_moves_into_groups_while_all_its_servers_are_used() {
     move_while_used(&source, &ports, &mut machines);
     assert_same(&mut old.server(1).client(), &mut machines.proxy(&[]).client());
 
-    assert_eq!(run(&["snapshot", "--servers", &old.addresses()], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &old.addresses()]);
     old.take(2).kill();
     old.restart(2);
     old.server(2).serving();

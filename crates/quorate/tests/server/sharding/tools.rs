@@ -4,7 +4,7 @@ use std::fs;
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::utc;
-use quorate_harness::{Machines, Plan, Server, ask, free_port, port_for, quorate, run, wait_for};
+use quorate_harness::{Machines, Plan, Server, ask, free_port, port_for, quorate, run, succeeds, wait_for};
 
 use super::answers;
 use crate::backup::archive::{Keeper, history};
@@ -12,9 +12,7 @@ use crate::backup::archive::{Keeper, history};
 /// A new cluster of two groups from this backup.
 fn restored(backup: &str) -> Machines {
     let mut machines = Machines::plan(1, 2, &[]);
-    let (status, out, err) =
-        run(&["restore", "--from", backup, "--data", &machines.path("1"), "--id", "1"], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["restore", "--from", backup, "--data", &machines.path("1"), "--id", "1"]);
     (1..=2).for_each(|group| machines.start_group(group));
     machines
 }
@@ -69,7 +67,7 @@ fn one_command_backs_up_all_groups_and_one_restores_them() {
         &[("set a 1", "+OK"), ("set b 2", "+OK"), ("select 1", "+OK"), ("set b 3", "+OK")],
     );
     let (backup, series) = (machines.path("backup.snap"), machines.path("series"));
-    assert_eq!(run(&["backup", "--out", &backup, "--servers", &machines.addresses()], b"").0, 0);
+    succeeds(&["backup", "--out", &backup, "--servers", &machines.addresses()]);
     assert!(run(&["verify", &backup], b"").1.contains("state of group 2 of 2 at"));
     fs::create_dir(&series).unwrap();
     let said = machines.succeeds(&["backup", "--to", &series, "--keep", "1"]);

@@ -1,7 +1,8 @@
 //! What some tests need from the machine.
 //!
-//! The name of such a test ends in `_needs_root`, `_needs_mounts` or `_needs_network`, and the test fails if the
-//! machine lacks that ability. Outside CI, `./check` probes the machine and skips these tests by their names.
+//! The name of such a test ends in `_needs_root`, `_needs_mounts` or `_needs_network`, and the test fails if
+//! the machine lacks that ability. Outside CI, `./check` probes the machine and skips these tests by their
+//! names.
 
 use std::net::IpAddr;
 use std::process::Command;

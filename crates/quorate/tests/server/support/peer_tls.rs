@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_harness::{SOON, run, state_folder, wait_for};
+use quorate_harness::{SOON, state_folder, succeeds, wait_for};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -45,8 +45,7 @@ pub(crate) fn shared_key() -> PathBuf {
 pub(crate) fn issue_into(out: &Path, node: u64, key: &Path, more: &[&str]) {
     let (node, out, key) = (node.to_string(), out.to_str().unwrap(), key.to_str().unwrap());
     let arguments = ["certs", "issue", &node, "--cluster-key", key, "--out", out];
-    let (status, _, err) = run(&[&arguments[..], more].concat(), b"");
-    assert_eq!(status, 0, "{err}");
+    succeeds(&[&arguments[..], more].concat());
 }
 
 /// A certificate for this node id, signed with the shared key.

@@ -8,7 +8,7 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Instant;
 
-use quorate_harness::{Cluster, ok, quorate, run, wait_for};
+use quorate_harness::{Cluster, ok, quorate, run, succeeds, wait_for};
 use quorate_resp::{Frame, encode_command};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
@@ -29,8 +29,7 @@ fn a_dead_server_is_replaced_on_a_terminal() {
     let mut cluster = Cluster::start_with(3, &["--log-tail", "0"]);
     let leader = cluster.leader();
     fill(&cluster, leader, keys);
-    let (status, _, said) = run(&["snapshot", "--servers", &cluster.addresses(), "--timeout", "60s"], b"");
-    assert_eq!(status, 0, "{said}");
+    succeeds(&["snapshot", "--servers", &cluster.addresses(), "--timeout", "60s"]);
     let dead = cluster.other(leader);
     cluster.take(dead).kill();
     let new = join(&mut cluster, 4);
@@ -103,7 +102,7 @@ fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause_needs_mounts() {
         assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
     }
     let servers = cluster.addresses();
-    assert_eq!(run(&["snapshot", "--servers", &servers, "--timeout", "60s"], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &servers, "--timeout", "60s"]);
     // The directory of the new server.
     let folder = cluster.plans[0].data.with_file_name("joined-4");
     let disk = Mounted::new(&folder, 16 << 20);
