@@ -1,23 +1,23 @@
 //! `quorate backup --continuous`, and point-in-time recovery.
 
-use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use quorate_client::blocking::Clerk;
+use quorate_harness::{Client, Cluster, Process, bulk, ok, quorate, run, succeeds, wait_for, words};
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, ok, quorate, run, wait_for};
 
 /// How long a write may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A `quorate backup --continuous` that runs until it is killed.
-pub(crate) struct Keeper(Child);
+pub(crate) struct Keeper {
+    _process: Process,
+}
 
 impl Keeper {
     pub(crate) fn start(folder: &Path, servers: &str) -> Self {
@@ -37,15 +37,7 @@ impl Keeper {
     }
 
     pub(crate) fn spawn(command: &mut Command) -> Self {
-        Self(command.stdout(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Keeper {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.0.kill();
-        self.0.wait().unwrap();
+        Self { _process: Process::spawn_as(command.stdout(Stdio::null())) }
     }
 }
 
@@ -74,17 +66,15 @@ pub(crate) fn position(line: &str) -> String {
 fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
     let backup = folder.path().join("backup");
     let backup = backup.to_str().unwrap();
-    let (status, out, err) = run(&[&["restore", "--from", archive, "--out", backup], moment].concat(), b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&[&["restore", "--from", archive, "--out", backup], moment].concat());
     let mut cluster = Cluster::plan(3, &[]);
     for at in 0..3 {
         let (id, data) =
             (cluster.plans[at].id.to_string(), cluster.plans[at].data.to_str().unwrap().to_owned());
-        let (status, _, err) = run(&["restore", "--from", backup, "--data", &data, "--id", &id], b"");
-        assert_eq!(status, 0, "{err}");
+        succeeds(&["restore", "--from", backup, "--data", &data, "--id", &id]);
         cluster.restart(at);
     }
-    cluster.servers.iter().flatten().for_each(crate::support::Server::serving);
+    cluster.serving();
     cluster
 }
 
@@ -156,7 +146,7 @@ fn history_names_what_has_really_changed() {
     let cluster = Cluster::start(1);
     let _keeper = Keeper::start(folder.path(), &cluster.addresses());
     let mut client = cluster.server(0).client();
-    let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
+    let mut call = |line: &str| client.call(&words(line));
     call("SET user:1 secret");
     // These commands change nothing.
     call("SETNX user:1 other");
@@ -258,7 +248,7 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     let _keeper = Keeper::start_with(folder.path(), &servers, &["--encrypt", "base64"]);
     let decrypts = ["--decrypt", "base64 --decode"];
     let mut client = cluster.server(0).client();
-    let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
+    let mut call = |line: &str| client.call(&words(line));
     for line in ["SET user:1 one", "RPUSH user:2 a b", "SET user:3 three", "SET order:1 x"] {
         call(line);
     }
@@ -273,9 +263,7 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     let restore = |flags: &[&str]| {
         let moment =
             ["restore", "--from", &archive, "--before", &position, "--only", "user:*", "--servers", &servers];
-        let (status, out, err) = run(&[&moment, &decrypts[..], flags].concat(), b"");
-        assert_eq!(status, 0, "{out}{err}");
-        out
+        succeeds(&[&moment, &decrypts[..], flags].concat())
     };
     let shown = restore(&[]);
     for line in [
@@ -289,14 +277,14 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     assert_eq!(call("EXISTS user:1"), Frame::Integer(0));
     let shown = restore(&["--yes", "--missing"]);
     assert!(shown.contains("1 key changed since then, to be kept: user:2"), "{shown}");
-    assert_eq!(call("GET user:1"), crate::support::bulk("one"));
+    assert_eq!(call("GET user:1"), bulk("one"));
     assert_eq!(call("LLEN user:2"), Frame::Integer(3));
     assert!(restore(&["--missing"]).contains("nothing is to be done"));
     call("DEL user:1");
     restore(&["--yes"]);
-    assert_eq!(call("GET user:1"), crate::support::bulk("one"));
+    assert_eq!(call("GET user:1"), bulk("one"));
     assert_eq!(call("LLEN user:2"), Frame::Integer(2));
-    assert_eq!(call("GET order:1"), crate::support::bulk("y"));
+    assert_eq!(call("GET order:1"), bulk("y"));
     assert_eq!(call("EXISTS user:4"), Frame::Integer(1));
     restore(&["--yes", "--delete"]);
     assert_eq!(call("EXISTS user:4"), Frame::Integer(0));

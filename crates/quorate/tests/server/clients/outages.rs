@@ -1,9 +1,8 @@
 //! The time limits and health checks of the proxy, the Rust client and the client libraries for Python and
 //! JavaScript, while servers are frozen or gone.
 
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -11,29 +10,18 @@ use std::time::{Duration, Instant};
 
 use quorate_client::upstream::IDLE_AFTER;
 use quorate_client::{Config, Login, blocking};
+use quorate_harness::{Client, Cluster, Dialogue, SOON, Server, bulk, ok, text, wait_for, wait_until};
 use quorate_resp::Frame;
 use redis::Commands as _;
 use rustix::process::Signal;
 
-use crate::clients::proxy::{self, node, wait_until};
-use crate::clients::redis_clients::{IOREDIS, REDIS_PY, package, python_packages, python_with, run, script};
-use crate::support::{Client, Cluster, SOON, Server, bulk, ok, text, wait_for};
+use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python, run};
 
+/// redis-py uses hiredis whenever that is installed.
 const HIREDIS: &str = "hiredis==3.5.0";
 /// These times must equal those in `outages.py` and `outages.cjs`.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 const BLOCK_FOR_SECONDS: f64 = 9.0;
-
-/// Python with our client library. redis-py uses hiredis whenever that is installed.
-fn python_with_hiredis() -> Command {
-    python_with(python_packages("redis-py-with-hiredis", &[REDIS_PY, HIREDIS]))
-}
-
-fn javascript(file: &str) -> Command {
-    let mut node = node(IOREDIS, &[IOREDIS], file);
-    node.arg(package("javascript"));
-    node
-}
 
 /// What each of the three libraries does during an outage.
 #[derive(Clone, Debug)]
@@ -77,60 +65,32 @@ impl Case {
     }
 }
 
+/// Starts a script that prints "now" when it is ready, and then waits for a line.
+fn start_waiting(command: &mut Command) -> Dialogue {
+    let mut program = Dialogue::start(command);
+    assert_eq!(program.line(), "now", "{command:?}");
+    program
+}
+
 /// Connects the three libraries for each case, begins the outage, and checks what they do. `meanwhile` runs
 /// while they wait.
 pub(crate) fn run_libraries(cases: &[Case], begin_outage: impl FnOnce(), meanwhile: impl FnOnce()) {
-    let mut python = python_with_hiredis();
-    python.arg(script("outages.py"));
-    let mut programs = [python, javascript("outages.cjs")]
-        .map(|mut program| Program::start(program.args(cases.iter().map(Case::argument))));
+    let mut programs =
+        [python(&[REDIS_PY, HIREDIS], "outages.py"), node_with_library(&[IOREDIS], "outages.cjs")]
+            .map(|mut program| start_waiting(program.args(cases.iter().map(Case::argument))));
     let clients: Vec<_> = cases.iter().cloned().map(Case::start_in_rust).collect();
     begin_outage();
-    programs.iter_mut().for_each(Program::go_on);
+    programs.iter_mut().for_each(|program| program.say(""));
     clients.iter().for_each(|(go, _)| go.send(()).unwrap());
     meanwhile();
     let deadline = Instant::now() + SOON;
     let rest = || deadline.saturating_duration_since(Instant::now());
     let in_rust: Vec<_> = clients.iter().map(|(_, outcome)| outcome.recv_timeout(rest())).collect();
-    let in_packages = programs.each_mut().map(Program::line);
+    let in_packages = programs.each_mut().map(Dialogue::line);
     assert!(
         in_rust.iter().all(|outcome| *outcome == Ok(Ok(()))) && in_packages == ["all outages ok"; 2],
         "{in_rust:#?}\n{in_packages:#?}"
     );
-}
-
-/// A script that prints "now" when it is ready, and then waits for a line.
-struct Program {
-    child: Child,
-    out: BufReader<ChildStdout>,
-}
-
-impl Program {
-    fn start(command: &mut Command) -> Self {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let out = BufReader::new(child.stdout.take().unwrap());
-        let mut program = Self { child, out };
-        assert_eq!(program.line(), "now", "{command:?}");
-        program
-    }
-
-    fn go_on(&mut self) {
-        self.child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.out.read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// A client that has read this key into its cache.
@@ -157,7 +117,7 @@ pub(crate) fn is_given_up(client: &mut Client) {
 #[test]
 fn the_proxy_gives_up_when_the_majority_is_frozen() {
     let cluster = Cluster::start(3);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "2s"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "2s"]);
     let [mut writer, mut worker, mut subscriber] = [(); 3].map(|()| proxy.client());
     assert_eq!(writer.call(&["INCR", "n"]), Frame::Integer(1));
     let mut caching = caching_client(&proxy, "n");
@@ -186,7 +146,7 @@ fn the_proxy_gives_up_when_the_majority_is_frozen() {
 #[test]
 fn a_client_that_caches_gets_its_errors_while_all_servers_are_gone() {
     let mut cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "500ms"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "500ms"]);
     let [mut caching, mut leaving] = [(); 2].map(|()| caching_client(&proxy, "n"));
     cluster.take(0).kill();
     assert_eq!(caching.receive(), Some(forget_all_keys()));
@@ -214,8 +174,8 @@ fn the_libraries_give_up_when_the_majority_is_frozen() {
     let user =
         ["ACL", "SETUSER", "narrow", "on", ">secret", "~n", "+incr", "+incrby", "+@connection", "+session"];
     assert_eq!(cluster.server(0).client().call(&user), ok());
-    let patient = proxy::start(&cluster.addresses(), &["--wait", "1h"]);
-    let address = |server: &Server| format!("127.0.0.1:{}", server.port);
+    let patient = Server::proxy(&cluster.addresses(), &["--wait", "1h"]);
+    let address = |server: &Server| server.address();
     let case = |servers, user| Case { is_served: false, key: "n", servers, user };
     let cases = [
         case(cluster.addresses(), None),
@@ -259,7 +219,7 @@ fn the_first_write_after_a_pause_survives_a_lost_connection_and_an_expired_sessi
             std::thread::spawn(move || serve_forgetfully(stream, &seen));
         }
     });
-    let proxy = proxy::start(&address, &[]);
+    let proxy = Server::proxy(&address, &[]);
     let (mut client, mut db) = (proxy.client(), blocking::Redis::connect([address]).unwrap());
     let mut write =
         || (client.call(&["INCR", "n"]), db.incr::<_, _, u64>("n", 1).map_err(|error| error.to_string()));
@@ -271,23 +231,24 @@ fn the_first_write_after_a_pause_survives_a_lost_connection_and_an_expired_sessi
 
 #[test]
 fn idle_connections_of_the_python_package_notice_what_has_happened_to_their_servers() {
-    let plain = python_with(python_packages("redis-py", &[REDIS_PY]));
     std::thread::scope(|scope| {
-        for mut python in [plain, python_with_hiredis()] {
-            scope.spawn(move || assert_eq!(run(python.arg(script("pauses.py"))), "all pauses ok\n"));
+        for mut python in
+            [&[REDIS_PY][..], &[REDIS_PY, HIREDIS]].map(|packages| python(packages, "pauses.py"))
+        {
+            scope.spawn(move || assert_eq!(run(&mut python), "all pauses ok\n"));
         }
     });
 }
 
 #[test]
 fn idle_connections_of_the_javascript_package_notice_what_has_happened_to_their_servers() {
-    assert_eq!(run(&mut javascript("pauses.cjs")), "all pauses ok\n");
+    assert_eq!(run(&mut node_with_library(&[IOREDIS], "pauses.cjs")), "all pauses ok\n");
 }
 
-/// `packages_python` runs the same scenarios without hiredis, for each major version of redis-py.
+/// `python_library` runs the same scenarios without hiredis, for each major version of redis-py.
 #[test]
 fn faults_stay_hidden_from_python_with_hiredis() {
-    assert_eq!(run(python_with_hiredis().arg(script("faults.py"))), "all faults ok\n");
+    assert_eq!(run(&mut python(&[REDIS_PY, HIREDIS], "faults.py")), "all faults ok\n");
 }
 
 /// By default, Linux sends its first probe after two hours. Until then, a client that has lost power during
@@ -297,7 +258,7 @@ fn the_proxy_probes_idle_clients_as_soon_as_a_server_does() {
     const KEEPALIVE_TIMER: &str = "02";
     const TICKS_PER_SECOND: u64 = 100;
     let cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     let mut client = proxy.client();
     assert_eq!(client.call(&["EXISTS", "n"]), Frame::Integer(0));
     let ends = [proxy.port, client.sender().local_addr().unwrap().port()].map(|port| format!(":{port:04X}"));

@@ -1,19 +1,15 @@
 //! What the relays do with real servers and libraries in rare situations. The scripts in `clients/rules` have
 //! the details.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
-
 use bytes::BytesMut;
 use quorate_client::relay::{Answer, Output, Relay};
+use quorate_harness::{Client, Cluster, Dialogue, Plan, Server, bulk, ok, text, words};
 use quorate_resp::{Frame, encode_command};
 
-use crate::clients::proxy;
-use crate::clients::redis_clients::{IOREDIS, package};
-use crate::support::{Client, Cluster, bulk, ok, text};
+use crate::support::programs::{IOREDIS, node_with_library};
 
 fn call(client: &mut Client, line: &str) -> Frame {
-    client.call(&line.split(' ').collect::<Vec<_>>())
+    client.call(&words(line))
 }
 
 /// With these options, ioredis sends `SELECT` and the first commands together, and ignores an error for
@@ -21,16 +17,14 @@ fn call(client: &mut Client, line: &str) -> Frame {
 #[test]
 fn ioredis_keeps_its_database_if_it_starts_during_a_long_outage() {
     let mut cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "200ms"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "200ms"]);
     cluster.take(0).kill();
-    let mut node = proxy::node(IOREDIS, &[IOREDIS], "late_select.cjs");
-    node.arg(package("javascript")).args([proxy.port, cluster.plans[0].port].map(|port| port.to_string()));
-    let mut node = node.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(node.stdout.take().unwrap()).lines().map(Result::unwrap);
-    assert_eq!(lines.next().as_deref(), Some("both have failed"));
+    let ports = [proxy.port, cluster.plans[0].port].map(|port| port.to_string());
+    let mut node = Dialogue::start(node_with_library(&[IOREDIS], "late_select.cjs").args(ports));
+    assert_eq!(node.line(), "both have failed");
     cluster.restart(0);
-    assert_eq!(lines.next().as_deref(), Some("both have written"));
-    assert!(node.wait().unwrap().success());
+    assert_eq!(node.line(), "both have written");
+    assert!(node.process.child.wait().unwrap().success());
     let mut client = cluster.server(0).client();
     assert_eq!(call(&mut client, "EXISTS proxy package"), Frame::Integer(0));
     assert_eq!(call(&mut client, "SELECT 1"), ok());
@@ -40,7 +34,7 @@ fn ioredis_keeps_its_database_if_it_starts_during_a_long_outage() {
 #[test]
 fn a_proxy_counts_sharded_channels_separately() {
     let cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &[]);
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
     for lines in [&["SUBSCRIBE a", "SUNSUBSCRIBE"][..], &["SUBSCRIBE a", "SSUBSCRIBE b", "UNSUBSCRIBE a"]] {
         let mut client = proxy.client();
         for line in lines {
@@ -56,7 +50,7 @@ fn a_proxy_counts_sharded_channels_separately() {
 #[test]
 fn once_with_exec_ends_a_transaction_in_the_proxy() {
     let mut cluster = Cluster::start(1);
-    let proxy = proxy::start(&cluster.addresses(), &["--wait", "1s"]);
+    let proxy = Server::proxy(&cluster.addresses(), &["--wait", "1s"]);
     let mut client = proxy.client();
     let session = text(&call(&mut client, "SESSION OPEN"));
     assert_eq!(call(&mut client, "MULTI"), ok());
@@ -128,8 +122,7 @@ fn a_transaction_that_has_run_before_two_crashes_keeps_its_replies_and_its_datab
 #[test]
 fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {
     let folder = tempfile::TempDir::new().unwrap();
-    let server = crate::support::Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Plan::alone(folder.path()).start_serving();
     let [of_relay, of_client] = [(); 2].map(|()| text(&server.client().call(&["SESSION", "OPEN"])));
     let transaction = |beginning: &[&[&str]]| {
         let mut client = server.client();

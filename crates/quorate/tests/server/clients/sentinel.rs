@@ -2,25 +2,19 @@
 
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{
-    IOREDIS, REDIS_PY, node_packages, python_packages, run_application, script,
-};
 use crate::migration::sentinels::replica_readers;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
+use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run_application};
 
 /// A cluster whose servers have such a port, and these ports.
 pub(crate) fn cluster_with_sentinels(flags: &[&str]) -> (Cluster, Vec<u16>) {
     let mut cluster = Cluster::plan(3, flags);
-    let ports: Vec<u16> = cluster.plans.iter().map(|_| free_port()).collect();
-    for (plan, port) in cluster.plans.iter_mut().zip(&ports) {
-        plan.flags.push(format!("--sentinel-listen=127.0.0.1:{port}"));
-    }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+    let ports = cluster.add_ports("--sentinel-listen");
+    cluster.start_all();
     cluster.leader();
     for port in &ports {
         wait_for("both replicas", || {
@@ -235,8 +229,7 @@ fn the_port_needs_the_same_login_and_encryption() {
     let port = free_port();
     let mut plan = Plan::alone(folder.path());
     plan.flags = vec![format!("--sentinel-listen=127.0.0.1:{port}")];
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     all_name(&[port], plan.port);
     let mut admin = server.client();
     for rules in ["shop on >secret ~* &* +@all -@dangerous", "default off"] {
@@ -281,20 +274,10 @@ fn run_with_sentinels(program: impl Fn() -> Command) {
 
 #[test]
 fn redis_py_finds_another_server_through_sentinel() {
-    let packages = python_packages("redis-py", &[REDIS_PY]);
-    run_with_sentinels(|| {
-        let mut python = Command::new("python3");
-        python.env("PYTHONPATH", &packages).arg(script("sentinel.py"));
-        python
-    });
+    run_with_sentinels(|| python(&[REDIS_PY], "sentinel.py"));
 }
 
 #[test]
 fn ioredis_finds_another_server_through_sentinel() {
-    let packages = node_packages(IOREDIS, &[IOREDIS]);
-    run_with_sentinels(|| {
-        let mut node = Command::new("node");
-        node.env("NODE_PATH", &packages).arg(script("sentinel.cjs"));
-        node
-    });
+    run_with_sentinels(|| node(&[IOREDIS], "sentinel.cjs"));
 }

@@ -1,9 +1,9 @@
 //! `--join`: a new server finds its cluster, says what it waits for, and joins.
 
+use quorate_harness::{
+    Client, Cluster, Plan, Server, bulk, free_port, ok, run, run_suggested, text, wait_for,
+};
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, Server, bulk, ok, run, run_suggested, text, wait_for};
 
 /// A new server that looks for its cluster at this address.
 fn joiner(id: u64, folder: &TempDir, join: &str) -> Plan {
@@ -37,7 +37,7 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
     assert!(server.info("quorate_notice").contains(&command), "{}", server.info("quorate_notice"));
     let answer = text(&Client::connect(plan.port).call(&["GET", "k"]));
     assert!(answer.starts_with("TRYAGAIN ") && answer.contains(&command), "{answer}");
-    let (status, shown, _) = run(&["status", "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    let (status, shown, _) = run(&["status", "--servers", &plan.address()], b"");
     assert!(status == 0 && shown.contains("joining") && shown.contains(&command), "{shown}");
     run_suggested(suggested);
     server.serving();
@@ -47,8 +47,7 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
     wait_for("ways to all", || (connected(&server) == 3 && connected(cluster.server(0)) == 3).then_some(()));
     // After a restart --join is ignored.
     server.stop();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     server.has_logged("--join is ignored");
     wait_for("ways to all", || (connected(&server) == 3).then_some(()));
 }
@@ -73,7 +72,7 @@ fn a_new_server_that_finds_no_cluster_waits_and_says_so() {
 fn a_new_server_and_a_member_connect_to_each_other() {
     let cluster = Cluster::start(1);
     let folder = TempDir::new().unwrap();
-    let plan = joiner(4, &folder, &format!("127.0.0.1:{}", cluster.plans[0].peer_port));
+    let plan = joiner(4, &folder, &cluster.plans[0].peer_address());
     let joiner = plan.spawn();
     wait_for("both links", || {
         let way_back = format!("4=127.0.0.1:{}", plan.peer_port);

@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::{Client, Cluster, Plan, bulk, ok, text, wait_for};
 
 /// Clients of each server.
 const CLIENTS: usize = 4;
@@ -15,15 +14,6 @@ const CLIENTS: usize = 4;
 const CALLS: u64 = 20;
 /// The shortest election timeout. Without a transfer, there is no leader for at least this time.
 const ELECTION: Duration = Duration::from_millis(250);
-
-/// Stops the threads when it is dropped, even if the test fails. Otherwise their scope would never end.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 /// A client of one server. It appends numbers to its own key, one after the other.
 struct Appender {
@@ -191,8 +181,7 @@ const HALVES: (&[u8], &[u8]) = (b"*3\r\n$3\r\nSET\r\n$4\r\nha", b"lf\r\n$1\r\nv\
 fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let (mut idle, mut half, mut many) = (server.client(), server.client(), server.client());
     assert_eq!(idle.call(&["PING"]), Frame::simple("PONG"));
     half.send_raw(HALVES.0);
@@ -204,7 +193,7 @@ fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
         }
     }
     server.signal(Signal::TERM);
-    wait_for("the signal", || server.log().contains("stopping: ").then_some(()));
+    server.has_logged("stopping: ");
     assert_eq!(idle.receive(), None, "an idle client sees the end");
     for number in 2..=2_000 {
         assert_eq!(many.receive(), Some(Frame::Integer(number)));
@@ -215,8 +204,7 @@ fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
     assert_eq!(half.receive(), None);
     let (status, log) = server.ended();
     assert!(status == Some(0) && log.contains("INFO stopped\n"), "{log}");
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["STRLEN", "log"]), Frame::Integer(2_000));
     assert_eq!(server.client().call(&["GET", "half"]), bulk("v"));
 }
@@ -238,7 +226,7 @@ fn a_second_signal_stops_the_server_at_once() {
     let (mut cluster, leader, mut client) = stuck();
     let server = cluster.take(leader);
     server.signal(Signal::TERM);
-    wait_for("the first signal", || server.log().contains("stopping: ").then_some(()));
+    server.has_logged("stopping: ");
     server.signal(Signal::INT);
     let (status, log) = server.ended();
     assert!(status == Some(0) && log.contains("stopping at once"), "{log}");

@@ -1,9 +1,9 @@
 //! A learner as a standby in another region, as `docs/guides/zones.md` describes it.
 
+use quorate_harness::{Cluster, Plan, Preload, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 
 use crate::cluster::members::cases::join;
-use crate::support::{Cluster, Plan, bulk, ok, run, text, wait_for};
 
 /// The index of the standby.
 pub(crate) const STANDBY: usize = 3;
@@ -55,8 +55,7 @@ fn a_standby_takes_over_with_what_it_has_received_and_says_how_old_that_is() {
     let (status, said, err) =
         run(&["recover", "--data", plan.data.to_str().unwrap(), "--yes-lose-data"], b"");
     assert!(status == 0 && said.contains("time of the last entry 20"), "{said}{err}");
-    let new = Plan { peers: format!("4={}", plan.peer_address()), flags: Vec::new(), ..plan }.start();
-    new.serving();
+    let new = Plan { peers: format!("4={}", plan.peer_address()), flags: Vec::new(), ..plan }.start_serving();
     let values = new.client().call(&["MGET", "received", "missed"]);
     assert_eq!(values, Frame::Array(vec![bulk("1"), Frame::Null]));
 
@@ -67,7 +66,7 @@ fn a_standby_takes_over_with_what_it_has_received_and_says_how_old_that_is() {
 }
 
 #[test]
-fn a_standby_without_memory_stops_the_growth_of_the_data_until_it_is_gone() {
+fn a_standby_without_memory_stops_the_growth_of_the_data_until_it_is_gone_needs_preloading() {
     let mut cluster = with_standby();
     cluster.take(STANDBY).kill();
     // The standby's own limit does not count, but the memory of its machine does.
@@ -81,7 +80,7 @@ fn a_standby_without_memory_stops_the_growth_of_the_data_until_it_is_gone() {
     let plan = &cluster.plans[STANDBY];
     let meminfo = plan.data.with_extension("meminfo");
     std::fs::write(&meminfo, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", 16 << 20, 100 << 10)).unwrap();
-    let standby = plan.start_with_library("small_machine.c", ("QUORATE_TEST_MEMINFO", &meminfo));
+    let standby = plan.start_with(Preload::SmallMachine(&meminfo));
     let servers = cluster.addresses();
     wait_for("the refusal", || {
         let is_refused =

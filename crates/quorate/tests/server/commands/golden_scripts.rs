@@ -12,10 +12,9 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
+use std::io::BufRead;
 
-use tempfile::TempDir;
-
-use crate::support::{Client, Plan, Server, text, wait_for};
+use quorate_harness::{Client, Server, text, wait_for};
 
 /// Longer lines are shown as their length.
 const LINE_SHOWN_MAX: usize = 300;
@@ -44,10 +43,10 @@ impl Runner {
 
     fn show(&self, reply: &[u8]) -> String {
         let mut shown = String::new();
-        let reply = reply.strip_suffix(b"\r\n").unwrap_or(reply);
         let mut names_a_connection = false;
-        for line in reply.split(|byte| *byte == b'\n') {
-            let line = line.strip_suffix(b"\r").unwrap_or(line);
+        // Without optimisation, the `split` of slices needs seconds for the largest replies.
+        for line in BufRead::split(reply, b'\n').map(Result::unwrap) {
+            let line = line.strip_suffix(b"\r").unwrap_or(&line);
             if line.len() > LINE_SHOWN_MAX {
                 writeln!(shown, "<{} bytes>", line.len()).unwrap();
                 continue;
@@ -181,12 +180,8 @@ scripts! {
 }
 
 fn run(name: &str) {
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
     // The default depends on the machine.
-    plan.flags.push("--client-memory-max=1GiB".to_owned());
-    let server = plan.start();
-    server.serving();
+    let server = Server::alone(&["--client-memory-max=1GiB"]);
     // The connections that checked whether it serves are closed.
     wait_for("a server without clients", || (server.info("connected_clients") == "1").then_some(()));
     let mut runner = Runner { server, clients: BTreeMap::new(), session: None };

@@ -3,17 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for, words};
 use quorate_resp::Frame;
 
-use crate::support::{Client, Cluster, Server, bulk, ok, text, wait_for};
-
-fn words(command: &str) -> Vec<&str> {
-    command.split(' ').collect()
-}
-
-fn are_blocked(server: &Server, count: usize) {
-    wait_for("clients that wait", || (server.info("blocked_clients") == count.to_string()).then_some(()));
-}
+use super::blocking::are_blocked;
 
 /// The values of the field `n` in the answer of a read of one stream.
 fn values(answer: Option<Frame>) -> Vec<String> {

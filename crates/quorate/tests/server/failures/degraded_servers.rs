@@ -4,14 +4,13 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use quorate_harness::{Client, Cluster, Plan, Preload, Server, free_port, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Resource, Rlimit, prlimit};
 use tempfile::TempDir;
 
-use crate::limits::capacity::{Mounted, NOT_TRIED};
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, ok, run, text, wait_for};
+use crate::limits::capacity::Mounted;
 
 fn lead(cluster: &Cluster, at: usize) {
     let (id, servers) = ((at + 1).to_string(), cluster.addresses());
@@ -27,12 +26,12 @@ fn locks(client: &mut Client, owner: &str, ms: &str) -> bool {
 
 /// Regression: the server voted again before its vote was on the disk.
 #[test]
-fn a_single_server_with_a_slow_disk_serves() {
+fn a_single_server_with_a_slow_disk_serves_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let slow = folder.path().join("slow");
     std::fs::write(&slow, "").unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start_with_library("slow_disk.c", ("QUORATE_TEST_SLOW_DISK", &slow));
+    let server = plan.start_with(Preload::SlowDisk(&slow));
     server.serving();
     assert_eq!(server.client().call(&["SET", "a", "b"]), ok());
     assert!(std::fs::metadata(&slow).unwrap().len() > 0, "no sync was slow");
@@ -40,13 +39,12 @@ fn a_single_server_with_a_slow_disk_serves() {
 
 /// The clocks of the two remaining servers disagree, and the third one returns.
 #[test]
-fn a_lock_does_not_change_hands_because_of_a_slow_clock() {
+fn a_lock_does_not_change_hands_because_of_a_slow_clock_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let clock = folder.path().join("behind");
     std::fs::write(&clock, "-2").unwrap();
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers[0] =
-        Some(cluster.plans[0].start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock)));
+    cluster.servers[0] = Some(cluster.plans[0].start_with(Preload::SkewedClock(&clock)));
     cluster.restart(1);
     cluster.restart(2);
     cluster.leader();
@@ -65,13 +63,12 @@ fn a_lock_does_not_change_hands_because_of_a_slow_clock() {
 
 /// The battery of its clock is empty.
 #[test]
-fn a_server_whose_clock_is_years_behind_takes_part() {
+fn a_server_whose_clock_is_years_behind_takes_part_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let clock = folder.path().join("behind");
     std::fs::write(&clock, "-1000000000").unwrap();
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers[2] =
-        Some(cluster.plans[2].start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock)));
+    cluster.servers[2] = Some(cluster.plans[2].start_with(Preload::SkewedClock(&clock)));
     cluster.restart(0);
     cluster.restart(1);
     cluster.leader();
@@ -84,11 +81,9 @@ fn a_server_whose_clock_is_years_behind_takes_part() {
 }
 
 #[test]
-fn writes_go_on_if_one_disk_is_full_and_another_server_restarts() {
+fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_mounts() {
     let folder = TempDir::new().unwrap();
-    let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
+    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
     let mut cluster = Cluster::plan(3, &["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     cluster.plans[0].data = mounted.0.join("data");
     (0..3).for_each(|at| cluster.restart(at));
@@ -208,9 +203,7 @@ fn a_server_serves_if_nothing_reads_its_standard_output() {
 /// Otherwise, the server's process would end without a message.
 #[test]
 fn a_server_says_that_the_size_of_its_files_is_limited() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let limit = Rlimit { current: Some(1 << 20), maximum: Some(1 << 20) };
     prlimit(Some(server.pid()), Resource::Fsize, limit).unwrap();
     let mut client = server.client();
@@ -245,11 +238,7 @@ fn a_server_that_has_moved_is_named_with_the_setting_to_correct() {
 /// With the files above the new limit, nothing can be opened until clients have gone.
 #[test]
 fn the_log_continues_after_the_limit_of_open_files_was_lowered() {
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
-    plan.flags = ["--log-max", "1MiB"].map(str::to_owned).into();
-    let server = plan.start();
-    server.serving();
+    let server = Server::alone(&["--log-max", "1MiB"]);
     let mut clients: Vec<Client> = (0..300).map(|_| server.client()).collect();
     clients.iter_mut().for_each(|client| assert_eq!(client.call(&["PING"]), Frame::simple("PONG")));
     let limit = Rlimit { current: Some(100), maximum: Some(100) };

@@ -11,16 +11,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_harness::{
+    Client, Cluster, Plan, Preload, Server, ask, ok, pause, run, run_suggested, succeeds, suggested, wait_for,
+};
 use rustix::process::Signal;
 
 use crate::cluster::peer_connections::read_greeting;
 use crate::failures::data_directories::segment;
 use crate::failures::rebuilt;
-use crate::operation::http::ask;
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, Server, ok, pause, run, run_suggested, suggested, wait_for};
 
 /// Three servers with HTTP ports.
 struct Site {
@@ -31,23 +31,20 @@ struct Site {
 impl Site {
     fn start(flags: &[&str]) -> Self {
         let mut site = Self::plan(flags);
-        site.cluster.servers = site.cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+        site.cluster.start_all();
         site.is_healthy(0);
         site
     }
 
     fn plan(flags: &[&str]) -> Self {
         let mut cluster = Cluster::plan(3, flags);
-        let http: Vec<u16> = cluster.plans.iter().map(|_| free_port()).collect();
-        for (plan, port) in cluster.plans.iter_mut().zip(&http) {
-            plan.flags.extend(["--http-listen".to_owned(), format!("127.0.0.1:{port}")]);
-        }
+        let http = cluster.add_ports("--http-listen");
         Self { cluster, http }
     }
 
-    /// Starts server `at` with a preloaded C library from `support`, which reads the environment variable.
-    fn start_with_library(&mut self, at: usize, source: &str, variable: (&str, &Path)) {
-        self.cluster.servers[at] = Some(self.cluster.plans[at].start_with_library(source, variable));
+    /// Starts server `at` with a preloaded library.
+    fn start_with(&mut self, at: usize, preload: Preload<'_>) {
+        self.cluster.servers[at] = Some(self.cluster.plans[at].start_with(preload));
     }
 
     /// Waits until server `at` shows this problem everywhere. Returns the advice.
@@ -55,7 +52,7 @@ impl Site {
     fn shows(&self, at: usize, name: &str, cause: &str) -> String {
         let server = self.cluster.server(at);
         let text = wait_for(name, || {
-            let info = crate::support::text(&server.client().call(&["INFO"]));
+            let info = quorate_harness::text(&server.client().call(&["INFO"]));
             let field = format!("quorate_problem_{name}:");
             let text = info.lines().find_map(|line| line.strip_prefix(&field)).map(str::to_owned);
             text.filter(|text| text.contains(cause))
@@ -100,9 +97,7 @@ impl Site {
     }
 
     fn restart_with(&mut self, at: usize, flags: &[&str]) {
-        let mut plan = self.cluster.plans[at].clone();
-        plan.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        self.cluster.servers[at] = Some(plan.start());
+        self.cluster.servers[at] = Some(self.cluster.plans[at].clone().with_flags(flags).start());
     }
 }
 
@@ -140,8 +135,7 @@ fn a_new_cluster_lacks_a_server() {
 }
 
 #[test]
-fn a_disk_is_full_or_slow() {
-    let folder = tempfile::tempdir().unwrap();
+fn a_disk_is_full() {
     let mut site = Site::start(&[]);
     site.cluster.take(0).stop();
     site.restart_with(0, &["--log-max", "1000TiB"]);
@@ -150,9 +144,17 @@ fn a_disk_is_full_or_slow() {
     site.restart_with(0, &["--disk-reserve", "1000TiB"]);
     site.shows(0, "disk-full", "--disk-reserve is");
     site.cluster.take(0).stop();
+    site.restart_with(0, &[]);
+    site.is_healthy(0);
+}
 
+#[test]
+fn a_disk_is_slow_needs_preloading() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut site = Site::start(&[]);
+    site.cluster.take(0).stop();
     let switch = folder.path().join("slow");
-    site.start_with_library(0, "slow_disk.c", ("QUORATE_TEST_SLOW_DISK", &switch));
+    site.start_with(0, Preload::SlowDisk(&switch));
     site.is_healthy(0);
     std::fs::write(&switch, "").unwrap();
     let mut client = site.cluster.server(1).client();
@@ -166,12 +168,12 @@ fn a_disk_is_full_or_slow() {
 }
 
 #[test]
-fn a_clock_jumps() {
+fn a_clock_jumps_needs_preloading() {
     let folder = tempfile::tempdir().unwrap();
     let mut site = Site::start(&[]);
     site.cluster.take(2).stop();
     let switch = folder.path().join("ahead");
-    site.start_with_library(2, "skewed_clock.c", ("QUORATE_TEST_CLOCK", &switch));
+    site.start_with(2, Preload::SkewedClock(&switch));
     site.is_healthy(2);
     std::fs::write(&switch, "").unwrap();
     let advice = site.shows(2, "clock-wrong", "s ahead of that of server");
@@ -304,7 +306,7 @@ fn a_certificate_expires_soon() {
     let issue = |days: &str| {
         let out = certificates.path(&format!("valid{days}"));
         let arguments = ["certs", "issue", "1", "--cluster-key", &key, "--days", days, "--out", &out];
-        assert_eq!(run(&arguments, b"").0, 0);
+        succeeds(&arguments);
         out
     };
     let (short, long) = (issue("1"), issue("100"));

@@ -6,12 +6,10 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
+use quorate_harness::{Cluster, Plan, Server, bulk, free_port, ok, quorate, run, succeeds, text, wait_for};
 use quorate_resp::Frame;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Cluster, Plan, Server, bulk, ok, quorate, run, text, wait_for};
 
 fn path(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -52,19 +50,18 @@ fn alone(plan: &Plan) -> Plan {
 /// Adds two servers with empty directories and the old ids.
 fn make_three_of_it(plan: &Plan, survivor: Server, new_cluster: &str) {
     let folder = TempDir::new().unwrap();
-    let servers = format!("127.0.0.1:{}", plan.port);
+    let servers = plan.address();
     let others: Vec<_> = [2, 3]
         .map(|id| {
             let (port, peer_port) = (free_port(), free_port());
-            let join = format!("127.0.0.1:{}", plan.peer_port);
+            let join = plan.peer_address();
             let own = format!("127.0.0.1:{peer_port}");
             let flags = ["--join", &join, "--peer-listen", &own].map(str::to_owned).to_vec();
             let data = folder.path().join(id.to_string());
             let mut server = Plan { id, port, peer_port, peers: String::new(), data, flags }.spawn();
             server.ready_line();
             let add = ["members", "add", &id.to_string(), &own, "--servers", &servers, "--timeout", "30s"];
-            let (status, out, notes) = run(&add, b"");
-            assert_eq!(status, 0, "{out}{notes}");
+            succeeds(&add);
             server
         })
         .into();
@@ -99,8 +96,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
     let (status, verified, _) = run(&["verify", path(&data)], b"");
     assert!(status == 0 && verified.contains(&new_cluster), "{verified}");
 
-    let survivor = alone(&cluster.plans[0]).start();
-    survivor.serving();
+    let survivor = alone(&cluster.plans[0]).start_serving();
     let mut client = survivor.client();
     assert_eq!(client.info("quorate_cluster"), new_cluster);
     assert_eq!(client.info("quorate_data_digest"), word(&shown, "data digest "));
@@ -116,9 +112,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
     let mut other = cluster.server(1).client();
     assert_eq!(other.info("quorate_cluster"), old_cluster);
     assert_eq!(other.call(&["SET", "side", "old"]), ok());
-    wait_for("a refusal of an old member", || {
-        survivor.log().contains("closed a connection to the peer port").then_some(())
-    });
+    survivor.has_logged("closed a connection to the peer port");
     assert_eq!(client.call(&["GET", "side"]), bulk("new"));
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(102));
     assert_eq!(other.call(&["GET", "side"]), bulk("old"));
@@ -126,8 +120,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
 
     // With its old --peers, the survivor is still the new cluster.
     survivor.kill();
-    let survivor = cluster.plans[0].start();
-    survivor.serving();
+    let survivor = cluster.plans[0].start_serving();
     assert_eq!(survivor.info("quorate_cluster"), new_cluster);
     assert_eq!(survivor.client().call(&["GET", "side"]), bulk("new"));
     assert_eq!(other.call(&["APPEND", "side", "er"]), Frame::Integer(5));
@@ -144,8 +137,7 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
     }
     assert!(removed >= 2, "identity and log, at least");
     let plan = alone(&cluster.plans[0]);
-    let survivor = plan.start();
-    survivor.serving();
+    let survivor = plan.start_serving();
     assert_eq!(survivor.client().call(&["GET", "side"]), bulk("new"));
 
     make_three_of_it(&plan, survivor, &new_cluster);
@@ -192,8 +184,7 @@ fn the_words_on_a_terminal_confirm() {
         };
         let (status, err) = recover_on_a_terminal(&plan.data, &words);
         assert_eq!(status, 0, "{err}");
-        let server = plan.start();
-        server.serving();
+        let server = plan.start_serving();
         assert_eq!(server.client().call(&["DBSIZE"]), Frame::Integer(101));
     }
 }
@@ -224,8 +215,7 @@ fn a_folder_that_cannot_be_recovered_is_refused() {
     refused(folder.path(), "no server was ever started on it");
 
     let plan = Plan::alone(&folder.path().join("running"));
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
     refused(&plan.data, "in use by another server");
     assert_eq!(server.stop().code(), Some(0));
@@ -246,7 +236,6 @@ fn a_folder_that_cannot_be_recovered_is_refused() {
     let (status, _, err) = run(&["recover", "--data", path(&plan.data), "--yes-lose-data"], b"");
     assert_eq!((status, &err), (1, &verified));
     std::fs::write(&log, whole).unwrap();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
 }

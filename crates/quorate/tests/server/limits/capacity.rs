@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, succeeds, text, wait_closely, wait_for};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::support::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
+use crate::support::abilities::NEEDS_MOUNTS;
 
 #[test]
 fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
@@ -33,7 +34,7 @@ fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
         );
         assert!(text(&client.call(&["APPEND", "k0", &value])).starts_with("OOM command"));
         assert_eq!(client.call(&["GET", "k9"]), bulk(&value));
-        let number = |field: &str| cluster.server(leader).info(field).parse::<u64>().unwrap();
+        let number = |field: &str| cluster.server(leader).number(field);
         let (used, data) = (number("used_memory"), number("used_memory_dataset"));
         assert_eq!((number("maxmemory"), data), (1 << 20, 1_100_023));
         assert!(used > data);
@@ -48,9 +49,7 @@ fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
             assert_eq!(client.call(&["DEL", &format!("k{key}")]), Frame::Integer(1));
         }
     }
-    let (status, _, error) =
-        run(&["put", "big", &"x".repeat(60_000), "--servers", &cluster.addresses()], b"");
-    assert_eq!(status, 0, "{error}");
+    succeeds(&["put", "big", &"x".repeat(60_000), "--servers", &cluster.addresses()]);
 }
 
 /// However fast clients write, old keys go in time.
@@ -69,20 +68,11 @@ fn a_full_cache_accepts_every_write() {
                 assert_eq!(client.receive(), Some(ok()), "{policy}, round {round}");
             }
         }
-        let number = |field: &str| leader.info(field).parse::<u64>().unwrap();
+        let number = |field: &str| leader.number(field);
         let used = number("used_memory_dataset") + number("quorate_memory_keys_overhead");
         assert!((LIMIT / 2..=LIMIT).contains(&used), "{policy}: {used} bytes");
         assert!(number("evicted_keys") > 50_000, "{policy}");
     }
-}
-
-/// A server with `--client-memory-max 64MiB`.
-fn with_client_memory_limit(folder: &TempDir) -> Server {
-    let mut plan = Plan::alone(folder.path());
-    plan.flags = ["--client-memory-max", "64MiB"].map(str::to_owned).into();
-    let server = plan.start();
-    server.serving();
-    server
 }
 
 fn number(server: &Server, field: &str) -> usize {
@@ -91,8 +81,7 @@ fn number(server: &Server, field: &str) -> usize {
 
 #[test]
 fn the_memory_of_all_unfinished_commands_together_is_limited() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut small = server.client();
     small.send_raw(b"*2\r\n$3\r\nGET\r\n$1\r\n");
     let before = number(&server, "used_memory_rss");
@@ -123,8 +112,7 @@ fn the_memory_of_all_unfinished_commands_together_is_limited() {
 
 #[test]
 fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut writer = server.client();
     let mut set = |number: usize| {
         let value = format!("{number:08}").repeat(500_000);
@@ -163,8 +151,7 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
 
 #[test]
 fn the_memory_of_deleted_keys_goes_back_to_the_system() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut client = server.client();
     let resident = || number(&server, "used_memory_rss");
     let value = "v".repeat(80);
@@ -191,8 +178,7 @@ fn send_before_reading(client: &mut Client, count: usize, value: &str) -> bool {
 
 #[test]
 fn a_client_may_send_everything_before_it_reads() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let value = "v".repeat(1_000_000);
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "k", &value]), ok());
@@ -215,26 +201,20 @@ fn a_client_may_send_everything_before_it_reads() {
     server.has_logged("--client-memory-max 67108864 bytes");
 }
 
-/// Printed if a test cannot run.
-pub(crate) const NOT_TRIED: &str = "this user may not mount a small file system; nothing was tried";
-
 /// A small file system. Dropping this unmounts it.
 pub(crate) struct Mounted(pub(crate) PathBuf);
 
 impl Mounted {
-    /// `None` if this user may not mount file systems.
-    pub(crate) fn new(folder: &Path, bytes: u64) -> Option<Self> {
+    pub(crate) fn new(folder: &Path, bytes: u64) -> Self {
         Self::with(folder, &format!("size={bytes}"))
     }
 
-    fn with(folder: &Path, options: &str) -> Option<Self> {
+    fn with(folder: &Path, options: &str) -> Self {
         std::fs::create_dir_all(folder).unwrap();
-        let status =
-            Command::new("mount").args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(folder).status();
-        if status.is_ok_and(|status| status.success()) {
-            return Some(Self(folder.to_owned()));
-        }
-        None
+        let mut mount = Command::new("mount");
+        let status = mount.args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(folder).status();
+        assert!(status.is_ok_and(|status| status.success()), "{NEEDS_MOUNTS}");
+        Self(folder.to_owned())
     }
 
     fn ballast(&self) -> PathBuf {
@@ -281,7 +261,7 @@ fn wait_for_service(client: &mut Client, key: &str, value: &str) {
 #[track_caller]
 fn wait_for_refusal(client: &mut Client, disks: &[(&Mounted, u64)], key: &str) -> String {
     let mut number = 0;
-    wait_for("a refusal", || {
+    wait_closely("a refusal", || {
         disks.iter().for_each(|(disk, bytes)| disk.fill_but(*bytes));
         number += 1;
         let answer = set(client, key, &"v".repeat(number));
@@ -292,15 +272,12 @@ fn wait_for_refusal(client: &mut Client, disks: &[(&Mounted, u64)], key: &str) -
 }
 
 #[test]
-fn a_full_disk_is_reported_and_the_server_recovers() {
+fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
     let folder = TempDir::new().unwrap();
-    let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
-    let mut plan = Plan::alone(&mounted.0.join("data"));
-    plan.flags = ["--log-max", "4MiB", "--disk-reserve", "8MiB"].map(str::to_owned).into();
-    let server = plan.start();
-    server.serving();
+    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
+    let plan =
+        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
+    let server = plan.start_serving();
     let mut client = server.client();
     let value = "x".repeat(1 << 20);
     let mut keys = 0;
@@ -328,17 +305,16 @@ fn a_full_disk_is_reported_and_the_server_recovers() {
     assert_eq!(client.call(&["GET", "after"]), bulk(&value));
     // Until now, the end of a snapshot could make room at any time.
     assert_eq!(server.info("quorate_disk_full"), "1");
-    let free: u64 = server.info("quorate_disk_free_bytes").parse().unwrap();
+    let free = server.number("quorate_disk_free_bytes");
     assert!(free < 8 << 20, "{free}");
-    let (status, table, _) = run(&["status", "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    let (status, table, _) = run(&["status", "--servers", &plan.address()], b"");
     assert!(status == 0 && table.contains("DISK-FREE") && table.contains("disk full: "), "{table}");
     mounted.make_room();
     wait_for_service(&mut client, "again", "v");
     assert_eq!(server.info("quorate_disk_full"), "0");
     // Everything is there after a restart.
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["GET", "after"]), bulk(&value));
     assert_eq!(client.call(&["GET", "again"]), bulk("v"));
@@ -346,17 +322,14 @@ fn a_full_disk_is_reported_and_the_server_recovers() {
 
 /// There is a lot of space, but no room for the name of another file.
 #[test]
-fn a_file_system_without_room_for_files_is_reported() {
+fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
     const FILES_MAX: u64 = 60;
     let folder = TempDir::new().unwrap();
     let options = format!("size=64m,nr_inodes={FILES_MAX}");
-    let Some(mounted) = Mounted::with(&folder.path().join("m"), &options) else {
-        return println!("{NOT_TRIED}");
-    };
-    let mut plan = Plan::alone(&mounted.0.join("data"));
-    plan.flags = ["--log-max", "1MiB", "--disk-reserve", "8MiB"].map(str::to_owned).into();
-    let server = plan.start();
-    server.serving();
+    let mounted = Mounted::with(&folder.path().join("m"), &options);
+    let plan =
+        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
+    let server = plan.start_serving();
     let problem = |name: &str| {
         wait_for(name, || {
             let field = format!("quorate_problem_{name}:");
@@ -370,7 +343,7 @@ fn a_file_system_without_room_for_files_is_reported() {
         number += 1;
     }
     let mut client = server.client();
-    wait_for("a refusal", || {
+    wait_closely("a refusal", || {
         let answer = set(&mut client, "k", &"v".repeat(100_000));
         answer.starts_with("OOM disk").then_some(())
     });
@@ -380,22 +353,18 @@ fn a_file_system_without_room_for_files_is_reported() {
 }
 
 #[test]
-fn a_server_starts_again_and_again_without_a_free_byte() {
+fn a_server_starts_again_and_again_without_a_free_byte_needs_mounts() {
     let folder = TempDir::new().unwrap();
-    let Some(mounted) = Mounted::new(&folder.path().join("m"), 64 << 20) else {
-        return println!("{NOT_TRIED}");
-    };
-    let mut plan = Plan::alone(&mounted.0.join("data"));
-    plan.flags = ["--log-max", "4MiB", "--disk-reserve", "8MiB"].map(str::to_owned).into();
-    let mut server = plan.start();
-    server.serving();
+    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
+    let plan =
+        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
+    let mut server = plan.start_serving();
     assert_eq!(set(&mut server.client(), "k", "v"), "OK");
     for _ in 0..3 {
         mounted.fill_but(0);
         server.kill();
         mounted.fill_but(0);
-        server = plan.start();
-        server.serving();
+        server = plan.start_serving();
         assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
     }
 }
@@ -409,19 +378,19 @@ struct SmallDisks {
 }
 
 impl SmallDisks {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let folder = TempDir::new().unwrap();
         let mut cluster = Cluster::start_with(3, &["--log-max", "1MiB", "--disk-reserve", "4MiB"]);
         let mut disks = Vec::new();
         for at in 0..3 {
             cluster.take(at).kill();
-            let disk = Mounted::new(&folder.path().join(format!("disk{at}")), 32 << 20)?;
+            let disk = Mounted::new(&folder.path().join(format!("disk{at}")), 32 << 20);
             cluster.plans[at].data = disk.0.join("data");
             disks.push(disk);
         }
         (0..3).for_each(|at| cluster.restart(at));
         cluster.leader();
-        Some(Self { cluster, disks, _folder: folder })
+        Self { cluster, disks, _folder: folder }
     }
 
     fn client(&self, at: usize) -> Client {
@@ -451,8 +420,8 @@ fn write_a_megabyte(client: &mut Client, prefix: &str) {
 }
 
 #[test]
-fn one_full_disk_does_not_affect_clients_and_two_are_reported() {
-    let Some(small) = SmallDisks::start() else { return println!("{NOT_TRIED}") };
+fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_mounts() {
+    let small = SmallDisks::start();
     let leader = small.cluster.leader();
     let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
     let mut clients = [0, 1, 2].map(|at| small.client(at));
@@ -492,8 +461,8 @@ fn one_full_disk_does_not_affect_clients_and_two_are_reported() {
 }
 
 #[test]
-fn the_leader_dies_while_all_disks_are_full() {
-    let Some(mut small) = SmallDisks::start() else { return println!("{NOT_TRIED}") };
+fn the_leader_dies_while_all_disks_are_full_needs_mounts() {
+    let mut small = SmallDisks::start();
     let leader = small.cluster.leader();
     let other = small.cluster.other(leader);
     let mut client = small.client(other);
@@ -516,8 +485,7 @@ fn the_leader_dies_while_all_disks_are_full() {
 
 #[test]
 fn a_transaction_of_large_answers_about_the_server_is_refused() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut others: Vec<Client> = (0..200).map(|_| server.client()).collect();
     assert!(others.iter_mut().all(|client| text(&client.call(&["PING"])) == "PONG"));
     let mut client = server.client();
@@ -538,8 +506,7 @@ fn a_transaction_of_large_answers_about_the_server_is_refused() {
 /// Many libraries ask for them when they connect.
 #[test]
 fn the_descriptions_of_all_commands_cost_little() {
-    let folder = TempDir::new().unwrap();
-    let server = with_client_memory_limit(&folder);
+    let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut client = server.client();
     let used = |client: &mut Client| -> f64 {
         ["used_cpu_user", "used_cpu_sys"].map(|field| client.info(field).parse::<f64>().unwrap()).iter().sum()

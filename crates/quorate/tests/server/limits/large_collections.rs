@@ -3,13 +3,12 @@
 
 use std::fs;
 
+use quorate_harness::{Client, Plan, Redis, bulk, ok, succeeds};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::Redis;
 use crate::commands::dumps::assert_equal;
 use crate::migration::files::{Target, saved};
-use crate::support::{Client, Plan, bulk, ok, run};
 
 /// 270 MiB together.
 const JOBS: usize = 4_320;
@@ -20,18 +19,12 @@ fn job(number: usize) -> String {
     format!("{number:08}{}", "-".repeat(JOB_BYTES - 8))
 }
 
-fn succeeds(arguments: &[&str]) {
-    let (status, out, err) = run(arguments, b"");
-    assert_eq!(status, 0, "{out}{err}");
-}
-
 #[test]
 fn a_list_above_256_mib_survives_a_restart_an_export_and_an_import() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let servers = format!("127.0.0.1:{}", plan.port);
-    let server = plan.start();
-    server.serving();
+    let servers = plan.address();
+    let server = plan.start_serving();
     let mut client = server.client();
     for first in (0..JOBS).step_by(BATCH) {
         let words = ["RPUSH", "jobs"].map(String::from).into_iter().chain((first..first + BATCH).map(job));
@@ -39,8 +32,7 @@ fn a_list_above_256_mib_survives_a_restart_an_export_and_an_import() {
     }
     succeeds(&["snapshot", "--servers", &servers]);
     server.kill();
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     let file = folder.path().join("dump.rdb").into_os_string().into_string().unwrap();
     succeeds(&["export", "--out", &file, "--servers", &servers]);
@@ -66,7 +58,7 @@ const KEYS: [&str; 5] = ["list", "set", "sorted", "hash", "stream"];
 
 fn filled_redis() -> (Redis, Client) {
     let redis = Redis::start();
-    let mut client = Client::connect(redis.port);
+    let mut client = redis.client();
     assert_eq!(client.call(&["CONFIG", "SET", "rdbcompression", "no"]), ok());
     assert!(!matches!(client.call(&["EVAL", FILL, "0"]), Frame::Error(_)));
     (redis, client)

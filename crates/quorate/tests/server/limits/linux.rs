@@ -1,14 +1,13 @@
 //! What a server needs from Linux: the memory that is really available, no huge pages, and its own binary.
 
-use std::process::{Command, Stdio};
-
+use quorate_harness::{
+    Cluster, Plan, Preload, binary, bulk, ok, run, run_suggested, suggested, text, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Plan, QUORATE, bulk, ok, run, run_suggested, suggested, text, wait_for};
-
 #[test]
-fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
+fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let meminfo = folder.path().join("meminfo");
     let leave_available = |mib: u64| {
@@ -19,10 +18,10 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
     };
     leave_available(1_024);
     let plan = Plan::alone(&folder.path().join("data"));
-    let server = plan.start_with_library("small_machine.c", ("QUORATE_TEST_MEMINFO", &meminfo));
+    let server = plan.start_with(Preload::SmallMachine(&meminfo));
     server.serving();
     let mut client = server.client();
-    let status = || run(&["status", "--servers", &format!("127.0.0.1:{}", server.port)], b"").1;
+    let status = || run(&["status", "--servers", &server.address()], b"").1;
     assert_eq!(client.call(&["MSET", "a", "1", "b", "2"]), ok(), "a busy machine is no shortage");
 
     leave_available(100);
@@ -64,12 +63,9 @@ fn a_server_restarts_itself_after_a_package_manager_has_replaced_its_program() {
     std::fs::remove_dir_all(&plan.data).unwrap();
     std::fs::rename(old, &plan.data).unwrap();
 
-    std::fs::hard_link(QUORATE, &program).unwrap();
-    let (usual, mut command) = (plan.command(), Command::new(&program));
-    command.args(usual.get_args()).envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let mut server =
-        plan.spawn_as(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()));
-    server.ready(plan.id);
+    // A binary from `QUORATE_TEST_BINARY` may be on another file system.
+    std::fs::hard_link(binary(), &program).or_else(|_| std::fs::copy(binary(), &program).map(drop)).unwrap();
+    let server = plan.start_as(&mut plan.command_of(&program));
     std::fs::remove_file(&program).unwrap();
     let notice =
         wait_for("the advice", || Some(server.info("quorate_notice")).filter(|it| it.contains("rebuild")));

@@ -3,11 +3,10 @@
 
 use std::time::Instant;
 
+use quorate_harness::{Client, Plan, Server, bulk, ok, succeeds, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::support::{Client, Plan, Server, bulk, ok, run, text, wait_for};
 
 /// Keys, and bytes of each value. Reading them takes a while.
 const KEYS: usize = 1_700;
@@ -16,8 +15,7 @@ const VALUE_BYTES: usize = 60_000;
 /// The data directory of a stopped server with a snapshot of a hundred megabytes.
 fn large_folder(folder: &TempDir) -> Plan {
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     let numbers: Vec<usize> = (0..KEYS).collect();
     for batch in numbers.chunks(50) {
@@ -28,18 +26,13 @@ fn large_folder(folder: &TempDir) -> Plan {
             assert_eq!(client.receive(), Some(ok()));
         }
     }
-    assert_eq!(run(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port)], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &plan.address()]);
     assert_eq!(server.stop().code(), Some(0));
     plan
 }
 
 fn value(number: usize) -> String {
-    format!("{number:-<VALUE_BYTES$}")
-}
-
-/// Waits until the port is open.
-fn connect(server: &Server) -> Client {
-    wait_for("an open port", || Client::try_connect(server.port))
+    format!("{number:-<8}{}", "-".repeat(VALUE_BYTES - 8))
 }
 
 /// The replies to many commands that are sent at once. The first and the last reply show whether the server
@@ -81,7 +74,7 @@ fn clients_see_the_progress_of_loading() {
     let plan = large_folder(&folder);
     let begun = Instant::now();
     let mut server = plan.spawn();
-    let mut client = connect(&server);
+    let mut client = server.listening();
     let (mut last, mut rounds) = (0, 0);
     let mut refused_keys = Vec::new();
     loop {
@@ -130,7 +123,7 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
     let mut stopped_early = 0;
     for _ in 0..3 {
         let server = plan.spawn();
-        let mut client = connect(&server);
+        let mut client = server.listening();
         let is_loading = client.info("loading") == "1";
         server.signal(Signal::TERM);
         let (status, log) = server.ended();
@@ -138,8 +131,7 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
         stopped_early += usize::from(is_loading && log.contains("while loading the data folder"));
     }
     assert!(stopped_early > 0, "no start was stopped in its middle");
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(KEYS as i64));
     assert!(client.call(&["GET", "k7"]) == bulk(&value(7)));
@@ -161,14 +153,12 @@ fn changes_after_a_start_reuse_the_memory_of_loaded_keys() {
             assert_eq!(client.call(&words), Frame::Integer(1));
         }
     };
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     append(&server, 1, &"v".repeat(150));
-    assert_eq!(run(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port)], b"").0, 0);
+    succeeds(&["snapshot", "--servers", &plan.address()]);
     server.kill();
-    let server = plan.start();
-    server.serving();
-    let number = |field| server.info(field).parse::<u64>().unwrap();
+    let server = plan.start_serving();
+    let number = |field| server.number(field);
     let before = number("used_memory_rss");
     append(&server, 5, "v");
     let (after, data) = (number("used_memory_rss"), number("used_memory"));

@@ -6,11 +6,10 @@ use std::net::Shutdown;
 use std::thread::scope;
 
 use bytes::BytesMut;
+use quorate_harness::{Client, Plan, Server, ok, wait_for};
 use quorate_keyspace::mix;
 use quorate_resp::encode_command;
 use tempfile::TempDir;
-
-use crate::support::{Client, Plan, Server, ok, wait_for};
 
 /// More than the first thread takes.
 const CLIENTS: u64 = 80;
@@ -50,8 +49,7 @@ impl Random {
 fn server_with(threads: &str, folder: &TempDir) -> Server {
     let mut plan = Plan::alone(&folder.path().join(threads));
     plan.flags = vec!["--socket-threads".to_owned(), threads.to_owned()];
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     assert_eq!(server.info("quorate_socket_threads"), threads);
     server
 }
@@ -124,7 +122,7 @@ fn burdens(server: &Server) -> Vec<Client> {
         client.send_raw(format!("*2\r\n$4\r\necho\r\n$200000\r\n{}", "x".repeat(100_000)).as_bytes());
     }
     let mut observer = server.client();
-    let mut used = || observer.info("mem_clients_normal").parse::<u64>().unwrap();
+    let mut used = || observer.number("mem_clients_normal");
     wait_for("the memory of all clients", || (used() > CLIENTS * 100_000).then_some(()));
     clients
 }

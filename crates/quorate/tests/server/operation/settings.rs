@@ -6,14 +6,12 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_harness::{Client, Plan, SOON, Server, free_port, ok, quorate, text, wait_for};
 use quorate_resp::Frame;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use tempfile::TempDir;
-
-use crate::support::ports::free_port;
-use crate::support::{Client, Plan, SOON, Server, ok, quorate, text, wait_for};
 
 /// A directory in which the binary runs, and free ports for one server.
 struct Machine {
@@ -371,8 +369,7 @@ fn the_tools_trim_lists_and_warn_about_secrets() {
 #[test]
 fn a_proxy_checks_its_settings_and_can_have_no_limit_of_clients() {
     let machine = Machine::new();
-    let server = machine.plan.start();
-    server.serving();
+    let _server = machine.plan.start_serving();
     let (ports, servers) = ([free_port(), free_port()], machine.listen());
     let listen = format!("127.0.0.1:{}, 127.0.0.1:{}, ./socket", ports[0], ports[1]);
     let variables = [

@@ -7,13 +7,14 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use quorate_harness::{
+    Client, Cluster, Plan, ask, binary, free_port, ok, quorate, run, succeeds, text, wait_closely, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::operation::http::ask;
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Plan, QUORATE, ok, quorate, run, text, wait_for};
+use crate::support::abilities::NEEDS_ROOT;
 
 /// A text as editors on Windows save it: with a byte order mark.
 fn as_utf_8(text: &str) -> Vec<u8> {
@@ -53,7 +54,7 @@ fn the_console_and_the_metrics_need_no_tls_on_the_same_machine() {
     // With --client-ca, only a certificate gives access to names of keys. The metrics contain none.
     let state = path(folder.path(), "cluster.key", b"");
     std::fs::remove_file(&state).unwrap();
-    assert_eq!(run(&["certs", "init", &state], b"").0, 0);
+    succeeds(&["certs", "init", &state]);
     let authority = run(&["certs", "ca", "--cluster-key", &state], b"").1;
     let authority = path(folder.path(), "ca.crt", authority.as_bytes());
     plan.flags.extend(["--client-ca".to_owned(), authority]);
@@ -68,7 +69,7 @@ fn files_work_as_windows_saves_them() {
     let folder = TempDir::new().unwrap();
     let here = folder.path();
     let key = here.join("cluster.key").display().to_string();
-    assert_eq!(run(&["certs", "init", &key], b"").0, 0);
+    succeeds(&["certs", "init", &key]);
     let key = std::fs::read_to_string(&key).unwrap();
     let plan = Plan::alone(&here.join("data"));
     for encode in [as_utf_8, as_utf_16] {
@@ -88,7 +89,7 @@ fn files_work_as_windows_saves_them() {
         wait_for("the user", || (server.client().call(&["AUTH", "admin", "sécret"]) == ok()).then_some(()));
         let authority = run(&["certs", "ca", "--cluster-key", &key], b"").1;
         let authority = path(here, "ca.crt", &encode(&authority));
-        let target = ["--servers", &format!("127.0.0.1:{}", plan.port), "--ca", &authority];
+        let target = ["--servers", &plan.address(), "--ca", &authority];
         let login = ["--user", "admin", "--password-file", &password];
         let (code, out, err) = run(&[&["put", "k", "v"], &target[..], &login].concat(), b"");
         assert_eq!((code, &*out), (0, "OK\n"), "{err}");
@@ -102,7 +103,7 @@ fn files_work_as_windows_saves_them() {
 fn a_check_finds_settings_that_do_not_work() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(&folder.path().join("data"));
-    let (data, listen) = (plan.data.display().to_string(), format!("127.0.0.1:{}", plan.port));
+    let (data, listen) = (plan.data.display().to_string(), plan.address());
     let usual = ["--id=1", "--data", &data, "--listen", &listen, "--peers", &plan.peers, "--check"];
     let with = |flags: &[&str]| serve(&[&usual, flags].concat());
     let found = with(&["--admin-password-file=/nowhere/password", "--memory-max=1000TiB"]);
@@ -144,11 +145,8 @@ fn a_server_that_hangs_can_be_the_first_address() {
     let cluster = Cluster::start(3);
     for at in [cluster.leader(), cluster.other(cluster.leader())] {
         let others = (0..3).filter(|other| *other != at);
-        let order: Vec<String> = [at]
-            .into_iter()
-            .chain(others)
-            .map(|at| format!("127.0.0.1:{}", cluster.plans[at].port))
-            .collect();
+        let order: Vec<String> =
+            [at].into_iter().chain(others).map(|at| cluster.plans[at].address()).collect();
         cluster.server(at).signal(Signal::STOP);
         let (code, out, _) = run(&["status", "--servers", &order.join(",")], b"");
         let (list, _, err) = run(&["members", "list", "--timeout", "3s", "--servers", &order.join(",")], b"");
@@ -169,7 +167,7 @@ fn the_status_does_not_contradict_itself_after_a_restart() {
     for _ in 0..3 {
         (0..3).for_each(|at| cluster.take(at).kill());
         cluster.servers = cluster.plans.iter().map(|plan| Some(plan.spawn())).collect();
-        wait_for("a server without a leader", || {
+        wait_closely("a server without a leader", || {
             let mut client = Client::try_connect(cluster.plans[0].port)?;
             text(&client.try_call(&["INFO"])?).contains("quorate_problem_no-leader").then_some(())
         });
@@ -185,10 +183,9 @@ fn the_status_does_not_contradict_itself_after_a_restart() {
 fn the_status_warns_before_new_clients_fail() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let mut client = server.client();
-    let servers = format!("127.0.0.1:{}", plan.port);
+    let servers = plan.address();
     let mut open = |count: usize| {
         (0..count).for_each(|_| client.send(&["SESSION", "OPEN"]));
         (0..count).filter(|_| !matches!(client.receive(), Some(Frame::Error(_)))).count()
@@ -205,19 +202,17 @@ fn the_status_warns_before_new_clients_fail() {
 }
 
 #[test]
-fn files_of_another_user_are_named_with_the_command_that_helps() {
-    if !rustix::process::geteuid().is_root() {
-        return println!("only root can become another user; nothing was tried");
-    }
+fn files_of_another_user_are_named_with_the_command_that_helps_needs_root() {
+    assert!(rustix::process::geteuid().is_root(), "{NEEDS_ROOT}");
     let folder = TempDir::new().unwrap();
     let key = folder.path().join("cluster.key").display().to_string();
-    assert_eq!(run(&["certs", "init", &key], b"").0, 0);
+    succeeds(&["certs", "init", &key]);
     let plan = Plan::alone(&folder.path().join("data"));
     plan.start().stop();
     let everyone = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(folder.path(), everyone.clone()).unwrap();
     let program = folder.path().join("quorate");
-    std::fs::copy(QUORATE, &program).unwrap();
+    std::fs::copy(binary(), &program).unwrap();
     let start = || {
         let mut command = Command::new(&program);
         command.args(plan.command().get_args()).args(["--cluster-key", &key]).uid(65_534).gid(65_534);
@@ -235,7 +230,7 @@ fn the_port_for_servers_is_recognised() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
     let _server = plan.start();
-    let (code, out, _) = run(&["status", "--servers", &format!("127.0.0.1:{}", plan.peer_port)], b"");
+    let (code, out, _) = run(&["status", "--servers", &plan.peer_address()], b"");
     assert!(code == 1 && out.contains("use the port for clients"), "{out}");
 }
 
@@ -245,9 +240,8 @@ fn a_certificate_that_the_client_does_not_trust_is_no_outage() {
     let plan = Plan::alone(&folder.path().join("data"));
     let _server = plan.start();
     let key = folder.path().join("other.key").display().to_string();
-    assert_eq!(run(&["certs", "init", &key], b"").0, 0);
-    let (code, out, _) =
-        run(&["status", "--ca", &key, "--servers", &format!("127.0.0.1:{}", plan.port)], b"");
+    succeeds(&["certs", "init", &key]);
+    let (code, out, _) = run(&["status", "--ca", &key, "--servers", &plan.address()], b"");
     assert!(code == 1 && out.starts_with("Unknown: this client does not accept the servers: "), "{out}");
 }
 

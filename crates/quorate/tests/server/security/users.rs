@@ -1,14 +1,17 @@
 //! Users, passwords and permissions.
 
-use std::net::{TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::sync::mpsc;
 use std::time::Instant;
 
+use quorate_harness::{
+    Client, Cluster, Plan, Redis, Server, bulk, ok, run, run_suggested, succeeds, suggested, text, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::differential::{Random, Redis};
-use crate::support::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
+use crate::commands::differential::Random;
+use crate::support::abilities::outer_address;
 
 #[track_caller]
 fn error(client: &mut Client, command: &str) -> String {
@@ -97,9 +100,7 @@ fn users_have_their_permissions_on_every_server() {
 
 #[test]
 fn a_program_with_an_old_password_delays_no_other_user() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER old on >new", "ACL SETUSER alice on >secret"]);
     let mut program = server.client();
     for _ in 0..12 {
@@ -115,9 +116,7 @@ fn a_program_with_an_old_password_delays_no_other_user() {
 /// they run.
 #[test]
 fn a_transaction_does_not_outlive_a_permission() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let [mut admin, mut bob] = [server.client(), server.client()];
     accepts(&mut admin, &["ACL SETUSER bob on nopass allkeys +@all"]);
     accepts(&mut bob, &["AUTH bob x", "MULTI", "CLIENT LIST", "EXEC", "MULTI", "CLIENT LIST", "SET k v"]);
@@ -133,9 +132,7 @@ fn a_transaction_does_not_outlive_a_permission() {
 /// Right passwords are remembered, so that logins are fast. That must not help those who guess.
 #[test]
 fn guessing_is_slow_even_if_the_password_is_remembered() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER bob on >secret"]);
     accepts(&mut server.client(), &["AUTH bob secret"]);
     let mut guessers: Vec<Client> = (0..40).map(|_| server.client()).collect();
@@ -164,9 +161,7 @@ fn guessing_is_slow_even_if_the_password_is_remembered() {
 
 #[test]
 fn strangers_can_send_only_small_commands() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER default >secret"]);
     let (long, mut stranger) = ("x".repeat(20 << 10), server.client());
     assert!(error(&mut stranger, &format!("AUTH {long}")).contains("unauthenticated"));
@@ -181,11 +176,9 @@ fn strangers_can_send_only_small_commands() {
 
 #[test]
 fn rules_with_hashes_of_redis_work_here() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let redis = Redis::start();
-    let mut theirs = Client::connect(redis.port);
+    let mut theirs = redis.client();
     accepts(&mut theirs, &["ACL SETUSER alice on >one >two ~* +@all -@dangerous"]);
     let Frame::Array(lines) = theirs.call(&["ACL", "LIST"]) else { panic!("no list") };
     let line = text(&lines[0]);
@@ -231,11 +224,9 @@ const COMMANDS: &str = "get a; get b; get c; set a 1; set a 1 get; set b 1 nx; a
 /// The decisions about random rules and commands are those of Redis.
 #[test]
 fn redis_decides_the_same_about_permissions() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let redis = Redis::start();
-    let (mut theirs, mut ours) = (Client::connect(redis.port), server.client());
+    let (mut theirs, mut ours) = (redis.client(), server.client());
     let (rules, commands): (Vec<&str>, Vec<&str>) =
         (RULES.split("; ").collect(), COMMANDS.split("; ").collect());
     let mut random = Random(1);
@@ -272,12 +263,11 @@ fn redis_decides_the_same_about_permissions() {
 fn the_owner_needs_no_password() {
     let folder = TempDir::new().unwrap();
     let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = plan.start_serving();
     let data = plan.data.display().to_string();
     let (status, password, hint) = run(&["users", "passwd", "--data", &data], b"");
     assert!(status == 0 && hint.contains("ACL SETUSER default off"), "{hint}");
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let quorate = |words: &str, password: &str| {
         let file = folder.path().join("password");
         std::fs::write(&file, password).unwrap();
@@ -332,9 +322,7 @@ fn the_first_password_can_come_from_a_file() {
 #[test]
 fn many_clients_log_in_at_once() {
     const CLIENTS: usize = 300;
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     accepts(&mut server.client(), &["ACL SETUSER bob on >secret"]);
     let mut clients: Vec<Client> = (0..CLIENTS).map(|_| server.client()).collect();
     let mut other = server.client();
@@ -351,29 +339,21 @@ fn many_clients_log_in_at_once() {
     assert!(took.as_secs() < 5, "{took:?}, while a PING took {ping:?}");
 }
 
-/// An address of this machine that other machines could reach. Nothing is sent.
-fn outer_address() -> Option<std::net::IpAddr> {
-    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    socket.connect("192.0.2.1:9").ok()?;
-    Some(socket.local_addr().ok()?.ip()).filter(|address| !address.is_loopback())
-}
-
 #[test]
-fn clients_on_other_machines_need_tls_and_a_password() {
-    let Some(address) = outer_address() else { return eprintln!("skipped: this machine has no network") };
+fn clients_on_other_machines_need_tls_and_a_password_needs_network() {
+    let address = outer_address();
     let folder = TempDir::new().unwrap();
     let answer = |flags: &[&str]| {
         let mut plan = Plan::alone(&folder.path().join(flags.join("")));
         plan.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         plan.flags.extend(["--listen".to_owned(), format!("0.0.0.0:{}", plan.port)]);
-        let mut command = crate::support::quorate();
+        let mut command = quorate_harness::quorate();
         command
             .arg("serve")
             .args(["--id", "1", "--peers", &plan.peers, "--data"])
             .arg(&plan.data)
             .args(&plan.flags);
-        command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-        let mut server = plan.spawn_as(&mut command);
+        let mut server = Server::spawn(&mut command, plan.port);
         server.ready_line();
         server.serving();
         let stream = TcpStream::connect((address, plan.port)).unwrap();
@@ -389,7 +369,7 @@ fn clients_on_other_machines_need_tls_and_a_password() {
     assert!(text(&refused).contains("`quorate users passwd admin --data"), "{refused:?}");
     let log =
         wait_for("the command in the log", || Some(server.log()).filter(|log| log.contains("no passwords")));
-    crate::support::run_suggested(crate::support::suggested(log.lines().last().unwrap()));
+    run_suggested(suggested(log.lines().last().unwrap()));
     let (_server, found) = answer(&["--plain-clients", "--no-passwords"]);
     assert_eq!(found, Frame::Null);
 }
@@ -397,22 +377,22 @@ fn clients_on_other_machines_need_tls_and_a_password() {
 /// From nothing to three servers that other machines can use, with TLS and a password: one command for the
 /// key, one for each server, and one for the password.
 #[test]
-fn five_commands_start_a_secure_cluster() {
-    let Some(address) = outer_address() else { return eprintln!("skipped: this machine has no network") };
+fn five_commands_start_a_secure_cluster_needs_network() {
+    let address = outer_address();
     let cluster = Cluster::plan(3, &[]);
     let folder = TempDir::new().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    assert_eq!(run(&["certs", "init", &path("cluster.key")], b"").0, 0);
+    succeeds(&["certs", "init", &path("cluster.key")]);
     let peers = cluster.plans[0].peers.replace("127.0.0.1", &address.to_string());
     let start = |plan: &Plan| {
         let (id, listen) = (plan.id.to_string(), format!("{address}:{}", plan.port));
-        let mut command = crate::support::quorate();
+        let mut command = quorate_harness::quorate();
         command
             .args(["serve", "--id", &id, "--listen", &listen, "--peers", &peers])
             .arg("--data")
             .arg(&plan.data);
         command.args(["--cluster-key", &path("cluster.key")]);
-        plan.spawn_as(command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()))
+        Server::spawn(&mut command, plan.port)
     };
     let mut servers: Vec<Server> = cluster.plans.iter().map(start).collect();
     servers.iter_mut().for_each(|server| assert!(server.ready_line().starts_with("ready ")));
@@ -426,7 +406,7 @@ fn five_commands_start_a_secure_cluster() {
     std::fs::write(path("password"), password).unwrap();
     let target = ["--servers", &format!("{address}:{}", cluster.plans[2].port), "--ca", &path("ca.crt")];
     let login = ["--user", "admin", "--password-file", &path("password")];
-    assert_eq!(run(&[&["put", "k", "v"], &target[..], &login].concat(), b"").0, 0);
+    succeeds(&[&["put", "k", "v"], &target[..], &login].concat());
     let (status, _, refused) = run(&[&["get", "k", "--timeout", "1s"], &target[..]].concat(), b"");
     assert!(status == 1 && refused.contains("NOAUTH"), "{refused}");
 }

@@ -6,19 +6,17 @@ mod scenarios;
 
 use std::process::Command;
 
+use quorate_harness::{Client, Cluster, Machines, Server, port_for, text, wait_for};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 
-use super::{Machines, answers, call, items, port_for};
-use crate::clients::proxy::node;
-use crate::clients::redis_clients::{IOREDIS, NODE_REDIS, run};
-use crate::support::ports::free_port;
-use crate::support::{Client, Cluster, Server, text, wait_for};
+use super::{answers, call, items};
+use crate::support::programs::run;
 
 /// The ports of a cluster, in the order of their slots.
 #[derive(Clone, Debug, Default)]
-struct Nodes {
-    masters: Vec<u16>,
+pub(crate) struct Nodes {
+    pub(crate) masters: Vec<u16>,
     replicas: Vec<u16>,
 }
 
@@ -51,7 +49,7 @@ impl Nodes {
         })
     }
 
-    fn all(&self) -> Vec<u16> {
+    pub(crate) fn all(&self) -> Vec<u16> {
         [&self.masters[..], &self.replicas].concat()
     }
 
@@ -68,7 +66,7 @@ fn integer(frame: &Frame) -> i64 {
 }
 
 /// Two machines, each with a server of every group and a proxy.
-fn with_proxies(groups: u8) -> (Machines, Vec<Server>, Nodes) {
+pub(crate) fn with_proxies(groups: u8) -> (Machines, Vec<Server>, Nodes) {
     let machines = Machines::start(2, groups, &[]);
     let ports = [(); 2].map(|()| port_for(groups));
     let start = |at: usize| machines.proxy_of(at, &["--cluster-listen", &format!("127.0.0.1:{}", ports[at])]);
@@ -77,22 +75,17 @@ fn with_proxies(groups: u8) -> (Machines, Vec<Server>, Nodes) {
 }
 
 /// A proxy beside an application, which names only itself, and its first port.
-fn lone_proxy(machines: &Machines) -> (Server, u16) {
+pub(crate) fn lone_proxy(machines: &Machines) -> (Server, u16) {
     let port = port_for(u8::try_from(machines.groups.len()).unwrap());
     (machines.proxy(&["--cluster-listen", &format!("127.0.0.1:{port}")]), port)
 }
 
 /// One group of two servers, without proxies.
-fn one_group() -> (Cluster, Nodes) {
-    let (mut cluster, ports) = (Cluster::plan(2, &[]), [free_port(), free_port()]);
-    for (plan, port) in cluster.plans.iter_mut().zip(ports) {
-        plan.flags.push(format!("--cluster-listen=127.0.0.1:{port}"));
-    }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
-    let level = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
-    for server in cluster.servers.iter().flatten() {
-        wait_for("the newest level", || (server.info("quorate_level") == level).then_some(()));
-    }
+pub(crate) fn one_group() -> (Cluster, Nodes) {
+    let mut cluster = Cluster::plan(2, &[]);
+    let ports = cluster.add_ports("--cluster-listen");
+    cluster.start_all();
+    cluster.servers.iter().flatten().for_each(Server::serving_at_newest_level);
     (cluster, Nodes::agreed_by(&ports))
 }
 
@@ -177,18 +170,6 @@ fn a_subscriber_counts_at_one_node_until_it_leaves() {
     assert_eq!(sum(), 2);
     drop(subscribers);
     wait_for("no subscribers", || (sum() == 0).then_some(()));
-}
-
-#[test]
-fn socket_io_finds_its_servers_and_their_sockets() {
-    let packages =
-        ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", IOREDIS, NODE_REDIS];
-    let (_cluster, servers) = one_group();
-    let (machines, _proxies, nodes) = with_proxies(2);
-    let beside = [lone_proxy(&machines), lone_proxy(&machines)];
-    let ports = [servers.all(), nodes.masters, vec![beside[0].1, beside[1].1]].concat();
-    let mut program = node("socket-io-cluster", &packages, "socket_io_cluster.cjs");
-    assert_eq!(run(program.args(ports.iter().map(u16::to_string))), "socket.io ok\n");
 }
 
 /// The value of a field in the answer to `INFO` or `CLUSTER INFO`.

@@ -1,22 +1,20 @@
 //! The files of all masters of a Redis Cluster go into a sharded cluster, and all its groups into one file.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::{fs, thread};
 
+use quorate_harness::{Machines, Redis, ok, run, wait_closely, wait_for};
 use quorate_resp::Frame;
 
-use super::{Machines, answers, call};
-use crate::commands::differential::Redis;
+use super::{answers, call};
 use crate::migration::files::saved;
-use crate::support::{Client, ok, run, wait_for};
 
 pub(super) const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
 
 /// Writes the file of a server that has [`LIBRARY`], and has run these commands. Returns its path.
 fn file_with(machines: &Machines, name: &str, lines: &[&str]) -> String {
     let redis = Redis::start();
-    let mut client = Client::connect(redis.port);
+    let mut client = redis.client();
     client.call(&["FUNCTION", "LOAD", LIBRARY]);
     lines.iter().for_each(|line| assert_eq!(call(&mut client, line), ok()));
     fs::write(machines.path(name), saved(&mut client)).unwrap();
@@ -82,7 +80,7 @@ fn a_rehearsal_leaves_nothing_behind_but_a_cluster_in_use_is_not_emptied() {
     let is_over = AtomicBool::new(false);
     let (status, said) = thread::scope(|scope| {
         scope.spawn(|| {
-            wait_for("the end of the import", || {
+            wait_closely("the end of the import", || {
                 assert!(matches!(client.call(&["INCR", "n"]), Frame::Integer(2..)));
                 is_over.load(Ordering::Relaxed).then_some(())
             });
@@ -116,7 +114,7 @@ fn redis_loads_the_one_file_of_all_groups() {
     let (out, backup) = (machines.path("dump.rdb"), machines.path("backup.snap"));
     let loads = |lines: &[(&str, &str)]| {
         let redis = Redis::start_with(&fs::read(&out).unwrap());
-        let mut theirs = Client::connect(redis.port);
+        let mut theirs = redis.client();
         wait_for("the keys", || matches!(theirs.call(&["DBSIZE"]), Frame::Integer(_)).then_some(()));
         answers(&mut theirs, lines);
         fs::remove_file(&out).unwrap();

@@ -8,17 +8,13 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::Pipeline;
+use quorate_harness::{Client, Machines, SOON, Server, ask_at, bulk, free_port, ok, text, wait_for};
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
-use super::clients::{javascript_package, python_package};
-use super::{Machines, answers, call, items};
-use crate::clients::proxy::python;
-use crate::clients::redis_clients::{PYTHON_APPLICATIONS, run};
+use super::{answers, call, items};
 use crate::cluster::compatibility::unpacked;
-use crate::operation::http::ask_at;
-use crate::support::ports::free_port;
-use crate::support::{Client, SOON, Server, bulk, ok, text, wait_for};
+use crate::support::programs::{IOREDIS, REDIS_PY, node_with_library, python};
 
 const PARALLEL: &str = "--parallel-groups";
 
@@ -146,7 +142,7 @@ fn writes_are_split_only_after_the_upgrade_is_finished() {
     machines.plans[0].data = path.join("data");
     let servers = [1, 2].map(|group| machines.server(0, group));
     for server in &servers {
-        wait_for("the server", || Client::try_connect(server.port));
+        server.listening();
         server.serving();
     }
     let proxy = machines.proxy(&[PARALLEL]);
@@ -188,14 +184,6 @@ fn the_proxy_reports_the_time_that_pipelines_wait_between_groups() {
     }
 }
 
-#[test]
-fn django_gets_and_deletes_many_keys_in_database_0() {
-    let machines = Machines::start(1, 3, &[]);
-    let proxy = machines.proxy(&[PARALLEL]);
-    let mut django = python("python-applications", &PYTHON_APPLICATIONS, "django_many.py");
-    assert_eq!(run(django.arg(proxy.port.to_string())), "django ok\n");
-}
-
 /// Does in Rust what `parallel_groups.py` does, while `goes_on` returns true.
 fn write_in_rust(servers: &str, goes_on: impl Fn() -> bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -222,7 +210,8 @@ fn the_client_libraries_run_each_write_once_while_servers_and_proxies_die() {
         program.arg(&servers).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
     };
     let programs =
-        [python_package("parallel_groups.py"), javascript_package("parallel_groups.cjs")].map(start);
+        [python(&[REDIS_PY], "parallel_groups.py"), node_with_library(&[IOREDIS], "parallel_groups.cjs")]
+            .map(start);
     let go_on = |machines: &Machines| {
         let mut client = machines.groups[0][0].client();
         for list in ["{b}python", "{b}javascript", "{b}rust"] {

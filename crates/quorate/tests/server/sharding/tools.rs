@@ -4,20 +4,15 @@ use std::fs;
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::utc;
+use quorate_harness::{Machines, Plan, Server, ask, free_port, port_for, quorate, run, succeeds, wait_for};
 
-use super::{Machines, answers, port_for};
+use super::answers;
 use crate::backup::archive::{Keeper, history};
-use crate::clients::proxy;
-use crate::operation::http::ask;
-use crate::support::ports::free_port;
-use crate::support::{Plan, quorate, run, wait_for};
 
 /// A new cluster of two groups from this backup.
 fn restored(backup: &str) -> Machines {
     let mut machines = Machines::plan(1, 2, &[]);
-    let (status, out, err) =
-        run(&["restore", "--from", backup, "--data", &machines.path("1"), "--id", "1"], b"");
-    assert_eq!(status, 0, "{out}{err}");
+    succeeds(&["restore", "--from", backup, "--data", &machines.path("1"), "--id", "1"]);
     (1..=2).for_each(|group| machines.start_group(group));
     machines
 }
@@ -29,7 +24,7 @@ fn status_the_page_and_metrics_have_one_verdict() {
     let console = machines.plans[0].flags[3].rsplit(':').next().unwrap().parse::<u16>().unwrap() + 20;
     answers(&mut proxy.client(), &[("acl setuser shop on >secret +get", "+OK")]);
     // The proxy says how many groups there are.
-    let status = || run(&["status", "--servers", &format!("127.0.0.1:{}", proxy.port)], b"");
+    let status = || run(&["status", "--servers", &proxy.address()], b"");
     let said =
         wait_for("health", || Some(status().1).filter(|said| said.starts_with("Healthy: all 2 groups.\n\n")));
     assert!(said.contains("\nMACHINE ") && said.contains("\n\nGroup 1: Healthy"), "{said}");
@@ -72,7 +67,7 @@ fn one_command_backs_up_all_groups_and_one_restores_them() {
         &[("set a 1", "+OK"), ("set b 2", "+OK"), ("select 1", "+OK"), ("set b 3", "+OK")],
     );
     let (backup, series) = (machines.path("backup.snap"), machines.path("series"));
-    assert_eq!(run(&["backup", "--out", &backup, "--servers", &machines.addresses()], b"").0, 0);
+    succeeds(&["backup", "--out", &backup, "--servers", &machines.addresses()]);
     assert!(run(&["verify", &backup], b"").1.contains("state of group 2 of 2 at"));
     fs::create_dir(&series).unwrap();
     let said = machines.succeeds(&["backup", "--to", &series, "--keep", "1"]);
@@ -148,7 +143,7 @@ fn a_group_moves_to_another_machine_while_it_serves() {
         data: machines.folder.path().join("4"),
         flags,
     });
-    let proxy = proxy::start(&machines.addresses(), &["--groups", "2"]);
+    let proxy = Server::proxy(&machines.addresses(), &["--groups", "2"]);
     let mut client = proxy.client();
     answers(&mut client, &[("incr a", ":1"), ("incr b", ":1")]);
 

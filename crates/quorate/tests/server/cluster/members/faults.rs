@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_harness::{Client, Cluster, free_port, ok, wait_closely, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
 use super::cases::{VOTE, column, fields, join, members, report, restart, rows, waits, wipe};
-use crate::support::{Client, Cluster, ok, wait_for};
 
 /// The step at which the server is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,7 +169,7 @@ fn prepared(case: &Case) -> Cluster {
 }
 
 fn words(case: &Case, cluster: &Cluster) -> Vec<String> {
-    let elsewhere = format!("127.0.0.1:{}", crate::support::ports::free_port());
+    let elsewhere = format!("127.0.0.1:{}", free_port());
     let word = |word: &str| match word {
         "ADDRESS" => cluster.plans[place(cluster, case.target)].peer_address(),
         "ELSEWHERE" => elsewhere.clone(),
@@ -254,7 +254,7 @@ fn is_committed(report: &BTreeMap<String, Frame>) -> bool {
 /// Waits until this leader shows the step. A leader that was partitioned from the others may step down; then
 /// the step is in its log.
 fn observe(cluster: &Cluster, leader: usize, is_reached: impl Fn(&BTreeMap<String, Frame>) -> bool) {
-    wait_for("a step of the change", || {
+    wait_closely("a step of the change", || {
         let reply = Client::try_connect(cluster.server(leader).port)?.try_call(&["MEMBERS", "LIST"])?;
         if !matches!(reply, Frame::Array(_)) {
             println!("it leads no more: {reply:?}");
