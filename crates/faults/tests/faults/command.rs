@@ -1,7 +1,5 @@
 //! `quorate-faults` as a user runs it. The runs need Linux namespaces, and fail without them.
 
-#![allow(clippy::unwrap_used, reason = "helpers of a test may panic")]
-
 use std::path::Path;
 use std::process::Command;
 

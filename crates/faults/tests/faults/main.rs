@@ -4,7 +4,7 @@
 //!
 //! To run the test for longer, or again with the same faults:
 //!
-//! `QUORATE_PROCESSES_SECONDS=600 QUORATE_PROCESSES_SEED=7 cargo test -p quorate-faults --test processes
+//! `QUORATE_PROCESSES_SECONDS=600 QUORATE_PROCESSES_SEED=7 cargo test -p quorate-faults --test faults
 //! -- --nocapture`
 
 #![allow(clippy::unwrap_used, reason = "helpers of a test may panic")]
@@ -13,6 +13,7 @@
 mod checker_tests;
 mod clients;
 mod cluster;
+mod command;
 mod faults;
 mod plan;
 #[path = "../../../quorate/tests/server/support/ports.rs"]
