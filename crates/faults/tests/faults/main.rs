@@ -10,14 +10,17 @@
 #![allow(clippy::unwrap_used, reason = "helpers of a test may panic")]
 #![allow(clippy::print_stdout, reason = "the results are printed")]
 
-mod checker_tests;
+mod checker;
+#[path = "../../src/clients/mixed.rs"]
 mod clients;
 mod cluster;
 mod command;
 mod faults;
+#[path = "../../src/schedule/dense.rs"]
 mod plan;
 #[path = "../../../quorate/tests/server/support/ports.rs"]
 mod ports;
+#[path = "../../src/forwarders.rs"]
 mod relay;
 mod run;
 mod speed;
