@@ -18,8 +18,6 @@ mod command;
 mod faults;
 #[path = "../../src/schedule/dense.rs"]
 mod plan;
-#[path = "../../../quorate/tests/server/support/ports.rs"]
-mod ports;
 #[path = "../../src/forwarders.rs"]
 mod relay;
 mod run;
