@@ -1,7 +1,7 @@
 //! Plain connections with the Redis protocol, and the commands and replies of the workload.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -9,20 +9,15 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_sim::checks::history::{Action, Condition, Outcome};
 
 /// A connection without a client library.
-pub struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     decoder: ReplyDecoder,
     buffer: BytesMut,
 }
 
 impl Connection {
-    /// Connects to a port of 127.0.0.1.
-    pub fn open(port: u16, patience: Duration) -> io::Result<Self> {
-        Self::to((Ipv4Addr::LOCALHOST, port).into(), patience)
-    }
-
     /// `patience` is the timeout of each operation.
-    pub fn to(server: SocketAddr, patience: Duration) -> io::Result<Self> {
+    pub(crate) fn to(server: SocketAddr, patience: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&server, patience)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(patience))?;
@@ -31,12 +26,12 @@ impl Connection {
     }
 
     /// Sends one command, and waits for its reply.
-    pub fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> io::Result<Frame> {
+    pub(crate) fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> io::Result<Frame> {
         self.send(&[command])?;
         self.receive()
     }
 
-    pub fn send<C: AsRef<[A]>, A: AsRef<[u8]>>(&mut self, commands: &[C]) -> io::Result<()> {
+    pub(crate) fn send<C: AsRef<[A]>, A: AsRef<[u8]>>(&mut self, commands: &[C]) -> io::Result<()> {
         let mut bytes = BytesMut::new();
         for command in commands {
             encode_command(&mut bytes, command.as_ref());
@@ -44,7 +39,7 @@ impl Connection {
         self.stream.write_all(&bytes)
     }
 
-    pub fn receive(&mut self) -> io::Result<Frame> {
+    pub(crate) fn receive(&mut self) -> io::Result<Frame> {
         let mut scrap = [0; 16 << 10];
         loop {
             let malformed =
@@ -60,7 +55,7 @@ impl Connection {
     }
 }
 
-pub fn words(key: &Bytes, action: &Action) -> Vec<Bytes> {
+pub(crate) fn words(key: &Bytes, action: &Action) -> Vec<Bytes> {
     let word = Bytes::from_static;
     let key = key.clone();
     match action.clone() {
@@ -81,7 +76,7 @@ pub fn words(key: &Bytes, action: &Action) -> Vec<Bytes> {
 }
 
 /// The meaning of a reply; `None` if it is impossible.
-pub fn answered(action: &Action, frame: &Frame) -> Option<Outcome> {
+pub(crate) fn answered(action: &Action, frame: &Frame) -> Option<Outcome> {
     if let Frame::Error(text) = frame {
         let class = text.split(|byte| *byte == b' ').next().unwrap_or_default();
         return match class {

@@ -4,22 +4,25 @@ use std::time::Duration;
 
 use anyhow::Result;
 use quorate_sim::world::prng::Prng;
-use quorate_sim::world::schedule::{MS, Micros};
+use quorate_sim::world::schedule::{MS, Micros, SECOND};
 use rustix::process::Signal;
+use serde::Serialize;
 
+use crate::forwarders::Paths;
 use crate::machines::{Machines, holds};
 use crate::recorder::Recorder;
-use crate::schedule::{self, CALM_MS, FaultKind, PlannedFault};
+use crate::schedule::{self, FaultKind, PlannedFault, Target};
 
 /// The most machines on the small side of a partition. With more, the large side of a sharded cluster would
 /// often lack the majority for a failover.
 const MINORITY_MAX: usize = 2;
 
 /// A fault as it has happened.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub(crate) struct Fault {
     pub(crate) kind: FaultKind,
-    /// The killed or frozen machines, the small side of a partition, or both ends of a link.
+    /// The killed or frozen machines, the small side of a partition, both ends of a link, or the machine whose
+    /// connections are affected.
     pub(crate) machines: Vec<usize>,
     /// Whether the first of the machines was a leader when the fault began.
     pub(crate) has_hit_leader: bool,
@@ -40,7 +43,8 @@ struct Injector<'a, 'b> {
 /// Applies the faults of a seed. Returns them in the order of their beginnings, after all have ended.
 pub(crate) fn inject(machines: &mut Machines<'_>, recorder: &Recorder, seed: u64) -> Result<Vec<Fault>> {
     let mut prng = Prng::new(seed);
-    let plan = schedule::draw(&mut prng);
+    let plan = schedule::draw(machines.setup, &mut prng);
+    let end = recorder.now() + machines.setup.schedule.seconds() * SECOND;
     let mut injector = Injector { machines, recorder, prng, active: Vec::new(), ended: Vec::new() };
     for planned in plan {
         let due = recorder.now() + planned.after_ms * MS;
@@ -49,7 +53,7 @@ pub(crate) fn inject(machines: &mut Machines<'_>, recorder: &Recorder, seed: u64
         injector.begin(planned)?;
     }
     injector.end_all_until(Micros::MAX)?;
-    injector.sleep_until(recorder.now() + CALM_MS * MS);
+    injector.sleep_until(end);
     injector.ended.sort_by_key(|fault| fault.from);
     Ok(injector.ended)
 }
@@ -71,23 +75,25 @@ impl Injector<'_, '_> {
     }
 
     fn begin(&mut self, planned: PlannedFault) -> Result<()> {
-        let (mut chosen, is_leader) = self.candidates(planned.hits_leader);
+        let (mut chosen, is_leader) = self.candidates(planned.target);
         let all = self.machines.setup.machines;
         chosen.truncate(match planned.kind {
-            FaultKind::Kill | FaultKind::Freeze => 1,
+            FaultKind::Connections { paths: Paths::OfClient(_), .. } => 0,
+            FaultKind::CutLink | FaultKind::Connections { paths: Paths::Link, .. } => 2,
+            FaultKind::Kill | FaultKind::Freeze | FaultKind::Connections { .. } => 1,
             FaultKind::KillAll => all,
             FaultKind::Partition => MINORITY_MAX.min((all - 1) / 2),
-            FaultKind::CutLink => 2,
         });
-        if planned.kind == FaultKind::KillAll {
-            // This fault takes over the machines that are frozen or down.
-            let taken: Vec<Fault> = self.active.extract_if(.., |fault| fault.stops_machines()).collect();
-            let until = self.recorder.now();
-            self.ended.extend(taken.into_iter().map(|fault| Fault { until, ..fault }));
-        }
+        let has_hit_leader = is_leader && !chosen.is_empty();
         let from = self.recorder.now();
         let until = from + planned.length_ms * MS;
-        let fault = Fault { kind: planned.kind, machines: chosen, has_hit_leader: is_leader, from, until };
+        let fault = Fault { kind: planned.kind, machines: chosen, has_hit_leader, from, until };
+        let taken = self.active.extract_if(.., |other| fault.takes_over(other));
+        self.ended.extend(taken.map(|other| Fault { until: from, ..other }));
+        if fault.stops_machines() && self.is_stopped(fault.machines[0]) {
+            // The machine is down already, or frozen already.
+            return Ok(());
+        }
         match fault.kind {
             FaultKind::Kill | FaultKind::KillAll => self.machines.kill(&fault.machines)?,
             FaultKind::Freeze => drop(self.machines.signal(&fault.machines, Signal::STOP)?),
@@ -95,6 +101,9 @@ impl Injector<'_, '_> {
                 for (one, other) in fault.links(all) {
                     self.machines.network.block(one, other)?;
                 }
+            }
+            FaultKind::Connections { trouble, paths } => {
+                self.machines.forwarders().begin(trouble, paths, &fault.machines);
             }
         }
         self.active.push(fault);
@@ -112,22 +121,28 @@ impl Injector<'_, '_> {
                     self.machines.network.unblock(one, other)?;
                 }
             }
+            FaultKind::Connections { trouble, paths } => {
+                self.machines.forwarders().end(trouble, paths, &fault.machines);
+            }
         }
         self.ended.push(Fault { until: self.recorder.now(), ..fault });
         Ok(())
     }
 
-    /// All machines in the order in which a fault takes them: a leader if it is wanted and there is one, then
-    /// the running machines at random, then the others. Also returns whether the first machine leads.
-    fn candidates(&mut self, wants_leader: bool) -> (Vec<usize>, bool) {
-        let is_stopped = |machine: &usize| {
-            self.active.iter().any(|fault| fault.stops_machines() && fault.machines.contains(machine))
-        };
+    fn is_stopped(&self, machine: usize) -> bool {
+        self.active.iter().any(|fault| fault.stops_machines() && fault.machines.contains(&machine))
+    }
+
+    /// All machines in the order in which a fault takes them: the target, and then the others at random. Also
+    /// returns whether the first machine leads.
+    fn candidates(&mut self, target: Target) -> (Vec<usize>, bool) {
         let mut order: Vec<usize> = self.machines.all().collect();
         self.prng.shuffle(&mut order);
-        order.sort_by_key(is_stopped);
-        let leads = |machine: &usize| !is_stopped(machine) && holds(&self.machines.setup.leader, *machine);
-        let leader = order[..if wants_leader { order.len() } else { 1 }].iter().position(leads);
+        if target != Target::Any {
+            order.sort_by_key(|machine| self.is_stopped(*machine));
+        }
+        let leads = |it: &usize| !self.is_stopped(*it) && holds(&self.machines.setup.leader, *it);
+        let leader = order[..if target == Target::Leader { order.len() } else { 1 }].iter().position(leads);
         order.swap(0, leader.unwrap_or(0));
         (order, leader.is_some())
     }
@@ -136,6 +151,17 @@ impl Injector<'_, '_> {
 impl Fault {
     fn stops_machines(&self) -> bool {
         matches!(self.kind, FaultKind::Kill | FaultKind::KillAll | FaultKind::Freeze)
+    }
+
+    /// Whether this fault ends the other one early, because it kills the machines that the other has stopped.
+    fn takes_over(&self, other: &Self) -> bool {
+        match self.kind {
+            FaultKind::KillAll => other.stops_machines(),
+            FaultKind::Kill => other.kind == FaultKind::Freeze && other.machines == self.machines,
+            FaultKind::Freeze | FaultKind::Partition | FaultKind::CutLink | FaultKind::Connections { .. } => {
+                false
+            }
+        }
     }
 
     /// The pairs of machines that this fault separates, in a cluster of `all` machines.

@@ -72,10 +72,13 @@ pub struct Examination<'a> {
 pub fn examine(operations: &[Operation], branches_max: u64) -> Examination<'_> {
     let mut result = Examination::default();
     for (key, own) in by_key(operations) {
-        let findings = if is_append_key(key) { of_appends(&own) } else { Vec::new() };
+        let mut findings = Vec::new();
+        if is_append_key(key) {
+            findings.extend(of_appends(&own).into_iter().chain(of_connections(&own)));
+        }
         result.tally += tally(&own, &findings);
         if !findings.is_empty() {
-            // Each of these findings already proves that there is no order.
+            // Each of these findings is a violation already, and a search would only add to it.
             result.findings.extend(findings);
             continue;
         }
@@ -97,7 +100,7 @@ pub fn by_key(operations: &[Operation]) -> BTreeMap<&Bytes, Vec<&Operation>> {
     keys
 }
 
-pub fn is_append_key(key: &Bytes) -> bool {
+fn is_append_key(key: &Bytes) -> bool {
     key.starts_with(b"a")
 }
 
@@ -169,6 +172,27 @@ pub fn of_appends<'a>(own: &[&'a Operation]) -> Vec<Finding<'a>> {
         }
     }
     findings
+}
+
+/// Checks the operations of a key that is only appended to: the lengths that one connection sees never
+/// decrease, and each of its appends increases them. Linearizability guarantees this only for operations that
+/// do not overlap, but pipelined operations do.
+pub fn of_connections<'a>(own: &[&'a Operation]) -> Option<Finding<'a>> {
+    let mut reached: BTreeMap<u64, (usize, &Operation)> = BTreeMap::new();
+    for &operation in own.iter().filter(|operation| operation.connection != 0 && operation.is_complete()) {
+        let length = match &operation.outcome {
+            Outcome::Value(value) => value.len(),
+            Outcome::Integer(length) => usize::try_from(*length).unwrap_or(usize::MAX),
+            Outcome::Nil | Outcome::Ok | Outcome::NotExecuted | Outcome::Unknown => 0,
+        };
+        if let Some((before, earlier)) = reached.insert(operation.connection, (length, operation))
+            && (length < before || (operation.is_write() && length == before))
+        {
+            let details = format!("out of order: {operation} contradicts {earlier}, which was sent first");
+            return Some(Finding { harm: Harm::Impossible, details, operations: vec![operation, earlier] });
+        }
+    }
+    None
 }
 
 /// Describes a history that the checker has rejected at the operations `stuck`.

@@ -9,45 +9,30 @@
 //! |---|---|
 //! | [`series`] | starts the runs, and prints their results |
 //! | [`run`] | one run: start, faults, recovery, final reads |
+//! | `strict` | the further checks of a recovery that only Quorate must pass |
 //! | [`setup`] | the file that describes a kind of server |
 //! | `machines`, `network` | the processes of a run, and the links between them |
+//! | `forwarders` | cuts, delays and holds back single connections |
 //! | `schedule`, `faults` | which faults a seed has, and how they are applied |
 //! | `clients` | the clients for each protocol |
-//! | [`recorder`], [`connection`] | the workload, the history, and plain connections |
+//! | `recorder`, `connection` | the workload, the history, and plain connections |
 //! | [`findings`] | finds lost and duplicated writes, stale reads, and other impossible replies |
 //! | `page` | the timeline of a violation |
-//!
-//! The test `processes` uses the same workload and checks, with faults of single connections to Quorate.
 
 #![forbid(unsafe_code)]
 #![allow(missing_docs, reason = "an internal tool; most names need no explanation")]
 
 mod clients;
-pub mod connection;
+mod connection;
 mod faults;
 pub mod findings;
+mod forwarders;
 mod machines;
 mod network;
 mod page;
-pub mod recorder;
+mod recorder;
 pub mod run;
 mod schedule;
 pub mod series;
 pub mod setup;
-
-use bytes::Bytes;
-
-/// A property that does not hold.
-#[derive(Debug)]
-pub struct Violation {
-    pub property: &'static str,
-    /// The key whose operations show it.
-    pub key: Option<Bytes>,
-    pub details: String,
-}
-
-impl Violation {
-    pub fn new(property: &'static str, details: String) -> Self {
-        Self { property, key: None, details }
-    }
-}
+mod strict;

@@ -5,27 +5,28 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use quorate_harness::try_for;
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::clients::http_agent;
 use crate::connection::Connection;
+use crate::forwarders::Forwarders;
 use crate::network::{Network, address};
 use crate::setup::{Probe, Setup};
 
 /// How long a machine gets to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The pause between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time limit for killed processes to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Machines<'a> {
     pub(crate) setup: &'a Setup,
     pub(crate) network: Network,
+    forwarders: Option<Forwarders>,
     folder: &'a Path,
     processes: Vec<Process>,
     /// The processes that have ended although no fault has killed them.
@@ -48,23 +49,14 @@ pub(crate) fn data_folder(folder: &Path) -> PathBuf {
     folder.join("data")
 }
 
-/// Tries until `attempt` succeeds. After `limit`, returns its last error.
-pub(crate) fn wait_until<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let begun = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if begun.elapsed() < limit => std::thread::sleep(POLL_INTERVAL),
-            result => return result,
-        }
-    }
-}
-
 impl<'a> Machines<'a> {
     /// Machines that are prepared, but not started.
-    pub(crate) fn new(setup: &'a Setup, folder: &'a Path) -> Result<Self> {
+    pub(crate) fn new(setup: &'a Setup, folder: &'a Path, seed: u64) -> Result<Self> {
         fs::create_dir(data_folder(folder))?;
         let network = Network::new(data_folder(folder).join("namespaces"), setup.machines)?;
-        let machines = Self { setup, network, folder, processes: Vec::new(), crashes: Vec::new() };
+        let forwarders = setup.peer_port.map(|port| Forwarders::new(setup, port, seed)).transpose()?;
+        let machines =
+            Self { setup, network, forwarders, folder, processes: Vec::new(), crashes: Vec::new() };
         for machine in machines.all() {
             fs::create_dir(data_folder(folder).join(machine.to_string()))?;
             if let Some(script) = &setup.prepare {
@@ -76,6 +68,10 @@ impl<'a> Machines<'a> {
 
     pub(crate) fn all(&self) -> std::ops::RangeInclusive<usize> {
         1..=self.setup.machines
+    }
+
+    pub(crate) fn forwarders(&self) -> &Forwarders {
+        self.forwarders.as_ref().expect("a set-up with faults of connections has forwarders")
     }
 
     fn command(&self, machine: usize, script: &str) -> Result<Command> {
@@ -120,6 +116,10 @@ impl<'a> Machines<'a> {
         Ok(())
     }
 
+    pub(crate) fn start_all(&mut self) -> Result<()> {
+        self.all().try_for_each(|machine| self.start(machine))
+    }
+
     pub(crate) fn note_crashes(&mut self) -> Result<()> {
         for mut process in std::mem::take(&mut self.processes) {
             let Some(status) = process.child.try_wait()? else {
@@ -148,7 +148,7 @@ impl<'a> Machines<'a> {
     pub(crate) fn kill(&mut self, machines: &[usize]) -> Result<()> {
         self.note_crashes()?;
         // A process can start another process before the signal arrives.
-        wait_until(KILL_TIMEOUT, || match self.signal(machines, Signal::KILL)? {
+        try_for(KILL_TIMEOUT, || match self.signal(machines, Signal::KILL)? {
             0 => Ok(()),
             left => Err(anyhow!("{left} processes still run {KILL_TIMEOUT:?} after SIGKILL")),
         })?;
@@ -156,6 +156,21 @@ impl<'a> Machines<'a> {
             // A process that has just been started may not have entered its machine yet.
             process.child.kill()?;
             process.child.wait()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn kill_all(&mut self) -> Result<()> {
+        self.kill(&self.all().collect::<Vec<_>>())
+    }
+
+    /// Sends SIGTERM to a machine, and fails unless its servers exit with success.
+    pub(crate) fn shut_down(&mut self, machine: usize) -> Result<()> {
+        self.note_crashes()?;
+        self.signal(&[machine], Signal::TERM)?;
+        for mut process in self.processes.extract_if(.., |process| process.machine == machine) {
+            let status = process.child.wait()?;
+            ensure!(status.success(), "a server of machine {machine} has not shut down cleanly ({status})");
         }
         Ok(())
     }
@@ -195,10 +210,11 @@ impl<'a> Machines<'a> {
 }
 
 pub(crate) fn holds(probe: &Probe, machine: usize) -> bool {
-    reply(probe, (address(machine), probe.port).into()).is_some_and(|text| text.contains(&probe.has))
+    reply(probe, machine).is_some_and(|text| text.contains(&probe.has))
 }
 
-fn reply(probe: &Probe, server: SocketAddr) -> Option<String> {
+pub(crate) fn reply(probe: &Probe, machine: usize) -> Option<String> {
+    let server = SocketAddr::from((address(machine), probe.port));
     if probe.ask.starts_with('/') {
         let response = http_agent(PROBE_TIMEOUT).get(format!("http://{server}{}", probe.ask)).call();
         return response.ok()?.body_mut().read_to_string().ok();

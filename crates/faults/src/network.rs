@@ -29,6 +29,8 @@ impl Network {
         fs::create_dir(&folder)?;
         let network = Self { folder, blocked: BTreeMap::new() };
         succeed(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+        // The addresses of the forwarders.
+        succeed(Command::new("ip").args(["route", "add", "local", "10.78.0.0/16", "dev", "lo"]))?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("cannot turn on routing for the run")?;
         for machine in 1..=machines {
             let (file, own) = (network.file(machine), address(machine));

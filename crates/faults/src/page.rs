@@ -7,9 +7,9 @@ use std::path::Path;
 use quorate_sim::checks::history::Operation;
 use quorate_sim::world::schedule::{Micros, SECOND};
 
-use crate::clients::CLIENTS;
 use crate::faults::Fault;
 use crate::findings::Finding;
+use crate::forwarders::Trouble;
 use crate::machines::log_file;
 use crate::run::Job;
 use crate::schedule::FaultKind;
@@ -80,14 +80,14 @@ impl Page<'_> {
 
     /// One lane for each machine and for each client.
     fn chart(&self, from: Micros, until: Micros) -> String {
-        let machines = self.job.setup.machines;
+        let (machines, clients) = (self.job.setup.machines, self.job.setup.client.count());
         let x = |time: Micros| {
             LABEL_WIDTH
                 + (time.clamp(from, until) - from) as f64 / (until - from) as f64 * (WIDTH - LABEL_WIDTH)
         };
         let lanes = (1..=machines).map(|machine| format!("machine {machine}"));
-        let lanes = lanes.chain((0..CLIENTS).map(|client| format!("client c{client}")));
-        let lanes: Vec<String> = lanes.chain([format!("final reads c{CLIENTS}")]).collect();
+        let lanes = lanes.chain((0..clients).map(|client| format!("client c{client}")));
+        let lanes: Vec<String> = lanes.chain([format!("final reads c{clients}")]).collect();
         let bottom = lanes.len() * LANE_HEIGHT;
         let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {}\" role=\"img\">", bottom + LANE_HEIGHT);
         let label = |x: f64, lane: usize, text: &str| {
@@ -139,6 +139,9 @@ impl Page<'_> {
             let mut names: Vec<String> = fault.machines.iter().map(ToString::to_string).collect();
             if fault.has_hit_leader {
                 names[0] += " (leader)";
+            }
+            if let FaultKind::Connections { trouble, paths } = fault.kind {
+                names.push(format!("paths {paths:?}: {trouble:?}"));
             }
             let (from, until, name) = (seconds(fault.from), seconds(fault.until), look(fault.kind).1);
             let _ = writeln!(table, "<tr><td>{from:.3}<td>{until:.3}<td>{name}<td>{}</tr>", names.join(", "));
@@ -198,6 +201,10 @@ fn look(kind: FaultKind) -> (&'static str, &'static str) {
         FaultKind::Freeze => ("freeze", "frozen"),
         FaultKind::Partition => ("partition", "partitioned"),
         FaultKind::CutLink => ("link", "link cut"),
+        FaultKind::Connections { trouble: Trouble::Cut, .. } => ("link", "cut"),
+        FaultKind::Connections { trouble: Trouble::Break, .. } => ("link", "broken"),
+        FaultKind::Connections { trouble: Trouble::Hold { .. }, .. } => ("link", "held"),
+        FaultKind::Connections { trouble: Trouble::Delay { .. }, .. } => ("link", "delayed"),
     }
 }
 
@@ -216,7 +223,7 @@ mod tests {
         std::fs::write(log_file(folder.path(), 1), "</pre><script>log()</script>").unwrap();
         let operations =
             history("a", vec![append("x;", Outcome::Integer(2)), read("<script>value()</script>")]);
-        let job = Job { setup: Setup::load("etcd").unwrap(), seed: 1, branches_max: 100 };
+        let job = Job { setup: Setup::load("etcd").unwrap(), seed: 1, branches_max: 100, keeps: false };
         let finding = &examine(&operations, job.branches_max).findings[0];
         let html = Page { job: &job, faults: &[], operations: &operations, finding }.html(folder.path());
         assert!(!html.contains("<script"), "{html}");

@@ -3,7 +3,7 @@
 //! A call is recorded before anything is sent, and a return after the complete reply has arrived, both under
 //! one lock. So if an operation returned before another was called, it has the lower stamps.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
@@ -12,8 +12,6 @@ use quorate_sim::checks::history::Condition;
 use quorate_sim::checks::history::{Action, History, Operation, OperationId, Outcome};
 use quorate_sim::clients::workload::Vocabulary;
 use quorate_sim::world::prng::Prng;
-
-use crate::Violation;
 
 /// Keys that are only appended to, at any time. Their last value shows the order of all appends.
 const APPEND_KEYS: u64 = 3;
@@ -33,15 +31,14 @@ const PADDING_MAX: u64 = 120;
 /// The share of large tokens and their size. They are sent in many pieces.
 const LARGE: (f64, u64) = (0.005, 40_000);
 
-pub struct Recorder {
+pub(crate) struct Recorder {
     history: Mutex<History>,
     begun: Instant,
     asked: [AtomicU64; (APPEND_KEYS + MIXED_KEYS) as usize],
     tokens: AtomicU64,
     connections: AtomicU64,
-    complaints: Mutex<Vec<Violation>>,
+    complaints: Mutex<Vec<String>>,
     is_over: AtomicBool,
-    unfinished: AtomicU32,
 }
 
 impl Default for Recorder {
@@ -54,28 +51,27 @@ impl Default for Recorder {
             connections: AtomicU64::new(0),
             complaints: Mutex::default(),
             is_over: AtomicBool::new(false),
-            unfinished: AtomicU32::new(0),
         }
     }
 }
 
 impl Recorder {
-    pub fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_micros()).expect("a short life")
     }
 
     /// A unique number for a connection or for a Clerk with one call at a time.
-    pub fn connection(&self) -> u64 {
+    pub(crate) fn connection(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Called before anything is sent.
-    pub fn calls(&self, client: u32, connection: u64, key: Bytes, action: Action) -> OperationId {
+    pub(crate) fn calls(&self, client: u32, connection: u64, key: Bytes, action: Action) -> OperationId {
         self.locked().call(self.now(), client, connection, key, action)
     }
 
     /// Called after the complete reply has arrived.
-    pub fn returned(&self, id: OperationId, outcome: Outcome) {
+    pub(crate) fn returned(&self, id: OperationId, outcome: Outcome) {
         if outcome == Outcome::Unknown {
             self.never_returned(id);
         } else {
@@ -84,57 +80,43 @@ impl Recorder {
     }
 
     /// There is no reply, or one without information: the operation stays open.
-    pub fn never_returned(&self, id: OperationId) {
+    pub(crate) fn never_returned(&self, id: OperationId) {
         let place = self.locked().get(id).key.get(1).map_or(0, |digit| usize::from(digit - b'0'));
         self.asked[place].fetch_add(DOUBT, Ordering::Relaxed);
     }
 
-    /// Reports an impossible reply.
-    pub fn complain(&self, violation: Violation) {
+    /// Notes a violation that the history does not show, such as an impossible reply.
+    pub(crate) fn complain(&self, violation: String) {
         self.complaints.lock().expect("no panic with it").push(violation);
     }
 
-    pub fn no_complaints(&self) -> Result<(), Violation> {
-        let first = self.complaints.lock().expect("no panic with it").pop();
-        first.map_or(Ok(()), Err)
+    pub(crate) fn complaints(&self) -> Vec<String> {
+        self.complaints.lock().expect("no panic with it").clone()
     }
 
     /// Clients start nothing new.
-    pub fn ends(&self) {
+    pub(crate) fn ends(&self) {
         self.is_over.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    pub fn client_begins(&self) {
-        self.unfinished.fetch_add(1, Ordering::SeqCst);
-    }
-
-    pub fn client_ends(&self) {
-        self.unfinished.fetch_sub(1, Ordering::SeqCst);
-    }
-
-    /// The number of clients that are still running.
-    pub fn unfinished(&self) -> u32 {
-        self.unfinished.load(Ordering::SeqCst)
-    }
-
-    pub fn operations(&self) -> Vec<Operation> {
+    pub(crate) fn operations(&self) -> Vec<Operation> {
         self.locked().operations().to_vec()
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.locked().operations().len()
     }
 
     /// Whether an operation that was called after the first `count` ones has a reply.
-    pub fn has_served_since(&self, count: usize) -> bool {
+    pub(crate) fn has_served_since(&self, count: usize) -> bool {
         self.locked().operations()[count..].iter().any(Operation::is_complete)
     }
 
-    pub fn next(&self, client: u32, vocabulary: Vocabulary, prng: &mut Prng) -> (Bytes, Action) {
+    pub(crate) fn next(&self, client: u32, vocabulary: Vocabulary, prng: &mut Prng) -> (Bytes, Action) {
         let place = prng.below(APPEND_KEYS + MIXED_KEYS);
         let asked = self.asked[place as usize].fetch_add(1, Ordering::Relaxed);
         let generation = asked / OPERATIONS_A_KEY;

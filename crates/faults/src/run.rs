@@ -4,28 +4,33 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use quorate_harness::try_for;
 use quorate_sim::checks::history::{Action, Operation};
 use quorate_sim::report::jsonl;
 use quorate_sim::world::prng::Prng;
 use serde::{Deserialize, Serialize};
 
-use crate::clients::{CLIENTS, Client};
+use crate::clients::{self, Client};
 use crate::faults::{self, Fault};
 use crate::findings::{self, Examination, Tally};
-use crate::machines::{Machines, wait_until};
+use crate::machines::Machines;
 use crate::page::Page;
 use crate::recorder::Recorder;
+use crate::schedule::CALM_MS;
 use crate::setup::Setup;
+use crate::strict;
 
 /// Time limit for a new cluster to serve.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the cluster to be whole after the last fault. A Sentinel that was frozen does nothing for
 /// 30 seconds.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
-/// Time limit for a whole run, including the commands of the set-up and the checker.
+/// Time limit for a whole run, including the commands of the set-up and the checker. The `seconds` of a schedule
+/// are added to it.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 /// With fewer acknowledged appends, a run proves nothing.
 const ACKNOWLEDGED_MIN: usize = 50;
@@ -35,6 +40,7 @@ pub(crate) const JOB_FILE: &str = "job.json";
 pub(crate) const REPORT_FILE: &str = "report.json";
 pub(crate) const PAGE_FILE: &str = "timeline.html";
 const HISTORY_FILE: &str = "history.jsonl";
+const FAULTS_FILE: &str = "faults.json";
 
 /// What a run is asked to do.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,6 +48,8 @@ pub(crate) struct Job {
     pub(crate) setup: Setup,
     pub(crate) seed: u64,
     pub(crate) branches_max: u64,
+    /// Whether the run leaves its files even if it passes.
+    pub(crate) keeps: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -92,29 +100,34 @@ impl Report {
 /// namespaces: it changes routes and sends signals, and the kernel ends all servers when it exits.
 pub fn in_namespaces(folder: &Path) -> Result<()> {
     ensure!(std::process::id() == 1, "this subcommand is internal: use `quorate-faults run`");
-    end_with_parent_or_timeout();
     let job: Job = serde_json::from_slice(&fs::read(folder.join(JOB_FILE))?)?;
-    let mut machines = Machines::new(&job.setup, folder)?;
+    end_with_parent_or_after(RUN_TIMEOUT + Duration::from_secs(job.setup.schedule.seconds()));
+    let mut machines = Machines::new(&job.setup, folder, job.seed)?;
     start(&mut machines).context("the cluster does not start")?;
-    let recorder = Recorder::default();
+    let recorder = Arc::new(Recorder::default());
     let faults = load(&mut machines, &recorder, job.seed)?;
-    let recovered = recover(&mut machines, &recorder);
-    let all: Vec<usize> = machines.all().collect();
-    machines.kill(&all)?;
+    let recovered = if job.setup.strict {
+        complain_about(strict::check_state(&mut machines, &recorder), &recorder);
+        Ok(())
+    } else {
+        recover(&mut machines, &recorder)
+    };
+    machines.kill_all()?;
     machines.note_panics()?;
 
     let operations = recorder.operations();
     let examination = findings::examine(&operations, job.branches_max);
     let mut report = Report::of(&examination, job.branches_max);
-    report.violations.extend(recorder.no_complaints().err().map(|it| format!("wrong reply: {}", it.details)));
+    report.violations.extend(recorder.complaints());
     report.doubts.extend(
         recovered
             .err()
             .map(|error| format!("{error:#}; without final reads, a stale read can look like a loss")),
     );
     report.doubts.append(&mut machines.crashes);
-    if report.verdict() != Verdict::Passed {
+    if job.keeps || report.verdict() != Verdict::Passed {
         write_history(folder, &operations)?;
+        fs::write(folder.join(FAULTS_FILE), serde_json::to_vec(&faults)?)?;
     }
     if let Some(finding) = examination.findings.first() {
         let page = Page { job: &job, faults: &faults, operations: &operations, finding };
@@ -126,16 +139,16 @@ pub fn in_namespaces(folder: &Path) -> Result<()> {
 /// Ctrl-C does not end the first process of a namespace. So it watches its standard input, which the parent
 /// holds open.
 #[allow(clippy::print_stderr, reason = "the parent shows this error")]
-fn end_with_parent_or_timeout() {
+fn end_with_parent_or_after(limit: Duration) {
     std::thread::spawn(|| {
         // An error also means that the parent is gone.
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         std::process::exit(1);
     });
-    std::thread::spawn(|| {
-        std::thread::sleep(RUN_TIMEOUT);
+    std::thread::spawn(move || {
+        std::thread::sleep(limit);
         eprintln!(
-            "the run has exceeded its time limit of {RUN_TIMEOUT:?}: look in the logs for a command that hangs"
+            "the run has exceeded its time limit of {limit:?}: look in the logs for a command that hangs"
         );
         std::process::exit(1);
     });
@@ -143,13 +156,13 @@ fn end_with_parent_or_timeout() {
 
 fn start(machines: &mut Machines<'_>) -> Result<()> {
     let setup = machines.setup;
-    machines.all().try_for_each(|machine| machines.start(machine))?;
+    machines.start_all()?;
     if let Some(script) = &setup.beside_clients {
         machines.start_beside_clients(script)?;
     }
     let mut bootstrap = setup.bootstrap.as_ref();
-    let mut client = Client::new(setup, CLIENTS)?;
-    let waited = wait_until(START_TIMEOUT, || {
+    let mut client = Client::reader(setup)?;
+    let waited = try_for(START_TIMEOUT, || {
         machines.note_crashes()?;
         if !machines.crashes.is_empty() {
             // Waiting longer is useless.
@@ -166,34 +179,55 @@ fn start(machines: &mut Machines<'_>) -> Result<()> {
     if let Some(crash) = machines.crashes.first() {
         bail!("{crash}");
     }
-    waited.with_context(|| format!("after {START_TIMEOUT:?}"))
+    waited.with_context(|| format!("after {START_TIMEOUT:?}"))?;
+    ensure!(
+        setup.peer_port.is_none() || machines.forwarders().are_used_by_servers(),
+        "the servers bypass the forwarders: let them reach machine N at 10.78.$MACHINE.N, or remove `peer_port`"
+    );
+    Ok(())
 }
 
-/// Runs the clients during the faults.
-fn load(machines: &mut Machines<'_>, recorder: &Recorder, seed: u64) -> Result<Vec<Fault>> {
-    let clients: Vec<_> = (0..CLIENTS).map(|it| Client::new(machines.setup, it)).collect::<Result<_>>()?;
-    let mut seeds = Prng::new(seed);
+/// Runs the clients during the faults, and for a short time afterwards.
+fn load(machines: &mut Machines<'_>, recorder: &Arc<Recorder>, seed: u64) -> Result<Vec<Fault>> {
+    let (setup, mut seeds) = (machines.setup, Prng::new(seed));
     std::thread::scope(|scope| {
-        for client in clients {
+        let start = |number| {
             let prng = seeds.fork();
-            scope.spawn(move || client.work(recorder, prng));
+            scope.spawn(move || clients::work(setup, number, recorder, prng))
+        };
+        let clients: Vec<_> = (0..setup.client.count()).map(start).collect();
+        let faults = faults::inject(machines, recorder, seed).inspect_err(|_| recorder.ends())?;
+        if setup.strict {
+            complain_about(strict::check_service(machines, recorder), recorder);
+        } else {
+            std::thread::sleep(Duration::from_millis(CALM_MS));
         }
-        let faults = faults::inject(machines, recorder, seed);
         recorder.ends();
-        faults
+        let ended = Instant::now();
+        clients.into_iter().try_for_each(|client| client.join().expect("a client does not panic"))?;
+        if setup.strict {
+            complain_about(strict::check_last_calls(ended.elapsed()), recorder);
+        }
+        Ok(faults)
     })
+}
+
+fn complain_about(result: Result<()>, recorder: &Recorder) {
+    if let Err(error) = result {
+        recorder.complain(format!("{error:#}"));
+    }
 }
 
 /// Waits until the cluster is whole, because a replaced master may still serve before that. Then reads every
 /// key.
 fn recover(machines: &mut Machines<'_>, recorder: &Recorder) -> Result<()> {
     // A server that has crashed gets a restart, as it would from its service manager.
-    machines.all().try_for_each(|machine| machines.start(machine))?;
-    wait_until(RECOVERY_TIMEOUT, || machines.check_ready())
+    machines.start_all()?;
+    try_for(RECOVERY_TIMEOUT, || machines.check_ready())
         .with_context(|| format!("the cluster is not whole {RECOVERY_TIMEOUT:?} after the last fault"))?;
-    let mut client = Client::new(machines.setup, CLIENTS)?;
+    let mut client = Client::reader(machines.setup)?;
     for key in findings::by_key(&recorder.operations()).into_keys() {
-        wait_until(RECOVERY_TIMEOUT, || client.record(recorder, key, &Action::Get))
+        try_for(RECOVERY_TIMEOUT, || client.record(recorder, key, &Action::Get))
             .with_context(|| format!("a final read has failed for {RECOVERY_TIMEOUT:?}"))?;
     }
     Ok(())

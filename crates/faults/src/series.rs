@@ -40,6 +40,9 @@ pub struct Series {
     /// Directory that keeps the logs, the history and the timeline of each run that has not passed
     #[arg(long, value_name = "DIR", default_value = "target/faults")]
     output: PathBuf,
+    /// Also keeps the files of the runs that have passed
+    #[arg(long)]
+    keep: bool,
     /// Most branches that the checker tries for one key. Beyond this limit, the run is undecided
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     branches_max: u64,
@@ -72,7 +75,12 @@ impl Series {
         let has_failed = AtomicBool::new(false);
         let work = || -> Result<()> {
             while let Some((at, seed)) = next().filter(|_| !has_failed.load(Ordering::Relaxed)) {
-                let job = Job { setup: setups[at].clone(), seed, branches_max: self.branches_max };
+                let job = Job {
+                    setup: setups[at].clone(),
+                    seed,
+                    branches_max: self.branches_max,
+                    keeps: self.keep,
+                };
                 let report = self.run_one(&job).inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
                 let row = &mut rows.lock().expect("no panic with it")[at];
                 row.verdicts.push(report.verdict());
@@ -106,7 +114,8 @@ impl Series {
         let report = launch(&folder).with_context(|| format!("{title} (logs in {})", folder.display()))?;
         println!("{title}: {}", summary(&report, &folder));
         // The data of a cluster takes hundreds of megabytes, and a series can have many violations.
-        fs::remove_dir_all(if report.verdict() == Verdict::Passed { folder } else { data_folder(&folder) })?;
+        let is_kept = job.keeps || report.verdict() != Verdict::Passed;
+        fs::remove_dir_all(if is_kept { data_folder(&folder) } else { folder })?;
         Ok(report)
     }
 }

@@ -9,6 +9,8 @@ const MACHINES: (usize, usize) = (3, 15);
 const TIMEOUT_MS: u64 = 2_000;
 /// The longest time for which a set-up can let a client wait.
 const TIMEOUT_MS_MAX: u64 = 60_000;
+/// The longest schedule. The history of a run is kept in memory.
+const SECONDS_MAX: u64 = 3_600;
 
 macro_rules! built_in {
     ($($name:literal),*) => { &[$(($name, include_str!(concat!("../setups/", $name, ".toml")))),*] };
@@ -19,6 +21,7 @@ pub const BUILT_IN: &[(&str, &str)] = built_in![
     "quorate",
     "quorate-proxy",
     "quorate-sharded",
+    "quorate-strict",
     "quorate-with-bug",
     "redis-sentinel",
     "redis-sentinel-wait",
@@ -45,11 +48,41 @@ pub struct Setup {
     pub bootstrap: Option<String>,
     /// A process on the machine of the clients, such as a proxy. No fault affects it.
     pub beside_clients: Option<String>,
+    /// The port on which the servers accept each other. If it is set, the run has forwarders.
+    pub peer_port: Option<u16>,
     pub client: ClientSettings,
     /// Holds on a machine that leads.
     pub leader: Probe,
     /// All of these hold if the cluster is whole, and its servers agree on the leader.
     pub ready: Vec<Probe>,
+    #[serde(default)]
+    pub schedule: Schedule,
+    /// Whether the run ends with the further checks that only Quorate must pass.
+    #[serde(default)]
+    pub strict: bool,
+}
+
+/// The faults of a run.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
+pub enum Schedule {
+    /// Six long faults, which suit any server.
+    #[default]
+    Standard,
+    /// Many short faults, among them those of single connections.
+    Dense { seconds: u64 },
+    /// No faults.
+    Calm { seconds: u64 },
+}
+
+impl Schedule {
+    /// The shortest time for which the clients work, even if the last fault ends earlier.
+    pub(crate) fn seconds(self) -> u64 {
+        match self {
+            Self::Standard => 0,
+            Self::Dense { seconds } | Self::Calm { seconds } => seconds,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -77,6 +110,8 @@ pub enum ClientKind {
     Sentinel,
     /// Quorate's client library.
     Quorate,
+    /// Quorate's client library in several ways, and plain connections that pipeline.
+    Mixed,
     /// etcd's JSON gateway.
     Etcd,
 }
@@ -119,6 +154,11 @@ impl Setup {
         );
         let has_wait = matches!(kind, ClientKind::Redis | ClientKind::Sentinel);
         ensure!(has_wait || wait_replicas == 0, "this kind of client has no WAIT: remove `wait_replicas`");
+        ensure!(setup.schedule.seconds() <= SECONDS_MAX, "`seconds` must be at most {SECONDS_MAX}");
+        ensure!(
+            setup.peer_port.is_some() || !matches!(setup.schedule, Schedule::Dense { .. }),
+            "the dense schedule needs forwarders: add `peer_port`"
+        );
         Ok(setup)
     }
 }
@@ -166,6 +206,8 @@ mod tests {
             ("base = 'etcd'\nmashines = 3", "mashines"),
             ("base = 'etcd'\nready = []", "`ready` is empty"),
             ("base = 'etcd'\nclient = { kind = 'etcd', port = 1, wait_replicas = 1 }", "no WAIT"),
+            ("base = 'etcd'\nschedule = { kind = 'dense', seconds = 9 }", "add `peer_port`"),
+            ("base = 'etcd'\nschedule = { kind = 'calm', seconds = 3601 }", "at most 3600"),
             ("base = 'ectd'", "no set-up ectd"),
             ("machines = 3", "missing field"),
         ] {

@@ -10,7 +10,6 @@ use quorate_resp::Frame;
 use quorate_sim::checks::history::{Action, Outcome};
 
 use super::Servers;
-use crate::Violation;
 use crate::connection::{Connection, answered, words};
 use crate::recorder::Recorder;
 use crate::setup::{ClientKind, ClientSettings};
@@ -149,8 +148,7 @@ fn meaning(action: &Action, reply: &Frame, recorder: &Recorder) -> Outcome {
         return if is_refusal { Outcome::NotExecuted } else { Outcome::Unknown };
     }
     answered(action, reply).unwrap_or_else(|| {
-        let details = format!("{action} was answered {reply:?}");
-        recorder.complain(Violation::new("replies answer the question", details));
+        recorder.complain(format!("wrong reply: {action} was answered {reply:?}"));
         Outcome::Unknown
     })
 }

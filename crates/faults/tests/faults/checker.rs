@@ -1,12 +1,20 @@
 //! Tests of the checks: they accept a recording of real servers and reject every damaged copy of it.
 
 use bytes::Bytes;
+use quorate_faults::findings::{examine, of_appends, of_connections};
 use quorate_sim::checks::history::{Action, Operation, Outcome};
+use quorate_sim::linearizability;
+use quorate_sim::report::jsonl;
 
-use crate::run::{Settings, run};
-use crate::verdict::{appends_stand, connections_are_in_order, is_linearizable, judge};
+use crate::program::Program;
 
-const RECORDED_MS: u64 = 3_000;
+/// The history of a run without faults, which has passed.
+fn recording() -> Vec<Operation> {
+    let mut program = Program::new();
+    program.write_setup("quorate-strict", "schedule = { kind = 'calm', seconds = 3 }");
+    program.pass(&["quorate-strict.toml", "--keep", "--branches-max=5000000"]);
+    jsonl::read(program.read("quorate-strict-1/history.jsonl").as_bytes()).unwrap().0
+}
 
 fn tokens(value: &Bytes) -> Vec<Bytes> {
     value.split_inclusive(|byte| *byte == b';').map(Bytes::copy_from_slice).collect()
@@ -22,18 +30,31 @@ fn last_read(operations: &[Operation], kind: u8, tokens_min: usize) -> usize {
     operations.iter().rposition(is_wanted).expect("a key that was appended to")
 }
 
-/// The recording with another reply to this operation.
-fn with(operations: &[Operation], at: usize, outcome: Outcome) -> Vec<Operation> {
-    let mut corrupted = operations.to_vec();
-    corrupted[at].outcome = outcome;
-    corrupted
+/// Which checks refuse a history.
+struct Refusals {
+    by_appends: bool,
+    by_connections: bool,
+    by_search: bool,
+}
+
+/// Checks the operations of one key, with another reply to one of them. The examination of a run must find
+/// the damage in any case.
+fn with(operations: &[Operation], at: usize, outcome: Outcome) -> Refusals {
+    let mut damaged = operations.to_vec();
+    damaged[at].outcome = outcome;
+    damaged.retain(|operation| operation.key == operations[at].key);
+    assert!(!examine(&damaged, 5_000_000).findings.is_empty(), "damage to {} was accepted", operations[at]);
+    let own: Vec<&Operation> = damaged.iter().collect();
+    Refusals {
+        by_appends: !of_appends(&own).is_empty(),
+        by_connections: of_connections(&own).is_some(),
+        by_search: linearizability::check(&own).is_err(),
+    }
 }
 
 #[test]
-fn every_damaged_copy_of_a_recording_is_refused() {
-    let report = run(&Settings { seed: 1, length_ms: RECORDED_MS, is_calm: true });
-    let operations = report.operations;
-    assert!(judge(&operations).is_ok(), "it has just passed");
+fn every_damaged_copy_of_a_recording_is_refused_needs_mounts() {
+    let operations = recording();
 
     // The last read of a key, with one append removed, duplicated or moved.
     let last = last_read(&operations, b'a', 4);
@@ -46,12 +67,9 @@ fn every_damaged_copy_of_a_recording_is_refused() {
     let mut swapped = seen.clone();
     swapped.swap(middle - 1, middle);
     for (name, tokens) in [("lost", &lost), ("doubled", &doubled), ("swapped", &swapped)] {
-        let corrupted = with(&operations, last, Outcome::Value(tokens.concat().into()));
-        assert!(is_linearizable(&corrupted).is_err(), "a value with a {name} append was accepted");
-        assert!(
-            name == "swapped" || appends_stand(&corrupted).is_err(),
-            "a value with a {name} append was accepted"
-        );
+        let refusals = with(&operations, last, Outcome::Value(tokens.concat().into()));
+        assert!(refusals.by_search, "a value with a {name} append was accepted");
+        assert!(name == "swapped" || refusals.by_appends, "a value with a {name} append was accepted");
     }
 
     // A stale read.
@@ -70,18 +88,18 @@ fn every_damaged_copy_of_a_recording_is_refused() {
         };
         let found = (0..operations.len()).rev().filter(has_tokens).find_map(earlier);
         let (late, stale) = found.expect("two reads of one key with different values");
-        assert!(is_linearizable(&with(&operations, late, stale)).is_err(), "a stale read was accepted");
+        assert!(with(&operations, late, stale).by_search, "a stale read was accepted");
     }
 
     // A write that was answered "not executed", but is visible.
     let is_seen = |o: &Operation| matches!(&o.action, Action::Append { value } if *value == seen[middle]);
     let append = operations.iter().position(is_seen).unwrap();
-    let corrupted = with(&operations, append, Outcome::NotExecuted);
-    assert!(appends_stand(&corrupted).is_err() && is_linearizable(&corrupted).is_err(), "a broken promise");
+    let refusals = with(&operations, append, Outcome::NotExecuted);
+    assert!(refusals.by_appends && refusals.by_search, "a broken promise");
 
     // A read that does not see an earlier append of its own connection.
     let (at, outcome) = overtaken(&operations);
-    assert!(connections_are_in_order(&with(&operations, at, outcome)).is_err(), "a read overtook a write");
+    assert!(with(&operations, at, outcome).by_connections, "a read overtook a write");
 }
 
 /// A read after an append to the same key on one connection, and the value before the append.

@@ -3,10 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_client::blocking::Clerk;
-use tempfile::TempDir;
-
-use crate::cluster::{Cluster, SOON};
-use crate::run::product;
+use quorate_harness::{Cluster, SOON, wait_for};
 
 /// The limit of the course for `Speed3A` and `Speed3B`: 33.3 ms per append.
 const LAB_LIMIT: Duration = Duration::from_millis(33_300);
@@ -16,14 +13,9 @@ const APPENDS: usize = 1_000;
 /// times.
 const LONG_WORD_BYTES: usize = 4 << 10;
 
-fn started(folder: &TempDir) -> (Cluster, Clerk) {
-    let mut cluster = Cluster::new(&product(), folder.path(), &[5_000; 3], |_, _, port| port);
-    cluster.start_all();
-    for server in &cluster.servers {
-        server.serves_within(SOON).unwrap();
-    }
-    let servers = cluster.servers.iter().map(|server| format!("127.0.0.1:{}", server.port));
-    let clerk = Clerk::connect(servers).unwrap();
+fn started() -> (Cluster, Clerk) {
+    let cluster = Cluster::start_with(3, &["--request-timeout=5s", "--log-max=1MiB", "--log-tail=16KiB"]);
+    let clerk = Clerk::connect(cluster.addresses().split(',')).unwrap();
     // As in the course, session and connections exist before the time is measured.
     clerk.append("0", "", SOON).unwrap();
     (cluster, clerk)
@@ -45,17 +37,15 @@ fn appends_in_time(name: &str, clerk: &Clerk, word: impl Fn(usize) -> String) {
 
 #[test]
 fn speed_3a_in_real_time() {
-    let folder = TempDir::new().unwrap();
-    let (_cluster, clerk) = started(&folder);
+    let (_cluster, clerk) = started();
     appends_in_time("Speed3A", &clerk, |number| format!("x 0 {number} y"));
 }
 
 #[test]
 fn speed_3b_in_real_time() {
-    let folder = TempDir::new().unwrap();
-    let (cluster, clerk) = started(&folder);
+    let (cluster, clerk) = started();
     appends_in_time("Speed3B", &clerk, |number| format!("x 0 {number:>LONG_WORD_BYTES$} y"));
-    for server in &cluster.servers {
-        assert!(server.has_snapshot_within(SOON), "server {} took no snapshot meanwhile", server.id);
+    for server in cluster.servers.iter().flatten() {
+        wait_for("a snapshot on each server", || (server.info("raft_snapshot") != "0").then_some(()));
     }
 }
