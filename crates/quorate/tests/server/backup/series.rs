@@ -1,13 +1,12 @@
 //! Backups that run again and again: into a directory or a bucket, where only the newest ones stay.
 
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
-use quorate_harness::{Plan, Server, ok, quorate, run};
+use quorate_harness::{Dialogue, Plan, Server, ok, quorate, run};
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{python_packages, script};
+use crate::support::programs::python;
 
 /// Python packages of a store with the interface of S3. Later versions of moto do not accept `?uploads=1`, as
 /// S3 does.
@@ -37,7 +36,7 @@ fn names(folder: &Path) -> Vec<String> {
 #[test]
 fn the_newest_backups_in_a_folder_stay() {
     let (folder, plan, server) = server_with(1);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let to = folder.path().join("backups");
     let place = to.to_str().unwrap();
     let arguments = ["backup", "--servers", &address, "--to", place, "--keep", "2", "--timeout", "1s"];
@@ -75,7 +74,7 @@ fn the_newest_backups_in_a_folder_stay() {
 fn backups_at_the_same_time_do_not_disturb_each_other() {
     const COUNT: usize = 4;
     let (folder, plan, _server) = server_with(5);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let begin = || {
         let mut command = quorate();
         command.args(["backup", "--servers", &address, "--keep", "4", "--to"]).arg(folder.path());
@@ -97,37 +96,20 @@ fn backups_at_the_same_time_do_not_disturb_each_other() {
 }
 
 pub(crate) struct Store {
-    process: Child,
-    stdin: ChildStdin,
-    stdout: BufReader<ChildStdout>,
+    program: Dialogue,
     endpoint: String,
 }
 
 impl Store {
     pub(crate) fn start() -> Self {
-        let mut process = Command::new("python3")
-            .env("PYTHONPATH", python_packages("s3-store", &STORE))
-            .arg(script("s3_store.py"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let (stdin, stdout) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
-        let mut store = Self { process, stdin, stdout: BufReader::new(stdout), endpoint: String::new() };
-        store.endpoint = format!("http://127.0.0.1:{}", store.line());
-        store
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.stdout.read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
+        let mut program = Dialogue::start(&mut python(&STORE, "s3_store.py"));
+        Self { endpoint: format!("http://127.0.0.1:{}", program.line()), program }
     }
 
     /// Sends a request to the store. Returns the names of all files.
     pub(crate) fn order(&mut self, order: &str) -> Vec<String> {
-        writeln!(self.stdin, "{order}").unwrap();
-        self.line().split_terminator(' ').map(str::to_owned).collect()
+        self.program.say(order);
+        self.program.line().split_terminator(' ').map(str::to_owned).collect()
     }
 
     /// The binary, with access to the store.
@@ -145,21 +127,13 @@ impl Store {
     }
 }
 
-impl Drop for Store {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 /// The store does what the documentation of S3 allows: it is busy, fails late, breaks connections and wants
 /// checksums.
 #[test]
 fn a_backup_survives_a_store_in_trouble() {
     let mut store = Store::start();
     let (_folder, plan, _server) = server_with(20);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     store.order("troubles");
     let (status, out, err) = store.run(&["backup", "--servers", &address, "--to", "s3://backups"]);
     assert_eq!(status, 0, "{err}");
@@ -173,7 +147,7 @@ fn a_backup_survives_a_store_in_trouble() {
 fn google_cloud_storage_keeps_the_newest_backups() {
     let mut store = Store::start();
     let (_folder, plan, _server) = server_with(1);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     store.order("google");
     for expected in [1, 2, 2] {
         let arguments = ["backup", "--servers", &address, "--keep", "2", "--to", "s3://backups/orders"];
@@ -189,7 +163,7 @@ fn the_newest_backups_in_a_bucket_stay_and_can_be_restored() {
     let mut store = Store::start();
     // More than two parts of 8 MiB.
     let (folder, plan, server) = server_with(20);
-    let address = format!("127.0.0.1:{}", plan.port);
+    let address = plan.address();
     let arguments = |place| ["backup", "--servers", &address, "--keep", "2", "--to", place];
     let mut written = Vec::new();
     for _ in 0..3 {

@@ -2,22 +2,17 @@
 
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, bulk, free_port, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for, words};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
-use crate::clients::redis_clients::{
-    IOREDIS, REDIS_PY, node_packages, python_packages, run_application, script,
-};
+use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run_application};
 
 /// A cluster whose servers have such a port, and these ports.
 fn cluster_with_ports() -> (Cluster, Vec<u16>) {
     let mut cluster = Cluster::plan(3, &[]);
-    let ports: Vec<u16> = cluster.plans.iter().map(|_| free_port()).collect();
-    for (plan, port) in cluster.plans.iter_mut().zip(&ports) {
-        plan.flags.push(format!("--cluster-listen=127.0.0.1:{port}"));
-    }
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+    let ports = cluster.add_ports("--cluster-listen");
+    cluster.start_all();
     let leader = cluster.leader();
     for port in &ports {
         wait_for("all servers everywhere", || {
@@ -98,7 +93,7 @@ fn every_server_accepts_every_command() {
         for command in
             ["READONLY", "READWRITE", "ASKING", "MSET a 1 b 2", "RENAME a c", "SELECT 1", "SELECT 0"]
         {
-            assert_eq!(client.call(&command.split(' ').collect::<Vec<_>>()), ok(), "{command}");
+            assert_eq!(client.call(&words(command)), ok(), "{command}");
         }
         assert_eq!(client.call(&["MGET", "c", "b"]), Frame::Array(vec![bulk("1"), bulk("2")]));
         for (command, error) in [
@@ -106,7 +101,7 @@ fn every_server_accepts_every_command() {
             ("CLUSTER ADDSLOTS 1", "ERR CLUSTER does not exist in Quorate: "),
             ("CLUSTER REPLICAS x", "ERR Unknown node x"),
         ] {
-            let answer = text(&client.call(&command.split(' ').collect::<Vec<_>>()));
+            let answer = text(&client.call(&words(command)));
             assert!(answer.starts_with(error), "{command}: {answer}");
         }
     }
@@ -148,20 +143,10 @@ fn run_with_ports(program: impl Fn() -> Command) {
 
 #[test]
 fn redis_py_as_a_client_of_a_cluster_keeps_working_while_the_leader_dies() {
-    let packages = python_packages("redis-py", &[REDIS_PY]);
-    run_with_ports(|| {
-        let mut python = Command::new("python3");
-        python.env("PYTHONPATH", &packages).arg(script("cluster_port.py"));
-        python
-    });
+    run_with_ports(|| python(&[REDIS_PY], "cluster_port.py"));
 }
 
 #[test]
 fn ioredis_as_a_client_of_a_cluster_keeps_working_while_the_leader_dies() {
-    let packages = node_packages(IOREDIS, &[IOREDIS]);
-    run_with_ports(|| {
-        let mut node = Command::new("node");
-        node.env("NODE_PATH", &packages).arg(script("cluster_port.cjs"));
-        node
-    });
+    run_with_ports(|| node(&[IOREDIS], "cluster_port.cjs"));
 }

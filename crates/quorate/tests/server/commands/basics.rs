@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, quorate, run, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Plan, Server, binary, bulk, free_port, ok, quorate, quorate_at, run, text, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -38,7 +39,7 @@ fn every_server_takes_every_command() {
 #[test]
 fn a_new_cluster_lets_clients_try_again() {
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
+    cluster.start_all();
     for at in 0..3 {
         wait_for("the first entry", || {
             let reply = cluster.server(at).client().call(&["XADD", "s", "*", "f", "v"]);
@@ -116,9 +117,7 @@ fn role_answers_like_redis() {
 
 #[test]
 fn info_shows_the_requested_sections() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     let raft = text(&client.call(&["INFO", "raft"]));
     let fields: Vec<&str> = raft.lines().map(|line| line.split(':').next().unwrap()).collect();
@@ -184,16 +183,12 @@ fn flags_win_over_the_environment_and_the_file() {
     // The file limits the server to one connection.
     let mut second = Client::connect(port);
     assert_eq!(
-        second.receive().map(|error| text_of(&error)).as_deref(),
+        second.receive().map(|error| quorate_harness::text(&error)).as_deref(),
         Some("ERR max number of clients reached")
     );
     assert_eq!(second.receive(), None);
     child.kill().unwrap();
     child.wait().unwrap();
-}
-
-fn text_of(frame: &Frame) -> String {
-    text(frame)
 }
 
 #[test]
@@ -331,10 +326,10 @@ fn the_command_line_does_not_wait_for_a_single_server_that_is_down() {
 fn bench_starts_the_program_of_that_name() {
     let folder = TempDir::new().unwrap();
     let program = folder.path().join("quorate");
-    std::fs::copy(env!("CARGO_BIN_EXE_quorate"), &program).unwrap();
+    std::fs::copy(binary(), &program).unwrap();
     let bench = |path: &Path| {
         let output =
-            Command::new(&program).args(["bench", "set", "-n", "5", "--help"]).env("PATH", path).output();
+            quorate_at(&program).args(["bench", "set", "-n", "5", "--help"]).env("PATH", path).output();
         output.unwrap()
     };
     let missing = String::from_utf8(bench(folder.path()).stderr).unwrap();
@@ -347,9 +342,7 @@ fn bench_starts_the_program_of_that_name() {
 
 #[test]
 fn many_sessions_can_be_opened_at_once() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
-    server.serving();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     client.send_raw(&b"SESSION OPEN\r\n".repeat(100));
     client.send(&["PING"]);

@@ -7,7 +7,7 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 #[test]
-fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
+fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_preloading() {
     let folder = TempDir::new().unwrap();
     let meminfo = folder.path().join("meminfo");
     let leave_available = |mib: u64| {
@@ -21,7 +21,7 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine() {
     let server = plan.start_with(Preload::SmallMachine(&meminfo));
     server.serving();
     let mut client = server.client();
-    let status = || run(&["status", "--servers", &format!("127.0.0.1:{}", server.port)], b"").1;
+    let status = || run(&["status", "--servers", &server.address()], b"").1;
     assert_eq!(client.call(&["MSET", "a", "1", "b", "2"]), ok(), "a busy machine is no shortage");
 
     leave_available(100);
@@ -63,7 +63,8 @@ fn a_server_restarts_itself_after_a_package_manager_has_replaced_its_program() {
     std::fs::remove_dir_all(&plan.data).unwrap();
     std::fs::rename(old, &plan.data).unwrap();
 
-    std::fs::hard_link(binary(), &program).unwrap();
+    // A binary from `QUORATE_TEST_BINARY` may be on another file system.
+    std::fs::hard_link(binary(), &program).or_else(|_| std::fs::copy(binary(), &program).map(drop)).unwrap();
     let server = plan.start_as(&mut plan.command_of(&program));
     std::fs::remove_file(&program).unwrap();
     let notice =

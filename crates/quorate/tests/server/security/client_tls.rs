@@ -3,14 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, bulk, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use redis::Commands;
 use tempfile::TempDir;
 
-use crate::clients::redis_clients::{
-    NODE_APPLICATIONS, PYTHON_APPLICATIONS, node_packages, python_packages, script,
-};
+use crate::support::programs::{self, IOREDIS, NODE_REDIS, REDIS_PY, node_packages, python, script};
 
 /// The key of a cluster, and what its clients need.
 pub(crate) struct Certificates {
@@ -84,9 +82,7 @@ fn one_port_serves_both_kinds_of_clients() {
     let (status, error) =
         quorate(&cluster, &["get", "k", "--timeout", "1s"], &["--ca".to_owned(), stranger.path("ca.crt")]);
     assert!(status == 1 && error.contains("no valid certificate from"), "{error}");
-    wait_for("the reason in the log", || {
-        cluster.server(1).log().contains("no connection to client").then_some(())
-    });
+    cluster.server(1).has_logged("no connection to client");
 }
 
 #[test]
@@ -114,22 +110,15 @@ fn clients_must_encrypt_and_identify_themselves_if_the_server_asks_for_it() {
     assert_eq!(redis_cli(port, &certificates, true, &["GET", "k"]), "v\n");
 
     let (port, client) = (port.to_string(), certificates.path("client"));
-    let packages = python_packages("python-applications", &PYTHON_APPLICATIONS);
-    let python = Command::new("python3")
-        .env("PYTHONPATH", packages)
-        .arg(script("tls.py"))
-        .args([&port, &ca, &client])
-        .output()
-        .unwrap();
-    assert_eq!(String::from_utf8_lossy(&python.stdout), "redis-py ok\n", "{python:?}");
-    let packages = node_packages("node-applications", &NODE_APPLICATIONS);
-    let node = Command::new("node")
-        .env("NODE_PATH", packages)
-        .arg(script("tls.cjs"))
-        .args([&port, &ca, &client])
-        .output()
-        .unwrap();
-    assert_eq!(String::from_utf8_lossy(&node.stdout), "node ok\n", "{node:?}");
+    let arguments = [&port, &ca, &client];
+    assert_eq!(programs::run(python(&[REDIS_PY], "tls.py").args(arguments)), "redis-py ok\n");
+    // Other tests install each of these packages alone.
+    let both = std::env::join_paths([IOREDIS, NODE_REDIS].map(|package| node_packages(&[package]))).unwrap();
+    let mut node = Command::new("node");
+    assert_eq!(
+        programs::run(node.env("NODE_PATH", both).arg(script("tls.cjs")).args(arguments)),
+        "node ok\n"
+    );
     redis_rs(&port, Path::new(&ca), &PathBuf::from(client));
 }
 
@@ -150,10 +139,7 @@ fn redis_rs(port: &str, ca: &Path, identity: &Path) {
 /// A client that starts the handshake and then says nothing delays no one.
 #[test]
 fn unfinished_handshakes_delay_no_one() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
-    let server = plan.start();
-    server.serving();
+    let server = Server::alone(&[]);
     let mut halves: Vec<_> = (0..200).map(|_| server.client()).collect();
     for half in &mut halves {
         half.send_raw(&[0x16, 3, 1, 2, 0, 1]);
