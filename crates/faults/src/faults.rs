@@ -21,8 +21,8 @@ const MINORITY_MAX: usize = 2;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Fault {
     pub(crate) kind: FaultKind,
-    /// The killed or frozen machines, the small side of a partition, both ends of a link, or the machine whose
-    /// connections are affected.
+    /// The killed or frozen machines, the small side of a partition, both ends of a link, or the machine
+    /// whose connections are affected.
     pub(crate) machines: Vec<usize>,
     /// Whether the first of the machines was a leader when the fault began.
     pub(crate) has_hit_leader: bool,

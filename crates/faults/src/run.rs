@@ -29,8 +29,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the cluster to be whole after the last fault. A Sentinel that was frozen does nothing for
 /// 30 seconds.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
-/// Time limit for a whole run, including the commands of the set-up and the checker. The `seconds` of a schedule
-/// are added to it.
+/// Time limit for a whole run, including the commands of the set-up and the checker. The `seconds` of a
+/// schedule are added to it.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 /// With fewer acknowledged appends, a run proves nothing.
 const ACKNOWLEDGED_MIN: usize = 50;
@@ -182,7 +182,8 @@ fn start(machines: &mut Machines<'_>) -> Result<()> {
     waited.with_context(|| format!("after {START_TIMEOUT:?}"))?;
     ensure!(
         setup.peer_port.is_none() || machines.forwarders().are_used_by_servers(),
-        "the servers bypass the forwarders: let them reach machine N at 10.78.$MACHINE.N, or remove `peer_port`"
+        "the servers bypass the forwarders: let them reach machine N at 10.78.$MACHINE.N, or remove \
+         `peer_port`"
     );
     Ok(())
 }
