@@ -215,7 +215,7 @@ pub async fn run_under(
         tokio::spawn(discovery::watch(groups.clone(), is_supervised));
     }
     if let Some(http) = http {
-        tokio::spawn(http::serve(groups.clone(), http));
+        quorate_http::serve_plain(groups.clone(), http);
     }
     tokio::spawn(secrets::watch(groups.clone(), renew));
     // The health checks continue after `stop`: if a server crashes then, the clients need another server.

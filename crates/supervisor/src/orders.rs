@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::Bytes;
+use quorate_http::Newest;
 use quorate_layout::MACHINES_MAX;
 use quorate_layout::founding::may_found_empty;
 use quorate_layout::holding::{Holdings, NotAdmitted};
@@ -18,7 +19,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::http::Newest;
 use crate::protocol::{ANSWER_WAIT, Connection, Founders, Reply, Request};
 use crate::servers::{self, Found, Owner};
 use crate::store::{Discard, State};
@@ -32,10 +32,10 @@ const HANDSHAKES_MAX: usize = 2 * MACHINES_MAX;
 
 /// Accepts connections as long as the supervisor runs.
 pub(crate) async fn accept(supervisor: Rc<Supervisor>, listener: TcpListener) {
-    let mut handshakes = Newest::new(HANDSHAKES_MAX);
+    let mut handshakes = Newest::default();
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => handshakes.spawn(welcome(Rc::clone(&supervisor), stream)),
+            Ok((stream, _)) => handshakes.spawn(HANDSHAKES_MAX, welcome(Rc::clone(&supervisor), stream)),
             Err(_) => sleep(ACCEPT_PAUSE).await,
         }
     }

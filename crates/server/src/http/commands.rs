@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use hyper::StatusCode;
-use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
 use quorate_basis::json::to_json;
+use quorate_http::header::WWW_AUTHENTICATE;
+use quorate_http::{Answer, Request, StatusCode};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_sockets::ClientStream;
 use serde_json::{Value, json};
@@ -23,8 +23,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::access::Visitor;
-use super::{Answer, text, with_type};
+use super::{text, with_type};
 use crate::commands::find;
 use crate::dispatch;
 use crate::server::Server;
@@ -85,18 +84,15 @@ impl Drop for Counted {
 }
 
 /// Answers with a list: `{"ok": …}` or `{"error": "…"}` for each command.
-pub(super) async fn answer(
-    server: &Rc<Server>,
-    visitor: &Visitor<'_>,
-    query: &str,
-) -> Result<Answer, Answer> {
+pub(super) async fn answer(server: &Rc<Server>, request: &Request) -> Result<Answer, Answer> {
+    let query = request.head.uri.query().unwrap_or_default();
     let commands = parse(query).map_err(|problem| text(StatusCode::BAD_REQUEST, problem))?;
     let busy = || text(StatusCode::SERVICE_UNAVAILABLE, "too many large requests at once: try again later\n");
     let _running = timeout(WAIT_MAX, RUNNING.acquire()).await.map_err(|_| busy())?;
     if UNSENT_BYTES.load(Relaxed) > UNSENT_BYTES_MAX {
         return Err(busy());
     }
-    let replies = run(server, visitor, &commands).await?;
+    let replies = run(server, request, &commands).await?;
     let replies: Vec<Value> = replies.iter().map(to_result).collect();
     let answer = Counted::new(Value::from(replies).to_string());
     Ok(with_type(StatusCode::OK, "application/json", Bytes::from_owner(answer)))
@@ -142,17 +138,17 @@ fn decode(word: &str) -> Option<Bytes> {
 /// Runs the commands as the user who has sent the request. Fails with an answer if that user must log in.
 pub(super) async fn run(
     server: &Rc<Server>,
-    visitor: &Visitor<'_>,
+    request: &Request,
     commands: &[Words],
 ) -> Result<Vec<Frame>, Answer> {
-    let replies = timeout(WAIT_MAX, exchange(server, visitor, commands)).await;
+    let replies = timeout(WAIT_MAX, exchange(server, request, commands)).await;
     let unavailable = |why: String| text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"));
     let mut replies = match replies {
         Ok(Ok(replies)) => replies,
         Ok(Err(error)) => return Err(unavailable(error.to_string())),
         Err(_) => return Err(unavailable("the commands took too long".to_owned())),
     };
-    if visitor.login().is_some()
+    if request.login().is_some()
         && let Some(Frame::Error(error)) = replies.first()
     {
         return Err(needs_login(&String::from_utf8_lossy(error)));
@@ -175,28 +171,26 @@ pub(super) fn permission(replies: Vec<Frame>) -> Result<(), Answer> {
 
 /// Makes a browser ask for the name and the password.
 fn needs_login(why: &str) -> Answer {
-    let mut answer = text(StatusCode::UNAUTHORIZED, format!("{why}\n"));
-    let realm = HeaderValue::from_static("Basic realm=\"Quorate\", charset=\"UTF-8\"");
-    answer.headers_mut().insert(WWW_AUTHENTICATE, realm);
-    answer
+    text(StatusCode::UNAUTHORIZED, format!("{why}\n"))
+        .with(&[(WWW_AUTHENTICATE, "Basic realm=\"Quorate\", charset=\"UTF-8\"")])
 }
 
 /// Sends the commands on a new connection within this process. The first replies are those to the login, if
 /// there is one, and to `CLIENT SETNAME`.
-async fn exchange(server: &Rc<Server>, visitor: &Visitor<'_>, commands: &[Words]) -> io::Result<Vec<Frame>> {
+async fn exchange(server: &Rc<Server>, request: &Request, commands: &[Words]) -> io::Result<Vec<Frame>> {
     let (mut here, there) = UnixStream::pair()?;
     // A connected socket is read and written in the same way, whatever its kind.
     let there = TcpStream::from_std(std::net::TcpStream::from(OwnedFd::from(there.into_std()?)))?;
-    dispatch::serve_here(server, ClientStream::new(there, None), Identity::stranger(), visitor.client);
-    let mut request = BytesMut::new();
+    dispatch::serve_here(server, ClientStream::new(there, None), Identity::stranger(), request.client);
+    let mut encoded = BytesMut::new();
     let mut missing = commands.len() + 1;
-    if let Some((user, password)) = visitor.login() {
-        encode_command(&mut request, &["AUTH", &user, &password]);
+    if let Some((user, password)) = request.login() {
+        encode_command(&mut encoded, &["AUTH", &user, &password]);
         missing += 1;
     }
-    encode_command(&mut request, &["CLIENT", "SETNAME", "console"]);
-    commands.iter().for_each(|command| encode_command(&mut request, command));
-    here.write_all(&request).await?;
+    encode_command(&mut encoded, &["CLIENT", "SETNAME", "console"]);
+    commands.iter().for_each(|command| encode_command(&mut encoded, command));
+    here.write_all(&encoded).await?;
     let (mut decoder, mut received) = (ReplyDecoder::new(ReplyLimits::default()), BytesMut::new());
     let (mut replies, mut bytes) = (Vec::new(), 0);
     while replies.len() < missing {

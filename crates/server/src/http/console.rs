@@ -1,8 +1,8 @@
 //! The files of the console. They are embedded in the binary, and load nothing from elsewhere.
 
-use hyper::StatusCode;
+use quorate_http::{Answer, StatusCode};
 
-use super::{Answer, with_type};
+use super::with_type;
 
 /// Path, type and content.
 const FILES: [(&str, &str, &str); 4] = [
