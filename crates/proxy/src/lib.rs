@@ -50,6 +50,7 @@ mod zone;
 
 use std::fmt;
 use std::path::PathBuf;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -172,7 +173,11 @@ const STOP_WAIT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// If the proxy cannot listen, or the cluster refuses the login.
-pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+pub async fn run(
+    settings: Settings,
+    renew: Renew,
+    stop: impl Future<Output = ()> + Send,
+) -> anyhow::Result<()> {
     run_under(None, settings, renew, stop).await
 }
 
@@ -185,7 +190,30 @@ pub async fn run_under(
     supervisor: Option<Supervisor>,
     settings: Settings,
     renew: Renew,
-    stop: impl Future<Output = ()>,
+    stop: impl Future<Output = ()> + Send,
+) -> anyhow::Result<()> {
+    serve_boxed(supervisor, settings, renew, pin!(stop)).await
+}
+
+/// The future that ends when the proxy must stop.
+type Stop<'a> = Pin<&'a mut (dyn Future<Output = ()> + Send + 'a)>;
+
+/// This function is neither generic nor `async`, so the proxy is compiled in this crate. Otherwise each
+/// calling crate would compile all tasks of the proxy again, and at its own level of optimisation.
+fn serve_boxed(
+    supervisor: Option<Supervisor>,
+    settings: Settings,
+    renew: Renew,
+    stop: Stop<'_>,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + '_>> {
+    Box::pin(serve(supervisor, settings, renew, stop))
+}
+
+async fn serve(
+    supervisor: Option<Supervisor>,
+    settings: Settings,
+    renew: Renew,
+    stop: Stop<'_>,
 ) -> anyhow::Result<()> {
     let mut listeners = Vec::new();
     for address in &settings.listen {
