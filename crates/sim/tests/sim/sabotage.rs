@@ -349,16 +349,16 @@ fn names_are_unique() {
 #[test]
 fn the_code_knows_every_bug_by_name() {
     let code = concat!(
-        include_str!("../../raft/src/sabotage.rs"),
-        include_str!("../../replica/src/sabotage.rs"),
-        include_str!("../../replica/src/sabotage/state_machine.rs"),
-        include_str!("../../storage/src/sabotage.rs"),
-        include_str!("../../frontend/src/sabotage.rs"),
-        include_str!("../../client/src/sabotage.rs"),
-        include_str!("../src/clients/regulars.rs"),
-        include_str!("../src/clients/relayed_connection.rs"),
-        include_str!("../src/clients/relayed.rs"),
-        include_str!("../src/world/long_write.rs"),
+        include_str!("../../../raft/src/sabotage.rs"),
+        include_str!("../../../replica/src/sabotage.rs"),
+        include_str!("../../../replica/src/sabotage/state_machine.rs"),
+        include_str!("../../../storage/src/sabotage.rs"),
+        include_str!("../../../frontend/src/sabotage.rs"),
+        include_str!("../../../client/src/sabotage.rs"),
+        include_str!("../../src/clients/regulars.rs"),
+        include_str!("../../src/clients/relayed_connection.rs"),
+        include_str!("../../src/clients/relayed.rs"),
+        include_str!("../../src/world/long_write.rs"),
     );
     let named = SABOTAGES.iter().filter(|sabotage| sabotage.bug == Bug::Named).map(|sabotage| sabotage.name);
     let unknown: Vec<&str> = named.filter(|name| !code.contains(&format!("is_on(\"{name}\")"))).collect();

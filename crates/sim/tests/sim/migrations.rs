@@ -50,10 +50,10 @@ fn every_rule_for_a_redis_cluster_is_needed() {
 #[test]
 fn the_code_knows_every_bug_by_name() {
     let code = concat!(
-        include_str!("../../cutover/src/sabotage.rs"),
-        include_str!("../../replica/src/sabotage/state_machine.rs"),
-        include_str!("../src/migrations/source.rs"),
-        include_str!("../src/migrations/runs.rs"),
+        include_str!("../../../cutover/src/sabotage.rs"),
+        include_str!("../../../replica/src/sabotage/state_machine.rs"),
+        include_str!("../../src/migrations/source.rs"),
+        include_str!("../../src/migrations/runs.rs"),
     );
     let unknown: Vec<&str> = BUGS
         .iter()
