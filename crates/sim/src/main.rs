@@ -9,12 +9,13 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use anyhow::Context as _;
+use anyhow::anyhow;
 use clap::{Parser, Subcommand};
 use cli::report::print_report;
+use cli::sabotage::Search;
+use cli::scenarios::{self, SeedArgs};
 use cli::show::{CaseArgs, OutputArgs, check, show};
 use quorate_sim::checks::liveness::ELECTION_TIMEOUT;
-use quorate_sim::explore;
 use quorate_sim::lab::{Outcome, SCENARIOS};
 use quorate_sim::report::trace::Trace;
 use quorate_sim::run::Report;
@@ -22,8 +23,8 @@ use quorate_sim::run::case::Case;
 use quorate_sim::run::overrides::Override;
 use quorate_sim::run::shrink;
 use quorate_sim::run::speed::{self, CALM_OPERATIONS_A_SECOND_MIN, Calm};
-use quorate_sim::sabotage::{self, Sabotage};
 use quorate_sim::world::schedule::SECOND;
+use quorate_sim::{explore, migrations, sabotage};
 
 /// Runs whole clusters on a virtual clock, injects faults, and checks what the database promises.
 #[derive(Parser)]
@@ -89,15 +90,15 @@ enum Command {
         /// The name of the bug.
         #[arg(required_unless_present_any = ["list", "all"])]
         name: Option<String>,
-        /// Print the names of the bugs.
+        /// Print the names of the bugs, each with the simulation that finds it.
         #[arg(long)]
         list: bool,
-        /// Find every bug, one after the other, and print a table.
+        /// Find every bug of every simulation, one after the other.
         #[arg(long, conflicts_with = "name")]
         all: bool,
-        /// The first seed.
-        #[arg(long, default_value_t = 1)]
-        from: u64,
+        /// The first seed [default: the recorded seed of the bug, and then 1]
+        #[arg(long)]
+        from: Option<u64>,
         /// The bug must be found within this many seeds.
         #[arg(long, default_value_t = sabotage::SEEDS)]
         seeds: u64,
@@ -107,15 +108,8 @@ enum Command {
     },
     /// Simulates migrations between a source and a cluster, with commands that crash, sleep and come late.
     Moves {
-        /// The first seed.
-        #[arg(long, default_value_t = 1)]
-        from: u64,
-        /// How many seeds.
-        #[arg(long, default_value_t = 1_000)]
-        count: u64,
-        /// Find every deliberate bug instead.
-        #[arg(long)]
-        sabotage: bool,
+        #[command(flatten)]
+        seeds: SeedArgs,
         /// Let two sources with users compete for the same databases.
         #[arg(long, conflicts_with = "sabotage")]
         shared: bool,
@@ -125,15 +119,8 @@ enum Command {
     },
     /// Simulates a sharded cluster behind two proxies, while its servers are killed and frozen.
     Groups {
-        /// The first seed.
-        #[arg(long, default_value_t = 1)]
-        from: u64,
-        /// How many seeds.
-        #[arg(long, default_value_t = 1_000)]
-        count: u64,
-        /// Find every deliberate bug instead.
-        #[arg(long)]
-        sabotage: bool,
+        #[command(flatten)]
+        seeds: SeedArgs,
         /// Print what applications, proxies and servers send each other during the first seed.
         #[arg(long, conflicts_with = "sabotage")]
         trace: bool,
@@ -143,15 +130,8 @@ enum Command {
     },
     /// Simulates groups that move between machines, with commands that are killed and run at once.
     Machines {
-        /// The first seed.
-        #[arg(long, default_value_t = 1)]
-        from: u64,
-        /// How many seeds.
-        #[arg(long, default_value_t = 1_000)]
-        count: u64,
-        /// Find every deliberate bug instead.
-        #[arg(long)]
-        sabotage: bool,
+        #[command(flatten)]
+        seeds: SeedArgs,
     },
     /// Tries every order of events of a few real nodes. Takes minutes and up to half a gigabyte of memory.
     Explore {
@@ -213,37 +193,34 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             SCENARIOS.iter().try_for_each(|test| writeln!(out, "{test}")).map(|()| true)
         }
         Command::Lab { name, list: false, seed } => lab(&mut out, name.as_deref(), seed),
-        Command::Sabotage { list: true, .. } => sabotage::command::list(&mut out),
-        Command::Sabotage { all: true, from, seeds, .. } => sabotage::command::all(&mut out, from, seeds),
+        Command::Sabotage { list: true, .. } => cli::sabotage::list(&mut out),
+        Command::Sabotage { all: true, from, seeds, .. } => Search { from, seeds }.all(&mut out, None),
         Command::Sabotage { name, from, trace: true, .. } => {
             let name = name.unwrap_or_default();
-            let sabotage =
-                Sabotage::named(&name).with_context(|| format!("{name}: no such bug; see --list"))?;
-            let case = Case { sabotage: Some(sabotage), ..Case::of_seed(from) };
+            let sabotage = cli::show::sabotage(&name).map_err(|why| anyhow!("{name}: {why}"))?;
+            let seed = from.or(sabotage.seed).unwrap_or(1);
+            let case = Case { sabotage: Some(sabotage), ..Case::of_seed(seed) };
             // Here a violation is the expected result.
             return Ok(!show(&mut out, &case, &OutputArgs { trace: true, ..OutputArgs::default() })?);
         }
         Command::Sabotage { name, from, seeds, .. } => {
-            sabotage::command::one(&mut out, &name.unwrap_or_default(), from, seeds)
+            Search { from, seeds }.one(&mut out, &name.unwrap_or_default())
         }
-        Command::Groups { from, sabotage: true, .. } => cli::groups::hunt(&mut out, from),
-        Command::Groups { from, trace: true, parallel_groups, .. } => {
-            cli::groups::trace(&mut out, from, parallel_groups)
+        Command::Groups { seeds, .. } if seeds.sabotage => seeds.search().all(&mut out, Some("groups")),
+        Command::Groups { seeds, trace: true, parallel_groups } => {
+            scenarios::trace_groups(&mut out, seeds, parallel_groups)
         }
-        Command::Groups { from, count, parallel_groups, .. } => {
-            cli::groups::run(&mut out, from, count, parallel_groups)
+        Command::Groups { seeds, parallel_groups, .. } => scenarios::groups(&mut out, seeds, parallel_groups),
+        Command::Machines { seeds } if seeds.sabotage => seeds.search().all(&mut out, Some("machines")),
+        Command::Machines { seeds } => scenarios::machines(&mut out, seeds),
+        Command::Moves { seeds, .. } if seeds.sabotage => seeds.search().all(&mut out, Some("moves")),
+        Command::Moves { seeds, shared: true, .. } => {
+            scenarios::moves(&mut out, seeds, migrations::run_shared)
         }
-        Command::Machines { from, sabotage: true, .. } => cli::machines::hunt(&mut out, from),
-        Command::Machines { from, count, .. } => cli::machines::run(&mut out, from, count),
-        Command::Moves { from, sabotage: true, .. } => cli::migrations::hunt(&mut out, from),
-        Command::Moves { from, count, sabotage: false, shared, redis_cluster } => {
-            let run = match () {
-                () if shared => quorate_sim::migrations::run_shared,
-                () if redis_cluster => quorate_sim::migrations::run_sharded,
-                () => quorate_sim::migrations::run,
-            };
-            cli::migrations::run(&mut out, from, count, run)
+        Command::Moves { seeds, redis_cluster: true, .. } => {
+            scenarios::moves(&mut out, seeds, migrations::run_sharded)
         }
+        Command::Moves { seeds, .. } => scenarios::moves(&mut out, seeds, migrations::run),
         Command::Explore { reads } => explore_all(&mut out, reads),
         Command::Speed { from, count } => speed(&mut out, from, count),
         Command::Determinism { seed } => cli::determinism::compare(&mut out, seed),

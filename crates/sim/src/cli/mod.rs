@@ -2,9 +2,8 @@
 //! threads, which a simulated run must not do, so they are not part of the library.
 
 pub(crate) mod determinism;
-pub(crate) mod groups;
-pub(crate) mod machines;
-pub(crate) mod migrations;
 pub(crate) mod report;
+pub(crate) mod sabotage;
+pub(crate) mod scenarios;
 pub(crate) mod show;
 pub(crate) mod shrink;

@@ -35,8 +35,9 @@ impl CaseArgs {
     }
 }
 
-fn sabotage(name: &str) -> Result<&'static Sabotage, String> {
-    Sabotage::named(name).ok_or_else(|| "no such bug; see `quorate-sim sabotage --list`".to_owned())
+pub(crate) fn sabotage(name: &str) -> Result<&'static Sabotage, String> {
+    Sabotage::named(name)
+        .ok_or_else(|| "the simulation `seeds` has no such bug; see `quorate-sim sabotage --list`".to_owned())
 }
 
 #[derive(Args, Default)]

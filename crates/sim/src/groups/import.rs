@@ -42,7 +42,7 @@ impl Clusters {
     }
 }
 
-pub(super) fn run(seed: u64) -> Result<u64, String> {
+pub(crate) fn run(seed: u64) -> Result<u64, String> {
     let mut prng = Prng::new(seed);
     let mut clusters = Clusters {
         now_ms: BEGIN_MS,

@@ -75,7 +75,7 @@ struct Scenario {
     end: Micros,
 }
 
-pub(super) fn run(seed: u64) -> Result<u64, String> {
+pub(crate) fn run(seed: u64) -> Result<u64, String> {
     Scenario::new(seed, false, false).run()
 }
 

@@ -96,11 +96,11 @@ struct Scenario {
     sees_crashes: bool,
 }
 
-pub(super) fn run(seed: u64) -> Result<u64, String> {
+pub(crate) fn run(seed: u64) -> Result<u64, String> {
     run_with(Prng::new(seed), Library::WithoutSetting)
 }
 
-pub(super) fn run_parallel(seed: u64) -> Result<u64, String> {
+pub(crate) fn run_parallel(seed: u64) -> Result<u64, String> {
     let mut prng = Prng::new(seed);
     let library = if prng.chance(0.2) { Library::Released } else { Library::Parallel };
     run_with(prng, library)

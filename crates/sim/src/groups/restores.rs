@@ -28,7 +28,7 @@ struct Proxy {
     is_undecided: bool,
 }
 
-pub(super) fn run(seed: u64) -> Result<u64, String> {
+pub(crate) fn run(seed: u64) -> Result<u64, String> {
     let (mut prng, mut writes) = (Prng::new(seed), 0);
     let [own, other] = [1, 2].map(|group| Placement::new(group, 2).expect("one of two"));
     let mut servers = [0, 1].map(|_| Server { cluster: "first".into(), placement: own, is_up: true });

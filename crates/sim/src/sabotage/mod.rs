@@ -3,7 +3,6 @@
 //! conditions under which it can show.
 
 mod catalog;
-pub mod command;
 mod conditions;
 mod costly_writes;
 
@@ -13,11 +12,11 @@ use quorate_storage::DiskBug;
 
 pub use catalog::SABOTAGES;
 
-use crate::invariants::Violation;
 use crate::report::trace::Trace;
 use crate::run::options::Options;
 use crate::run::{Report, run_with};
 use crate::world::prng::Prng;
+use crate::{groups, machines, migrations};
 
 /// Each bug must be found within this many seeds.
 pub const SEEDS: u64 = 1_000;
@@ -25,97 +24,132 @@ pub const SEEDS: u64 = 1_000;
 /// How a bug is switched on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// The code under test checks for the bug's name.
+    /// The code under test asks at run time whether the bug with this name is switched on.
     Named,
     /// A bug of the log that the simulated disk imitates.
     Disk(DiskBug),
+}
+
+/// Changes the options of a seed so that a bug can show.
+pub type Conditions = fn(&mut Options, &mut Prng);
+
+/// The simulation that must find a bug.
+#[derive(Clone, Copy)]
+pub enum Simulation {
+    /// The main simulation, of whole clusters.
+    Clusters(Conditions),
+    Groups(groups::Scenario),
+    Machines,
+    Moves(migrations::Scenario),
+}
+
+impl Simulation {
+    /// The subcommand of `quorate-sim` that runs this simulation.
+    pub fn subcommand(self) -> &'static str {
+        match self {
+            Self::Clusters(_) => "seeds",
+            Self::Groups(_) => "groups",
+            Self::Machines => "machines",
+            Self::Moves(_) => "moves",
+        }
+    }
 }
 
 /// A deliberate bug.
 #[derive(Clone, Copy)]
 pub struct Sabotage {
     pub name: &'static str,
-    /// What the bug does wrong.
+    /// What the bug does wrong, or the harm that it causes.
     pub about: &'static str,
     pub bug: Bug,
-    /// Changes the options of a seed so that the bug can show.
-    conditions: fn(&mut Options, &mut Prng),
+    pub simulation: Simulation,
+    /// The recorded seed, which has found the bug before.
+    pub seed: Option<u64>,
 }
 
 #[derive(Debug)]
 pub struct Found {
     /// The seed that fails with the bug and passes without it.
     pub seed: u64,
-    pub tried: u64,
+    /// The first line of the violation.
+    pub by: String,
     /// Seeds that also failed without the bug, and so prove nothing, each with its violation.
-    pub void: Vec<(u64, Violation)>,
-    pub report: Report,
+    pub void: Vec<(u64, String)>,
 }
 
-/// Keeps a bug switched on in this thread until this value is dropped.
-struct SwitchedOn;
+/// Calls `run` while the bug with this name is switched on in this thread.
+pub fn with_bug<R>(name: &'static str, run: impl FnOnce() -> R) -> R {
+    /// Switches the bug off again, also after a panic.
+    struct SwitchedOn;
 
-impl SwitchedOn {
-    fn new(sabotage: &Sabotage) -> Self {
-        match sabotage.bug {
-            Bug::Named => quorate_raft::sabotage::turn_on(Some(sabotage.name)),
-            // The options already contain the bug.
-            Bug::Disk(_) => {}
+    impl Drop for SwitchedOn {
+        fn drop(&mut self) {
+            quorate_raft::sabotage::turn_on(None);
         }
-        Self
     }
-}
 
-impl Drop for SwitchedOn {
-    fn drop(&mut self) {
-        quorate_raft::sabotage::turn_on(None);
-    }
+    quorate_raft::sabotage::turn_on(Some(name));
+    let _switched_on = SwitchedOn;
+    run()
 }
 
 impl Sabotage {
+    /// The bug of the main simulation that has this name.
     pub fn named(name: &str) -> Option<&'static Self> {
-        SABOTAGES.iter().find(|sabotage| sabotage.name == name)
+        SABOTAGES.iter().find(|it| it.name == name && matches!(it.simulation, Simulation::Clusters(_)))
     }
 
-    /// The options of a seed under the conditions of the bug, and the random stream for the rest of the run.
-    pub fn swarm(&self, seed: u64) -> (Options, Prng) {
+    /// The options of a seed of the main simulation under the conditions of the bug, and the random stream
+    /// for the rest of the run.
+    pub(crate) fn swarm(&self, seed: u64) -> (Options, Prng) {
         let mut prng = Prng::new(seed);
         // The conditions of some bugs switch membership changes, the zone for leaders and the commands of
         // Redis 8 on again.
         let mut options = Options::swarm(&mut prng).without_changes();
         options.workload.extensions = false;
-        (self.conditions)(&mut options, &mut prng);
+        if let Simulation::Clusters(conditions) = self.simulation {
+            conditions(&mut options, &mut prng);
+        }
         (options, prng)
     }
 
-    pub fn run(&self, seed: u64, trace: Trace) -> Report {
-        let (options, mut prng) = self.swarm(seed);
-        self.run_with(seed, options, &mut prng, trace)
-    }
-
-    pub fn run_with(&self, seed: u64, mut options: Options, prng: &mut Prng, trace: Trace) -> Report {
-        let _switched_on = SwitchedOn::new(self);
+    /// Runs the main simulation with the bug.
+    pub(crate) fn run_with(&self, seed: u64, mut options: Options, prng: &mut Prng, trace: Trace) -> Report {
         options.faults.disk_bug = if let Bug::Disk(bug) = self.bug { Some(bug) } else { None };
-        run_with(seed, options, prng, trace)
+        with_bug(self.name, || run_with(seed, options, prng, trace))
     }
 
-    /// Runs one seed under the same conditions without the bug.
-    pub fn run_without(&self, seed: u64, trace: Trace) -> Report {
+    /// What a seed violates if the bug is switched on.
+    fn violation_with(&self, seed: u64) -> Option<String> {
+        let Simulation::Clusters(_) = self.simulation else {
+            return with_bug(self.name, || self.violation(seed));
+        };
         let (options, mut prng) = self.swarm(seed);
-        run_with(seed, options, &mut prng, trace)
+        self.run_with(seed, options, &mut prng, Trace::default()).violation.map(|it| it.to_string())
     }
 
-    /// Tries seeds until one finds the bug. A seed counts only if it passes without the bug.
-    pub fn hunt(&self, from: u64, seeds: u64) -> Option<Found> {
-        let mut void = Vec::new();
-        for seed in from..from.saturating_add(seeds) {
-            let report = self.run(seed, Trace::default());
-            if report.violation.is_none() {
-                continue;
+    /// What a seed violates under the conditions of the bug. This does not switch the bug on.
+    pub fn violation(&self, seed: u64) -> Option<String> {
+        match self.simulation {
+            Simulation::Clusters(_) => {
+                let (options, mut prng) = self.swarm(seed);
+                run_with(seed, options, &mut prng, Trace::default()).violation.map(|it| it.to_string())
             }
-            match self.run_without(seed, Trace::default()).violation {
-                None => return Some(Found { seed, tried: seed - from + 1, void, report }),
-                Some(violation) => void.push((seed, violation)),
+            Simulation::Groups(scenario) => scenario(seed).err(),
+            Simulation::Machines => machines::run(seed).err().map(|it| it.what),
+            Simulation::Moves(scenario) => scenario(seed).err().map(|it| it.what),
+        }
+    }
+
+    /// Tries these seeds until one finds the bug. A seed counts only if it passes without the bug.
+    pub fn hunt(&self, seeds: impl IntoIterator<Item = u64>) -> Option<Found> {
+        let first_line = |text: String| text.lines().next().unwrap_or_default().to_owned();
+        let mut void = Vec::new();
+        for seed in seeds {
+            let Some(by) = self.violation_with(seed) else { continue };
+            match self.violation(seed) {
+                None => return Some(Found { seed, by: first_line(by), void }),
+                Some(violation) => void.push((seed, first_line(violation))),
             }
         }
         None
@@ -124,15 +158,6 @@ impl Sabotage {
 
 impl fmt::Display for Sabotage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:<28} {}", self.name, self.about)
-    }
-}
-
-impl Found {
-    /// The violated invariant, and the first line of its details.
-    pub fn by(&self) -> (&'static str, &str) {
-        self.report.violation.as_ref().map_or(("", ""), |violation| {
-            (violation.invariant, violation.details.lines().next().unwrap_or_default())
-        })
+        write!(f, "{:<32} {:<8} {}", self.name, self.simulation.subcommand(), self.about)
     }
 }

@@ -1,6 +1,6 @@
-//! A sharded cluster looks like one server, and the simulator would notice if it did not.
+//! A sharded cluster looks like one server.
 
-use quorate_sim::groups::{BUGS, hunt, run, run_parallel};
+use quorate_sim::groups::{run, run_parallel};
 
 #[test]
 fn applications_notice_nothing_of_the_groups() {
@@ -22,33 +22,6 @@ fn passes(run: fn(u64) -> Result<Vec<u64>, String>, count: u64) {
             "scenario {scenario} gets nothing done"
         );
     }
-}
-
-/// Looks for every fourth deliberate bug. All bugs together would take too long for one test.
-fn find_quarter(first: usize) {
-    let bugs = BUGS.iter().skip(first).step_by(4).map(|(bug, ..)| *bug);
-    let missed: Vec<&str> = bugs.filter(|bug| hunt(bug, 1).is_none()).collect();
-    assert!(missed.is_empty(), "not found: {missed:?}");
-}
-
-#[test]
-fn every_rule_prevents_harm_part_1() {
-    find_quarter(0);
-}
-
-#[test]
-fn every_rule_prevents_harm_part_2() {
-    find_quarter(1);
-}
-
-#[test]
-fn every_rule_prevents_harm_part_3() {
-    find_quarter(2);
-}
-
-#[test]
-fn every_rule_prevents_harm_part_4() {
-    find_quarter(3);
 }
 
 /// The server refuses the second `SSUBSCRIBE` of a pipeline while the relay waits for the answer to its own

@@ -1,6 +1,7 @@
 //! Deliberate bugs must make the matching tests of the course fail.
 
 use quorate_sim::lab::{Outcome, SCENARIOS};
+use quorate_sim::sabotage::with_bug;
 
 /// Some bugs only show if the timing is right, so each test runs with a few seeds.
 const SEEDS: u64 = 8;
@@ -11,9 +12,7 @@ fn fails(name: &str, seed: u64) -> bool {
 }
 
 fn finds(bug: &'static str, name: &str) {
-    quorate_raft::sabotage::turn_on(Some(bug));
-    let found = (1..=SEEDS).find(|seed| fails(name, *seed));
-    quorate_raft::sabotage::turn_on(None);
+    let found = with_bug(bug, || (1..=SEEDS).find(|seed| fails(name, *seed)));
     let seed = found.unwrap_or_else(|| panic!("{name} passes with {bug}"));
     assert!(!fails(name, seed), "{name} fails with seed {seed} without a bug");
 }

@@ -1,351 +1,86 @@
-//! The simulator finds a sample of the deliberate bugs within a few seeds, and the product contains none of
-//! them.
+//! The simulator finds each deliberate bug that has a recorded seed, and the product contains no such bug.
 
 #![allow(clippy::print_stdout, reason = "the results are printed")]
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use quorate_sim::sabotage::{Bug, SABOTAGES, Sabotage};
+use quorate_sim::sabotage::{Bug, SABOTAGES, SEEDS, Sabotage, Simulation};
 
-/// Switches a bug on; a few seeds must find it.
-fn is_found(name: &str, from: u64, seeds: u64) {
-    let sabotage = Sabotage::named(name).expect("a bug of the list");
-    let found = sabotage.hunt(from, seeds);
-    let found = found.unwrap_or_else(|| panic!("{name} is not found in {seeds} seeds from {from}"));
-    let (invariant, details) = found.by();
-    println!("{name}: seed {}, {} tried: {invariant}: {details}", found.seed, found.tried);
+/// How many seeds of the main simulation a test searches. They take much longer than those of the others.
+const CLUSTER_SEEDS: u64 = 100;
+
+/// Returns false if neither the recorded seed nor a search finds the bug.
+fn is_found(sabotage: &Sabotage, recorded: u64) -> bool {
+    let name = sabotage.name;
+    if let Some(found) = sabotage.hunt([recorded]) {
+        println!("{name}: seed {recorded}: {}", found.by);
+        return true;
+    }
+    println!("{name}: seed {recorded} no longer finds this bug, so other seeds are tried");
+    let seeds = if let Simulation::Clusters(_) = sabotage.simulation { CLUSTER_SEEDS } else { SEEDS };
+    let found = sabotage.hunt(1..=seeds);
+    found.inspect(|found| println!("{name}: record seed {} in the catalogue", found.seed)).is_some()
 }
 
-#[test]
-fn a_commit_without_a_majority_is_found() {
-    is_found("commit-without-majority", 1, 5);
+/// Finds the bugs of the simulation with this subcommand. They are divided into `parts`, counted from 1.
+fn find(subcommand: &str, part: usize, parts: usize) {
+    let own = SABOTAGES.iter().filter(|sabotage| sabotage.simulation.subcommand() == subcommand);
+    let bugs: Vec<_> = own.filter_map(|it| Some((it, it.seed?))).skip(part - 1).step_by(parts).collect();
+    assert!(!bugs.is_empty(), "this test looks for no bug");
+    let missed: Vec<&str> =
+        bugs.iter().filter(|(it, seed)| !is_found(it, *seed)).map(|(it, _)| it.name).collect();
+    assert!(missed.is_empty(), "not found: {missed:?}; `quorate-sim sabotage NAME` searches for one bug");
 }
 
-#[test]
-fn a_value_that_loses_a_byte_between_two_blocks_is_found() {
-    is_found("value-cut-at-block", 1, 10);
+/// One test for each part, so that they run in parallel.
+macro_rules! parts {
+    ($($name:ident: $subcommand:literal, $part:literal of $parts:literal,)*) => {
+        $(#[test]
+        fn $name() {
+            find($subcommand, $part, $parts);
+        })*
+    };
+}
+
+parts! {
+    the_bugs_of_clusters_are_found_1: "seeds", 1 of 4,
+    the_bugs_of_clusters_are_found_2: "seeds", 2 of 4,
+    the_bugs_of_clusters_are_found_3: "seeds", 3 of 4,
+    the_bugs_of_clusters_are_found_4: "seeds", 4 of 4,
+    the_bugs_of_groups_are_found: "groups", 1 of 1,
+    the_bugs_of_machines_are_found: "machines", 1 of 1,
+    the_bugs_of_migrations_are_found: "moves", 1 of 1,
+}
+
+fn pass_under_the_conditions_of(bug: &str, seeds: impl IntoIterator<Item = u64>) {
+    let sabotage = Sabotage::named(bug).expect("a bug of the list");
+    for seed in seeds {
+        assert_eq!(sabotage.violation(seed), None, "seed {seed}");
+    }
 }
 
 #[test]
 fn collections_that_span_many_blocks_survive_snapshots() {
-    let conditions = Sabotage::named("value-cut-at-block").expect("a bug of the list");
-    for seed in 2..=4 {
-        let report = conditions.run_without(seed, quorate_sim::report::trace::Trace::default());
-        assert!(report.violation.is_none(), "seed {seed}: {:?}", report.violation);
-    }
-}
-
-#[test]
-fn a_vote_before_its_sync_is_found() {
-    is_found("vote-before-sync", 1, 5);
-}
-
-#[test]
-fn a_a_leader_that_counts_itself_before_its_sync_is_found() {
-    is_found("leader-before-sync", 1, 5);
-}
-
-#[test]
-fn a_session_that_expires_by_a_local_clock_is_found() {
-    is_found("local-expiry", 1, 5);
-}
-
-#[test]
-fn replicated_time_that_follows_wall_clocks_is_found() {
-    is_found("time-of-wall-clocks", 1, 5);
-}
-
-#[test]
-fn replicated_time_of_one_clock_is_found() {
-    is_found("one-clock", 1, 10);
-}
-
-#[test]
-fn a_clock_that_ends_lifetimes_early_is_found() {
-    is_found("hurried-time", 1, 5);
-}
-
-#[test]
-fn a_leader_that_leaves_with_the_time_is_found() {
-    is_found("time-leaves-with-leader", 1, 10);
-}
-
-#[test]
-fn a_leader_that_stays_with_a_full_disk_is_found() {
-    is_found("full-disk-leads", 1, 5);
-}
-
-#[test]
-fn a_leader_that_is_silent_during_many_scripts_is_found() {
-    is_found("long-writes-together", 1, 40);
-}
-
-#[test]
-fn a_server_that_is_silent_during_a_long_write_is_found() {
-    is_found("silent-while-busy", 1, 5);
-}
-
-#[test]
-fn a_server_that_ignores_bytes_on_a_slow_link_is_found() {
-    for bug in ["arriving-bytes-ignored", "timeout-in-transit", "resend-in-transit"] {
-        is_found(bug, 1, 5);
-    }
-}
-
-#[test]
-fn an_old_timestamp_after_a_leader_change_is_found() {
-    is_found("old-clock", 1, 10);
-}
-
-#[test]
-fn a_client_that_numbers_its_repeats_again_is_found() {
-    is_found("repeats-renumbered", 1, 5);
-}
-
-#[test]
-fn a_promise_that_an_older_program_never_gave_is_found() {
-    is_found("promise-of-old-program", 1, 5);
-}
-
-#[test]
-fn a_record_that_blames_another_write_is_found() {
-    is_found("first-write-blamed", 1, 5);
-}
-
-#[test]
-fn a_verdict_that_other_servers_do_not_hear_of_is_found() {
-    is_found("verdict-kept-secret", 1, 5);
-}
-
-#[test]
-fn a_client_that_forgets_its_watched_keys_is_found() {
-    is_found("watched-keys-forgotten", 1, 5);
-}
-
-#[test]
-fn a_transaction_that_is_retried_without_its_watch_is_found() {
-    is_found("watch-stopped-alone", 45, 60);
-}
-
-#[test]
-fn mistakes_in_the_commands_of_redis_8_are_found() {
-    for bug in ["claim-too-early", "trim-before-ack", "document-half-changed", "filter-seed-of-server"] {
-        is_found(bug, 1, 5);
-    }
-}
-
-#[test]
-fn a_consumer_that_no_timer_wakes_is_found() {
-    is_found("claim-without-timer", 1, 60);
-}
-
-#[test]
-fn a_wrong_order_of_waiting_clients_is_found() {
-    is_found("last-waiter-first", 1, 5);
-}
-
-#[test]
-fn a_limit_read_from_a_flag_is_found() {
-    is_found("local-limit", 1, 5);
-}
-
-#[test]
-fn an_archive_that_only_one_server_knows_is_found() {
-    is_found("archive-only-in-memory", 1, 10);
-}
-
-#[test]
-fn a_forgotten_archive_that_comes_back_is_found() {
-    is_found("late-report-revives-archive", 1, 10);
-}
-
-#[test]
-fn a_gap_in_a_gateways_sequences_is_found() {
-    is_found("gateway-gap", 1, 10);
-}
-
-#[test]
-fn a_shutdown_during_requests_is_found() {
-    is_found("leave-in-flight", 1, 5);
-}
-
-#[test]
-fn an_empty_folder_that_votes_is_found() {
-    is_found("empty-folder-votes", 1, 10);
-}
-
-#[test]
-fn a_segment_without_its_sync_is_found() {
-    is_found("segment-not-synced", 1, 5);
-}
-
-#[test]
-fn a_sync_error_that_is_ignored_is_found() {
-    is_found("sync-error-ignored", 1, 10);
-}
-
-#[test]
-fn a_snapshot_without_sessions_is_found() {
-    is_found("snapshot-without-sessions", 1, 5);
-}
-
-#[test]
-fn a_snapshot_without_data_is_found() {
-    is_found("snapshot-without-data", 1, 5);
-}
-
-#[test]
-fn a_purged_log_that_is_sent_is_found() {
-    is_found("purged-log-to-send", 1, 5);
-}
-
-#[test]
-fn a_missing_snapshot_for_a_lagging_follower_is_found() {
-    is_found("no-snapshot-for-laggards", 1, 20);
-}
-
-#[test]
-fn a_snapshot_without_its_content_synced_is_found() {
-    is_found("snapshot-content-not-synced", 1, 5);
-}
-
-#[test]
-fn a_report_of_a_later_state_is_found() {
-    is_found("report-of-later-state", 1, 5);
-}
-
-#[test]
-fn a_backup_without_a_read_index_is_found() {
-    is_found("backup-without-round", 1, 5);
-}
-
-#[test]
-fn a_change_in_one_step_is_found() {
-    is_found("change-in-one-step", 1, 10);
-}
-
-#[test]
-fn a_joint_configuration_decided_by_one_half_is_found() {
-    is_found("commit-by-incoming", 1, 10);
-}
-
-#[test]
-fn a_learner_that_counts_is_found() {
-    is_found("learner-counts", 1, 10);
-}
-
-#[test]
-fn a_membership_change_that_is_never_completed_is_found() {
-    is_found("change-left-to-others", 1, 5);
-}
-
-#[test]
-fn a_transfer_to_one_that_lags_is_found() {
-    is_found("transfer-to-laggard", 1, 5);
-}
-
-#[test]
-fn a_heartbeat_that_waits_for_late_ticks_is_found() {
-    is_found("heartbeat-behind-late-ticks", 1, 10);
+    pass_under_the_conditions_of("value-cut-at-block", 2..=4);
 }
 
 #[test]
 fn a_leader_whose_ticks_are_late_stays_leader() {
-    let conditions = Sabotage::named("heartbeat-behind-late-ticks").expect("a bug of the list");
-    for seed in 1..=5 {
-        let report = conditions.run_without(seed, quorate_sim::report::trace::Trace::default());
-        assert!(report.violation.is_none(), "seed {seed}: {:?}", report.violation);
+    pass_under_the_conditions_of("heartbeat-behind-late-ticks", 1..=5);
+}
+
+/// `run --sabotage` selects a bug of the main simulation by its name.
+#[test]
+fn names_are_unique() {
+    let mut names = BTreeSet::new();
+    for sabotage in SABOTAGES.iter().filter(|it| matches!(it.simulation, Simulation::Clusters(_))) {
+        assert!(names.insert(sabotage.name), "{} has two rows", sabotage.name);
     }
 }
 
-#[test]
-fn a_heartbeat_that_waits_for_a_disk_is_found() {
-    is_found("heartbeat-behind-sync", 1, 10);
-    is_found("echo-behind-sync", 1, 10);
-}
-
-#[test]
-fn elections_that_time_out_too_early_are_found() {
-    is_found("timeout-never-longer", 1, 10);
-}
-
-#[test]
-fn an_election_because_of_a_broken_link_is_found() {
-    is_found("campaign-for-broken-way", 1, 20);
-}
-
-#[test]
-fn a_relay_that_breaks_a_rule_is_found() {
-    let rules = [
-        "repeats-unnumbered",
-        "number-used-again",
-        "transaction-without-beginning",
-        "settings-forgotten",
-        "settings-outlive-reset",
-        "answers-not-withheld",
-        "temporary-errors-passed-on",
-        "new-entries-from-now",
-        "missed-changes-forgiven",
-        "missed-messages-forgiven",
-        "dead-servers-blamed",
-        "stopped-commands-not-settled",
-    ];
-    rules.iter().for_each(|name| is_found(name, 1, 20));
-}
-
-#[test]
-fn subscribers_of_an_earlier_process_are_found() {
-    is_found("restart-unnoticed", 1, 40);
-}
-
-#[test]
-fn an_election_that_never_ends_is_found() {
-    is_found("timeout-drawn-once", 1, 10);
-}
-
-#[test]
-fn an_element_for_a_client_that_has_gone_is_found() {
-    is_found("element-for-the-gone", 1, 10);
-}
-
-#[test]
-fn data_that_outgrows_a_server_is_found() {
-    is_found("memory-left-ignored", 1, 5);
-}
-
-#[test]
-fn a_memory_limit_that_follows_the_data_is_found() {
-    is_found("memory-limit-creeps", 1, 10);
-}
-
-#[test]
-fn a_dead_server_that_limits_the_memory_is_found() {
-    is_found("memory-left-of-the-dead", 1, 10);
-}
-
-#[test]
-fn a_server_that_restarts_without_its_snapshot_is_found() {
-    is_found("restart-before-snapshot", 1, 10);
-}
-
-#[test]
-fn a_read_that_a_minority_confirms_is_found() {
-    is_found("request-without-majority", 1, 20);
-}
-
-#[test]
-fn a_loop_of_handovers_within_a_zone_is_found() {
-    is_found("handover-within-zone", 1, 5);
-}
-
-#[test]
-fn names_are_unique() {
-    let names: BTreeSet<&str> = SABOTAGES.iter().map(|sabotage| sabotage.name).collect();
-    assert_eq!(names.len(), SABOTAGES.len());
-}
-
-/// The code asks for a bug by its name, so a misspelled bug would never be on.
+/// The code asks for a bug by its name, so a misspelled bug would never be on. If a bug has a seed, the tests
+/// above notice that.
 #[test]
 fn the_code_knows_every_bug_by_name() {
     let code = concat!(
@@ -360,8 +95,11 @@ fn the_code_knows_every_bug_by_name() {
         include_str!("../../src/clients/relayed.rs"),
         include_str!("../../src/world/long_write.rs"),
     );
-    let named = SABOTAGES.iter().filter(|sabotage| sabotage.bug == Bug::Named).map(|sabotage| sabotage.name);
-    let unknown: Vec<&str> = named.filter(|name| !code.contains(&format!("is_on(\"{name}\")"))).collect();
+    let named = SABOTAGES.iter().filter(|sabotage| sabotage.bug == Bug::Named && sabotage.seed.is_none());
+    let unknown: Vec<&str> = named
+        .map(|sabotage| sabotage.name)
+        .filter(|name| !code.contains(&format!("is_on(\"{name}\")")))
+        .collect();
     assert!(unknown.is_empty(), "no code asks for {unknown:?}");
 }
 

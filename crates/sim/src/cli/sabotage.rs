@@ -1,0 +1,70 @@
+//! `quorate-sim sabotage`: lists the deliberate bugs, and searches for them.
+
+use std::io::{self, Write};
+
+use quorate_sim::sabotage::{Found, SABOTAGES, Sabotage, Simulation};
+
+pub(crate) fn list(out: &mut impl Write) -> io::Result<bool> {
+    SABOTAGES.iter().try_for_each(|sabotage| writeln!(out, "{sabotage}"))?;
+    Ok(true)
+}
+
+/// The seeds that a search tries.
+#[derive(Clone, Copy)]
+pub(crate) struct Search {
+    /// Without a first seed, the search tries the recorded seed, and then begins at 1.
+    pub(crate) from: Option<u64>,
+    pub(crate) seeds: u64,
+}
+
+impl Search {
+    /// Prints the seed that finds the bug.
+    fn find(self, out: &mut impl Write, sabotage: &Sabotage) -> io::Result<Option<Found>> {
+        let (name, simulation) = (sabotage.name, sabotage.simulation.subcommand());
+        let (from, recorded) = (self.from.unwrap_or(1), sabotage.seed.filter(|_| self.from.is_none()));
+        let found = sabotage.hunt(recorded.into_iter().chain(from..from.saturating_add(self.seeds)));
+        match &found {
+            Some(Found { seed, by, void }) => {
+                writeln!(out, "{name} ({simulation}): found by seed {seed}: {by}")?;
+                if let Some(recorded) = recorded.filter(|recorded| recorded != seed) {
+                    writeln!(out, "  record seed {seed} in the catalogue, instead of seed {recorded}")?;
+                }
+                for (seed, violation) in void {
+                    writeln!(out, "  seed {seed} also fails without the bug: {violation}")?;
+                }
+            }
+            None => {
+                writeln!(out, "{name} ({simulation}): NOT FOUND within {} seeds from {from}", self.seeds)?
+            }
+        }
+        out.flush()?;
+        Ok(found)
+    }
+
+    /// Looks for the bug with this name. Returns false if it was not found.
+    pub(crate) fn one(self, out: &mut impl Write, name: &str) -> io::Result<bool> {
+        if !SABOTAGES.iter().any(|sabotage| sabotage.name == name) {
+            writeln!(out, "{name}: no such bug; see --list")?;
+            return Ok(false);
+        }
+        for sabotage in SABOTAGES.iter().filter(|sabotage| sabotage.name == name) {
+            let Some(Found { seed, .. }) = self.find(out, sabotage)? else { return Ok(false) };
+            if let Simulation::Clusters(_) = sabotage.simulation {
+                writeln!(out, "  replay: quorate-sim sabotage {name} --from {seed} --trace")?;
+                writeln!(out, "  shrink: quorate-sim shrink --seed {seed} --sabotage {name}")?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Looks for every bug, or for those of the simulation with this subcommand. Returns false if one was not
+    /// found.
+    pub(crate) fn all(self, out: &mut impl Write, subcommand: Option<&str>) -> io::Result<bool> {
+        let is_wanted = |it: &&Sabotage| subcommand.is_none_or(|name| name == it.simulation.subcommand());
+        let mut are_found = true;
+        for sabotage in SABOTAGES.iter().filter(is_wanted) {
+            are_found &= self.find(out, sabotage)?.is_some();
+        }
+        Ok(are_found)
+    }
+}

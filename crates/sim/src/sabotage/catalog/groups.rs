@@ -1,0 +1,118 @@
+//! Deliberate bugs of sharded clusters: what each one causes, and the scenario that finds it.
+
+use crate::groups::{PARALLEL_ROUTING, ROUTING, import, outages, packages, restores};
+
+bugs! {
+    /// SUBSCRIBE and SUNSUBSCRIBE hang the connection
+    "subscription-kinds-mixed": Groups(outages::run);
+    /// a time limit never ends while servers are frozen
+    "silence-is-no-failure": Groups(outages::run);
+    /// --wait never ends while servers are frozen
+    "proxy-waits-for-frozen-servers": Groups(outages::run);
+    /// retry_for never ends while servers are frozen
+    "package-waits-for-frozen-servers": Groups(outages::run);
+    /// a write gets SESSIONEXPIRED although it was never sent
+    "idle-connection-trusted": Groups(outages::run);
+    /// a retry finds that its session had expired before the first attempt
+    "old-session-kept": Groups(outages::run);
+    /// one failed group makes all proxies look dead
+    "health-check-names-key": Groups(outages::run);
+    /// after an outage, a write is answered with QUEUED
+    "once-exec-ends-nothing": Groups(outages::run);
+    /// ONCE with a closed session is sent until the time ends
+    "closed-session-resent": Groups(outages::run);
+    /// after an outage, writes land in database 0
+    "given-up-setting-forgotten": Groups(outages::run);
+    /// a write for a healthy group waits behind SESSION OPEN
+    "round-waits-for-failed-group": Groups(outages::run);
+    /// FLUSHALL runs in some groups, although all are healthy
+    "flush-without-a-part": Groups(outages::run);
+    /// EVALSHA fails in another group than EVAL
+    "script-in-one-group": Groups(outages::run);
+    /// EVALSHA fails in a group that was down during EVAL
+    "script-missed-for-good": Groups(outages::run);
+    /// a restored group answers for the wrong keys
+    "group-of-settings": Groups(restores::run);
+    /// a script writes a key in a group in which no client reads it
+    "declared-keys-only": Groups(ROUTING);
+    /// a script takes the keys of its group for all keys
+    "script-counts-one-group": Groups(ROUTING);
+    /// a worker finds a job without its data
+    "next-group-at-once": Groups(ROUTING);
+    /// a command runs with the permissions of another user
+    "login-in-one-group": Groups(ROUTING);
+    /// a command runs in another database
+    "database-in-one-group": Groups(ROUTING);
+    /// the commands of a transaction run one by one
+    "transaction-without-multi": Groups(ROUTING);
+    /// after an outage, commands run in another database
+    "on-after-given-up-setting": Groups(ROUTING);
+    /// a retried write has another number, and runs twice
+    "numbers-of-one-group": Groups(packages::run);
+    /// a later write runs, and again in the next session
+    "on-after-expiry": Groups(packages::run);
+    /// a write behind a refused login runs, and again in the next session
+    "on-after-refusal": Groups(packages::run);
+    /// a retry finds no session, and the application gets an error
+    "used-session-extended": Groups(packages::run);
+    /// a transaction runs although no one has watched its keys
+    "lost-watch-untold": Groups(packages::run);
+    /// a write runs on a connection that has missed its login
+    "unsent-is-an-answer": Groups(packages::run);
+    /// a write that has run is reported as not sent
+    "repeat-called-unsent": Groups(packages::run);
+    /// a write that has run gets WRONGPASS
+    "retry-called-refused": Groups(packages::run);
+    /// a subscriber misses the messages of a group
+    "first-subscription-counts": Groups(ROUTING);
+    /// a subscriber misses the messages of a group that was down
+    "returned-group-unheard": Groups(ROUTING);
+    /// a revoked user still writes in another group
+    "first-change-counts": Groups(ROUTING);
+    /// a revoked user still writes in a group that was down
+    "change-without-a-group": Groups(ROUTING);
+    /// MSET works or fails depending on the number of groups
+    "slots-left-to-the-group": Groups(ROUTING);
+    /// a message is published before the write that it announces
+    "publish-overtakes": Groups(PARALLEL_ROUTING);
+    /// a write runs before the transaction that was sent first
+    "transaction-overtaken": Groups(PARALLEL_ROUTING);
+    /// a command gets the answer of another command
+    "answers-as-they-come": Groups(PARALLEL_ROUTING);
+    /// a client caches an old value for good
+    "invalidation-overtakes": Groups(PARALLEL_ROUTING);
+    /// a part of MSET runs as another user
+    "part-without-settings": Groups(PARALLEL_ROUTING);
+    /// an MSET that has run in one group is reported as refused
+    "partial-called-refused": Groups(PARALLEL_ROUTING);
+    /// an MSET that may have run is reported as refused
+    "first-error-counts": Groups(PARALLEL_ROUTING);
+    /// during an upgrade, healthy groups run half of an MSET
+    "split-before-upgrade": Groups(PARALLEL_ROUTING);
+    /// a write that has not run gets the next answer
+    "answers-after-a-gap": Groups(packages::run_parallel);
+    /// the writes of an older client library run out of order
+    "parallel-unannounced": Groups(packages::run_parallel);
+    /// a DEL that has run gets CROSSSLOT from another proxy
+    "retry-not-split": Groups(packages::run_parallel);
+    /// a write runs in one group, and again in the next session
+    "overtaking-untold": Groups(packages::run_parallel);
+    /// a write runs in one group, and again in the next session
+    "overtaken-resent": Groups(packages::run_parallel);
+    /// a DEL gets the count of only one group
+    "split-command-probed": Groups(packages::run_parallel);
+    /// writes go to a group and to its restored copy
+    "any-cluster-accepted": Groups(restores::run);
+    /// two proxies write to different copies of a group
+    "first-claim-counts": Groups(restores::run);
+    /// an import that is started again skips changes
+    "one-position": Groups(import::run);
+    /// the source confirms a write that is not copied
+    "one-server-paused": Groups(import::run);
+    /// a run that has slept opens the source again
+    "old-run-connected": Groups(import::run);
+    /// a group accepts writes, and then the source does again
+    "group-opens-first": Groups(import::run);
+    /// a cutover that was interrupted leaves a group closed for good
+    "other-groups-left-closed": Groups(import::run);
+}
