@@ -17,6 +17,7 @@ mod scenario;
 mod sharded;
 mod shared;
 mod source;
+pub(crate) mod steps;
 
 use std::fmt;
 

@@ -3,13 +3,14 @@
 //! A *run* is one execution of `quorate import` or `quorate export`. An *act* is one thing that a run does,
 //! to either side. An act for the cluster is sent as a `MigrationStep`.
 
-use quorate_cutover::{Act, Answer, Command, Migration, Phase, Run};
+use quorate_cutover::{Act, Answer, Command, Phase, Run};
 use quorate_raft::sabotage::is_on;
 use quorate_replica::command::{Reply, SessionKey};
-use quorate_replica::machine::migrations::{MigrationStep, RUN_IDLE_MS_MAX, RunName};
+use quorate_replica::machine::migrations::{MigrationStep, RunName};
 
 use super::cluster::Cluster;
 use super::source::{ConnectionId, Pair};
+use super::steps::{self, Sender};
 
 /// All runs copy the same server.
 const SOURCE: &str = "old:6379";
@@ -23,7 +24,7 @@ pub(super) type Failure = (&'static str, bool);
 pub(super) struct Actor {
     pub(super) command: Command,
     pub(super) run: Run,
-    pub(super) session: Option<SessionKey>,
+    session: SessionKey,
     /// The number of the run's last write.
     seq: u64,
     connection: Option<(usize, ConnectionId)>,
@@ -60,11 +61,11 @@ pub(super) struct Sides<'a> {
 }
 
 impl Actor {
-    pub(super) fn new(command: Command, number: u64, now_ms: u64) -> Self {
+    pub(super) fn new(command: Command, number: u64, session: SessionKey, now_ms: u64) -> Self {
         Self {
             command,
             run: Run::new(command, number),
-            session: None,
+            session,
             seq: 0,
             connection: None,
             process: 0,
@@ -93,22 +94,8 @@ impl Actor {
     }
 
     /// What the cluster gets for this act. The step can arrive after the run has ended.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the other side")]
     pub(super) fn step(&self, act: Act, replaces: bool) -> Option<MigrationStep> {
-        let (session, run) = (self.session?, self.name());
-        let number = self.run.state().map_or(0, |now| now.number);
-        Some(match act {
-            Act::Look => MigrationStep::Look,
-            Act::Begin => MigrationStep::Begin { session, run, databases: 1, replaces },
-            Act::Join { after } | Act::Rejoin { after } => {
-                MigrationStep::Join { session, number, after, run }
-            }
-            Act::Change(next) => {
-                let from = self.run.state()?.phase;
-                MigrationStep::Change { number, run: run.number, from, next, databases: 0, note: None }
-            }
-            _ => return None,
-        })
+        Sender { replaces, ..Sender::new(self.session, self.name()) }.step(&self.run, act)
     }
 
     /// A step that only tells the cluster that this run is still alive.
@@ -245,9 +232,8 @@ impl Actor {
         data: (bool, &[u64]),
         record: Option<(u64, usize)>,
     ) -> Result<(), Failure> {
-        let session = self.session.ok_or(("there is no session", false))?;
         self.seq += 1;
-        let has_run = sides.cluster.copy(sides.now_ms, (session, self.seq), data, record);
+        let has_run = sides.cluster.copy(sides.now_ms, (self.session, self.seq), data, record);
         if has_run { Ok(()) } else { Err(("another import has taken over", false)) }
     }
 
@@ -293,10 +279,5 @@ fn take_step(act: Act, step: &MigrationStep, sides: &mut Sides<'_>) -> Result<An
     let Reply::Data(_) = sides.cluster.step(sides.now_ms, step.clone()) else {
         return Err(("the cluster refuses the step", false));
     };
-    let now: Option<Migration> = sides.cluster.state();
-    if act == Act::Look {
-        let lives = now.as_ref().is_some_and(|now| sides.cluster.now_ms() < now.heard_ms + RUN_IDLE_MS_MAX);
-        return Ok(Answer::Found(now, lives));
-    }
-    Ok(Answer::Changed(now))
+    Ok(steps::answer(act, sides.cluster.state(), sides.cluster.now_ms()))
 }

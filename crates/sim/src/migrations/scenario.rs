@@ -208,9 +208,8 @@ impl Scenario {
         if matches!(command, Command::Abort { .. }) {
             self.aborted_ms = self.now_ms;
         }
-        let mut new = Actor::new(command, number, self.now_ms);
-        new.session = Some(self.cluster.open_session(self.now_ms));
-        self.actors.push(new);
+        let session = self.cluster.open_session(self.now_ms);
+        self.actors.push(Actor::new(command, number, session, self.now_ms));
         self.note(&format!("run {actor} begins: {command:?}"));
         self.after(1, Event::Next(actor));
         self.after(KEEPALIVE_MS, Event::Keepalive(actor));

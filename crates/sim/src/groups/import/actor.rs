@@ -1,12 +1,13 @@
 //! Simulates one run of `quorate import` into two groups, request by request. The migrated data is a list of
 //! unique *numbers*, which the simulated applications have written to the source.
 
-use quorate_cutover::{Act, Answer, Command, GroupStep, Migration, Phase, Progress, Run};
+use quorate_cutover::{Act, Answer, Command, GroupStep, Migration, Progress, Run};
 use quorate_raft::sabotage::is_on;
 use quorate_replica::command::{Reply, SessionKey};
-use quorate_replica::machine::migrations::{MigrationStep, RUN_IDLE_MS_MAX, RunName};
+use quorate_replica::machine::migrations::{MigrationStep, RunName};
 
 use super::Clusters;
+use crate::migrations::steps::{self, Sender};
 
 type Failure = &'static str;
 
@@ -91,32 +92,23 @@ impl Actor {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others need no request here")]
     fn begin(&mut self, act: Act, clusters: &mut Clusters) -> Result<Option<Answer>, Failure> {
-        let (session, run, length) =
-            (self.sessions[0].0, self.name(self.run.number()), clusters.old.numbers().len());
-        let (number, from) = self.run.state().map_or((0, Phase::Copying), |now| (now.number, now.phase));
-        let step = match act {
-            Act::Look => MigrationStep::Look,
-            Act::Begin => MigrationStep::Begin { session, run, databases: 1, replaces: false },
-            Act::Join { after } | Act::Rejoin { after } => {
-                MigrationStep::Join { session, number, after, run }
-            }
-            Act::Change(next) => {
-                MigrationStep::Change { number, run: run.number, from, next, databases: 0, note: None }
-            }
-            Act::Receive => return Ok(Some(Answer::HasChanges(self.receive(clusters)))),
-            Act::Copy => return self.go_on(Stage::Write(act, 0, (length, true))),
+        if let Some(step) = Sender::new(self.sessions[0].0, self.name(self.run.number())).step(&self.run, act)
+        {
+            let Reply::Data(_) = clusters.groups[0].step(clusters.now_ms, step) else {
+                return Err("the first group refuses the step");
+            };
+            return self.go_on(Stage::LookAtSecond(act));
+        }
+        let length = clusters.old.numbers().len();
+        match act {
+            Act::Receive => Ok(Some(Answer::HasChanges(self.receive(clusters)))),
+            Act::Copy => self.go_on(Stage::Write(act, 0, (length, true))),
             Act::Compare | Act::CatchUp | Act::Follow => {
-                return self.go_on(Stage::Write(act, 0, (self.end.unwrap_or(length), self.position.1)));
+                self.go_on(Stage::Write(act, 0, (self.end.unwrap_or(length), self.position.1)))
             }
             _ => {
                 self.end = self.end.or((act == Act::ReadEnd).then_some(length));
-                return self.change_old(act, clusters).map(|()| Some(Answer::Done));
-            }
-        };
-        match clusters.groups[0].step(clusters.now_ms, step) {
-            Reply::Data(_) => self.go_on(Stage::LookAtSecond(act)),
-            Reply::Error(_) | Reply::Session(_) | Reply::Members(_) => {
-                Err("the first group refuses the step")
+                self.change_old(act, clusters).map(|()| Some(Answer::Done))
             }
         }
     }
@@ -168,11 +160,7 @@ impl Actor {
                 databases: 0,
                 note: None,
             },
-            _ if act == Act::Look => {
-                let lives = first.as_ref().is_some_and(|it| clusters.now_ms < it.heard_ms + RUN_IDLE_MS_MAX);
-                return Ok(Some(Answer::Found(first, lives)));
-            }
-            _ => return Ok(Some(Answer::Changed(first))),
+            _ => return Ok(Some(steps::answer(act, first, clusters.now_ms))),
         };
         self.go_on(Stage::Step(act, step))
     }

@@ -3,15 +3,14 @@
 
 use std::collections::VecDeque;
 
-use quorate_cutover::{
-    Act, Answer, Command, Ending, Layout, Phase, Progress, Run, Slots, outdated_positions,
-};
+use quorate_cutover::{Act, Answer, Command, Ending, Layout, Progress, Run, Slots, outdated_positions};
 use quorate_keyspace::Call;
 use quorate_replica::command::{Reply, SessionKey};
-use quorate_replica::machine::migrations::{MigrationStep, RECORD, RUN_IDLE_MS_MAX, RunName};
+use quorate_replica::machine::migrations::{RECORD, RunName};
 
 use super::nodes::{NODES, Node, Nodes, SLOTS, Write, real};
 use crate::migrations::cluster::{Cluster, call_in};
+use crate::migrations::steps::{self, Sender};
 use crate::world::prng::Prng;
 
 /// The most writes of one transaction.
@@ -174,29 +173,16 @@ impl Importer {
         Ok(Some(Answer::Done))
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need no request here")]
     fn take_step(&self, act: Act, (cluster, now_ms): (&mut Cluster, u64)) -> Result<Answer, String> {
         let by = if self.command == Command::Import { "import" } else { "switch" };
-        let (session, run) =
-            (self.session.0, RunName { number: self.run.number(), by: by.into(), source: "old".into() });
-        let (number, from) = self.run.state().map_or((0, Phase::Copying), |now| (now.number, now.phase));
-        let step = match act {
-            Act::Look => MigrationStep::Look,
-            Act::Begin => MigrationStep::Begin { session, run, databases: 1, replaces: false },
-            Act::Join { after } | Act::Rejoin { after } => {
-                MigrationStep::Join { session, number, after, run }
-            }
-            Act::Change(next) => {
-                MigrationStep::Change { number, run: run.number, from, next, databases: 0, note: None }
-            }
-            _ => return Ok(Answer::Done),
+        let name = RunName { number: self.run.number(), by: by.into(), source: "old".into() };
+        let Some(step) = Sender::new(self.session.0, name).step(&self.run, act) else {
+            return Ok(Answer::Done);
         };
         let Reply::Data(_) = cluster.step(now_ms, step) else {
             return Err("the cluster refuses the step".to_owned());
         };
-        let now = cluster.state();
-        let lives = now.as_ref().is_some_and(|now| now_ms < now.heard_ms + RUN_IDLE_MS_MAX);
-        Ok(if act == Act::Look { Answer::Found(now, lives) } else { Answer::Changed(now) })
+        Ok(steps::answer(act, cluster.state(), now_ms))
     }
 
     /// Asks each master for its stream. Returns whether all of them continue at their stored positions.

@@ -7,13 +7,12 @@
 use std::collections::VecDeque;
 
 use quorate_cutover::{Act, Answer, Command, Phase, Run, UserScope, UserStep};
-use quorate_keyspace::{Command as DataCommand, Reply as Data, Transaction};
-use quorate_replica::command::{Reply, Seq, SessionKey};
-use quorate_replica::machine::entry::LoggedWrite;
-use quorate_replica::machine::migrations::{MigrationStep, RUN_IDLE_MS_MAX, RunName, UserCopy};
+use quorate_replica::command::{Reply, SessionKey};
+use quorate_replica::machine::migrations::{MigrationStep, RunName, UserCopy};
 
 use super::{DATABASES, SOURCES, Sides, rules_of};
 use crate::migrations::cluster::call_in;
+use crate::migrations::steps::{self, Sender};
 
 /// Why a request has failed, and whether it may still run.
 type Failure = (&'static str, bool);
@@ -99,45 +98,32 @@ impl Actor {
         late: Option<&mut Vec<MigrationStep>>,
     ) -> Result<Option<Answer>, Failure> {
         let by = if matches!(self.command, Command::Switch { .. }) { "switch" } else { "import" };
-        let run = RunName { number: self.run.number(), by: by.into(), source: SOURCES[self.source].into() };
-        let (number, from) = self.run.state().map_or((0, Phase::Copying), |now| (now.number, now.phase));
-        let session = self.session;
-        let step = match act {
-            Act::Look => MigrationStep::Look,
-            Act::Begin => MigrationStep::Begin {
-                session,
-                run,
-                databases: self.used_databases(sides).max(1),
-                replaces: self.replaces,
-            },
-            Act::Join { after } | Act::Rejoin { after } => {
-                MigrationStep::Join { session, number, after, run }
+        let name = RunName { number: self.run.number(), by: by.into(), source: SOURCES[self.source].into() };
+        let databases = self.used_databases(sides).max(1);
+        let sender = Sender { session: self.session, name, databases, replaces: self.replaces };
+        if let Some(step) = sender.step(&self.run, act) {
+            if let Some(late) = late {
+                late.push(step);
+                return Err(UNANSWERED);
             }
-            Act::Change(next) => {
-                MigrationStep::Change { number, run: run.number, from, next, databases: 0, note: None }
-            }
-            Act::Receive => return self.read_users(sides, UserScope::All, Answer::HasChanges(true)),
+            let Reply::Data(_) = sides.cluster.step(sides.now_ms, step) else {
+                return Err(("the cluster refuses the step", false));
+            };
+            return Ok(Some(steps::answer(act, sides.move_of(self.source), sides.now_ms)));
+        }
+        match act {
+            Act::Receive => self.read_users(sides, UserScope::All, Answer::HasChanges(true)),
             Act::Copy | Act::Compare | Act::Follow | Act::CatchUp => {
                 self.copy(sides)?;
                 self.is_following = act == Act::Follow;
-                return match act {
+                match act {
                     Act::CatchUp => self.read_users(sides, UserScope::NewAndChanged, Answer::Done),
                     _ => Ok((!self.is_following).then_some(Answer::Done)),
-                };
+                }
             }
-            Act::Wait | Act::DeleteRest => return Ok(Some(Answer::Done)),
-            _ => return self.change_old(act, sides).map(|()| Some(Answer::Done)),
-        };
-        if let Some(late) = late {
-            late.push(step);
-            return Err(UNANSWERED);
+            Act::Wait | Act::DeleteRest => Ok(Some(Answer::Done)),
+            _ => self.change_old(act, sides).map(|()| Some(Answer::Done)),
         }
-        let Reply::Data(_) = sides.cluster.step(sides.now_ms, step) else {
-            return Err(("the cluster refuses the step", false));
-        };
-        let now = sides.move_of(self.source);
-        let lives = now.as_ref().is_some_and(|now| sides.now_ms < now.heard_ms + RUN_IDLE_MS_MAX);
-        Ok(Some(if act == Act::Look { Answer::Found(now, lives) } else { Answer::Changed(now) }))
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the cluster, or replicas")]
@@ -188,13 +174,8 @@ impl Actor {
                 .extend(list.iter().map(|number| call_in(database, &["rpush", key, &number.to_string()])));
         }
         self.seq += 1;
-        let (session, seq, acknowledged) = (self.session, Seq(self.seq), Seq(self.seq - 1));
-        let command = DataCommand::Transaction(Box::new(Transaction { watched: Vec::new(), commands }));
-        let write = LoggedWrite::Once { session, seq, acknowledged, is_counted: true, command };
-        let Reply::Data(Data::Array(replies)) = sides.cluster.write(sides.now_ms, &write) else {
-            return Err(OVERTAKEN);
-        };
-        if replies.iter().any(|reply| matches!(reply, Data::Error(_))) { Err(OVERTAKEN) } else { Ok(()) }
+        let has_run = sides.cluster.transact(sides.now_ms, (self.session, self.seq), commands);
+        if has_run { Ok(()) } else { Err(OVERTAKEN) }
     }
 
     fn read_users(
