@@ -199,7 +199,7 @@ pub struct FaultOptions {
     pub disk_bug: Option<DiskBug>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WorkloadOptions {
     pub clerks: u32,

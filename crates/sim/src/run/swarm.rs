@@ -262,7 +262,6 @@ impl WorkloadOptions {
             clerks: prng.between(2, 6) as u32,
             pipelined_clients: prng.between(0, 4) as u32,
             pipeline_depth: prng.between(1, 24) as u32,
-            operations_max: None,
             think_max: prng.between(5, 120) * MS,
             append_keys: prng.between(1, 4) as u32,
             mixed_keys: prng.between(1, 4) as u32,
@@ -278,14 +277,7 @@ impl WorkloadOptions {
             answer_loss: sometimes(prng, 0.8, 0.02),
             // This is as random as a separate draw, but does not change the later draws.
             backups: (delay_min % 2) as u32,
-            transactions: 0,
-            visitors: 0,
-            regulars: 0,
-            extensions: false,
-            relayed: 0,
-            guests: 0,
-            moves: false,
-            archives: false,
+            ..Self::default()
         }
     }
 }

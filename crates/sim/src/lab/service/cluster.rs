@@ -72,33 +72,15 @@ pub(crate) struct LogLimits {
 /// The script adds clients and decides what they do.
 fn workload(delay_max: Micros, lost: f64) -> WorkloadOptions {
     WorkloadOptions {
-        clerks: 0,
-        pipelined_clients: 0,
-        backups: 0,
-        transactions: 0,
-        visitors: 0,
-        regulars: 0,
-        extensions: false,
-        relayed: 0,
-        guests: 0,
-        moves: false,
-        archives: false,
         pipeline_depth: 1,
-        operations_max: None,
-        think_max: 0,
         append_keys: 1,
         mixed_keys: 1,
-        impatient: 0.0,
-        reads: 0.0,
-        readers: 0,
-        padding_max: 0,
-        connection_cut: None,
         delay_min: WAY,
         delay_max,
-        death: None,
         // Clients use TCP, so a message that the course would lose breaks the connection instead.
         request_loss: lost,
         answer_loss: lost,
+        ..WorkloadOptions::default()
     }
 }
 
