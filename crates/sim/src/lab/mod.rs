@@ -25,7 +25,7 @@
 mod figures;
 mod list;
 pub(crate) mod raft;
-pub(crate) mod service;
+pub mod service;
 
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe};

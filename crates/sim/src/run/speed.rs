@@ -162,26 +162,3 @@ fn is_calm(world: &World) -> bool {
     let is_well = |host: &Host| host.process.is_some() && host.asleep_until <= now && host.slow_until <= now;
     world.hosts.iter().all(is_well) && world.network.is_whole()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_speed_test_has_busy_clients_and_enough_faults() {
-        let (report, calm) = run(1);
-        assert_eq!(report.violation, None);
-        assert!(calm.a_second() >= CALM_OPERATIONS_A_SECOND_MIN, "{calm:?}");
-        // Both kinds of time must occur.
-        assert!(calm.lasted >= FAULTS_LAST / 10 && calm.lasted <= FAULTS_LAST * 9 / 10, "{calm:?}");
-        assert!(report.counts.crashes >= 10 && report.counts.partitions >= 5, "{:?}", report.counts);
-    }
-
-    #[test]
-    fn watching_a_run_does_not_change_it() {
-        let (watched, _) = run(2);
-        let unwatched = run_watched(2, setting(), &mut Prng::new(2), Trace::default(), |_| ());
-        assert_eq!(watched.counts.events, unwatched.counts.events);
-        assert_eq!(watched.operations, unwatched.operations);
-    }
-}

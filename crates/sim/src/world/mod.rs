@@ -226,8 +226,8 @@ pub struct World {
     pub(crate) schedule: Schedule<SimEvent>,
     pub(crate) trace: Trace,
     pub(crate) phase: Phase,
-    pub(crate) hosts: Vec<Host>,
-    pub(crate) network: Network,
+    pub hosts: Vec<Host>,
+    pub network: Network,
     slow_links: SlowLinks,
     pub(crate) client_links: ClientLinks,
     pub(crate) clients: Vec<Client>,
@@ -238,8 +238,8 @@ pub struct World {
     /// The number of operations when the faults ended.
     pub(crate) healed_at: usize,
     /// A client was refused because of full memory since the faults ended.
-    pub(crate) is_short_of_memory: bool,
-    pub(crate) invariants: Invariants,
+    pub is_short_of_memory: bool,
+    pub invariants: Invariants,
     pub(crate) effects: Option<Effects>,
     /// Committed entries that are not in [`Self::effects`] yet. The first entry may have a write that the
     /// servers skip, so these entries wait until a server has applied it.

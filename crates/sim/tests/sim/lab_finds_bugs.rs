@@ -1,5 +1,6 @@
 //! Deliberate bugs must make the matching tests of the course fail.
 
+use quorate_sim::lab::service::part_3b;
 use quorate_sim::lab::{Outcome, SCENARIOS};
 use quorate_sim::sabotage::with_bug;
 
@@ -59,4 +60,11 @@ fn a_leader_that_sends_from_a_compacted_log_is_found() {
 fn an_incomplete_snapshot_is_found() {
     finds("snapshot-without-data", "SnapshotRPC3B");
     finds("snapshot-without-sessions", "SnapshotRecover3B");
+}
+
+/// Proves that the check of the log's size can fail.
+#[test]
+fn a_log_without_snapshots_exceeds_the_limit() {
+    let figures = part_3b::without_snapshots(1).unwrap();
+    assert!(figures.list.iter().any(|figure| !figure.is_within()), "{:?}", figures.list);
 }

@@ -4,20 +4,24 @@
 //! deliberate bugs and all other state of a run are thread-local.
 
 mod backups;
+mod catch_up;
 mod checker_tests;
 mod corruption;
 mod determinism;
 mod distance;
 mod explore;
 mod failing_seed;
+mod failover;
 mod fuzz_smoke;
 mod groups;
 mod lab;
 mod lab_finds_bugs;
 mod last_resort;
 mod linearizability;
+mod liveness;
 mod machines;
 mod migrations;
 mod sabotage;
 mod seeds;
 mod shutdown;
+mod speed;

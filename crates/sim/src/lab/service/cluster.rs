@@ -45,8 +45,8 @@ const LOST: f64 = 0.1;
 /// of 1,000.
 pub(crate) const LOG_BYTES_MAX: u64 = 500;
 
-pub(crate) struct Service {
-    pub(crate) world: World,
+pub struct Service {
+    pub world: World,
     pub(crate) prng: Prng,
     tokens: u64,
     log_limits: Option<LogLimits>,
@@ -136,7 +136,7 @@ fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
 
 impl Service {
     /// Starts new servers and waits for a leader.
-    pub(crate) fn new(servers: usize, is_unreliable: bool, seed: u64) -> Result<Self, Violation> {
+    pub fn new(servers: usize, is_unreliable: bool, seed: u64) -> Result<Self, Violation> {
         Self::of_logs(servers, is_unreliable, None, seed)
     }
 
@@ -152,8 +152,7 @@ impl Service {
     }
 
     /// A cluster without faults, with changed options of the servers.
-    #[cfg(test)]
-    pub(crate) fn on_hosts(
+    pub fn on_hosts(
         servers: usize,
         seed: u64,
         change: impl FnOnce(&mut HostOptions),
@@ -174,13 +173,13 @@ impl Service {
         Ok(service)
     }
 
-    pub(crate) fn now(&self) -> Micros {
+    pub fn now(&self) -> Micros {
         self.world.now()
     }
 
     // --- time ---
 
-    pub(crate) fn run_for(&mut self, time: Micros) -> Result<(), Violation> {
+    pub fn run_for(&mut self, time: Micros) -> Result<(), Violation> {
         self.run_until(self.now() + time, |_| false).map(|_| ())
     }
 
@@ -197,7 +196,7 @@ impl Service {
     }
 
     /// Waits at most `time` until `is_so` holds, and returns how long the wait took.
-    pub(crate) fn until(
+    pub fn until(
         &mut self,
         what: &str,
         time: Micros,
@@ -214,43 +213,43 @@ impl Service {
     // --- servers ---
 
     /// A leader that has committed an entry of its term; if there are several, that of the latest term.
-    pub(crate) fn leader(&mut self) -> Result<HostIndex, Violation> {
+    pub fn leader(&mut self) -> Result<HostIndex, Violation> {
         self.until("a leader", 5 * SECOND, |world| ready_leader(world).is_some())?;
         Ok(ready_leader(&self.world).expect("it has just been found"))
     }
 
     /// Partitions the network: servers with different values in `group_of` cannot reach each other. Clients
     /// reach all servers.
-    pub(crate) fn partition(&mut self, group_of: &[usize]) {
+    pub fn partition(&mut self, group_of: &[usize]) {
         self.world.invariants.steady.disturbed();
         let opened = self.world.network.cut(|from, to| group_of[from] != group_of[to]);
         self.world.announce_links(&opened);
     }
 
-    pub(crate) fn heal(&mut self) {
+    pub fn heal(&mut self) {
         let group_of = vec![0; self.world.hosts.len()];
         self.partition(&group_of);
     }
 
-    pub(crate) fn stop(&mut self, host: HostIndex, power: bool) {
+    pub fn stop(&mut self, host: HostIndex, power: bool) {
         self.world.crash(host, power);
     }
 
-    pub(crate) fn start(&mut self, host: HostIndex) {
+    pub fn start(&mut self, host: HostIndex) {
         self.world.schedule.after(0, SimEvent::Start { host });
     }
 
     // --- clients ---
 
     /// Adds a Clerk that knows only `servers`.
-    pub(crate) fn clerk(&mut self, servers: &[HostIndex]) -> ClientIndex {
+    pub fn clerk(&mut self, servers: &[HostIndex]) -> ClientIndex {
         let client = self.world.clients.len();
         let clerk = ClerkClient::scripted(client, &self.world.options, servers, self.prng.fork());
         self.world.clients.push(Client::Clerk(Box::new(clerk)));
         client
     }
 
-    pub(crate) fn clerk_of_all(&mut self) -> ClientIndex {
+    pub fn clerk_of_all(&mut self) -> ClientIndex {
         let all: Vec<HostIndex> = (0..self.world.hosts.len()).collect();
         self.clerk(&all)
     }
@@ -270,16 +269,12 @@ impl Service {
     }
 
     /// An append of a new token.
-    pub(crate) fn append(&mut self, client: ClientIndex) -> Action {
+    pub fn append(&mut self, client: ClientIndex) -> Action {
         Action::Append { value: self.token(client) }
     }
 
     /// Gives calls to a Clerk, which makes them one after the other.
-    pub(crate) fn queue_calls(
-        &mut self,
-        client: ClientIndex,
-        calls: impl IntoIterator<Item = (Bytes, Action)>,
-    ) {
+    pub fn queue_calls(&mut self, client: ClientIndex, calls: impl IntoIterator<Item = (Bytes, Action)>) {
         if let Client::Clerk(clerk) = &mut self.world.clients[client] {
             clerk.script().extend(calls);
         }
@@ -287,7 +282,7 @@ impl Service {
     }
 
     /// Drops the calls that a Clerk has not started yet.
-    pub(crate) fn stop_calls(&mut self, client: ClientIndex) {
+    pub fn stop_calls(&mut self, client: ClientIndex) {
         if let Client::Clerk(clerk) = &mut self.world.clients[client] {
             clerk.script().clear();
         }
@@ -311,19 +306,14 @@ impl Service {
     }
 
     /// Waits until these clients have finished. Returns how long it took.
-    pub(crate) fn finish(&mut self, clients: &[ClientIndex], within: Micros) -> Result<Micros, Violation> {
+    pub fn finish(&mut self, clients: &[ClientIndex], within: Micros) -> Result<Micros, Violation> {
         self.until("the end of all calls", within, |world| {
             clients.iter().all(|client| is_done(&world.clients[*client]))
         })
     }
 
     /// Makes one call and waits for its outcome.
-    pub(crate) fn call(
-        &mut self,
-        client: ClientIndex,
-        key: Bytes,
-        action: Action,
-    ) -> Result<Outcome, Violation> {
+    pub fn call(&mut self, client: ClientIndex, key: Bytes, action: Action) -> Result<Outcome, Violation> {
         self.queue_calls(client, [(key, action)]);
         self.finish(&[client], 10 * SECOND)?;
         let latest = self.operations().iter().rev().find(|operation| operation.client == client as u32);
@@ -334,7 +324,7 @@ impl Service {
         is_done(&self.world.clients[client])
     }
 
-    pub(crate) fn operations(&self) -> &[Operation] {
+    pub fn operations(&self) -> &[Operation] {
         self.world.history().operations()
     }
 
@@ -354,7 +344,7 @@ impl Service {
         sizes.max().unwrap_or_default()
     }
 
-    pub(crate) fn raft(&self, host: HostIndex) -> Option<&Node> {
+    pub fn raft(&self, host: HostIndex) -> Option<&Node> {
         self.world.hosts[host].process.as_ref()?.replica.raft()
     }
 
@@ -362,7 +352,7 @@ impl Service {
 
     /// All servers must reach the same state under one leader, and everything that the clients saw is
     /// checked: exactly once, order, linearizability. Every call of a Clerk must have succeeded.
-    pub(crate) fn check(mut self, mut list: Vec<Figure>) -> Result<Figures, Violation> {
+    pub fn check(mut self, mut list: Vec<Figure>) -> Result<Figures, Violation> {
         match self.log_limits {
             Some(LogLimits { lab, ours, ever, .. }) => {
                 self.look_at_logs();

@@ -2,9 +2,9 @@
 //! 2025. They run whole servers and Clerks in the [`crate::world`], with all its invariants and checks.
 //! [`cluster`] contains what a script can do, and [`load`] the general test of the MIT course.
 
-pub(crate) mod cluster;
+pub mod cluster;
 pub(crate) mod load;
 pub(crate) mod memory;
 pub(crate) mod part_3a;
-pub(crate) mod part_3b;
+pub mod part_3b;
 pub(crate) mod rsm;

@@ -132,21 +132,13 @@ pub(crate) fn unreliable_recover_partition_linearizable(seed: u64) -> Verdict {
     Load { has_random_keys: true, log_limits: Some(logs(8_000)), ..load }.run(seed)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Proves that the check of the log's size can fail.
-    #[test]
-    fn a_log_without_snapshots_exceeds_the_limit() -> Result<(), Violation> {
-        let limits = LogLimits { log_bytes_max: u64::MAX, ..logs(LOG_LAB_MAX) };
-        let mut service = Service::of_logs(3, false, Some(limits), 1)?;
-        let clerk = service.clerk_of_all();
-        for _ in 0..100 {
-            put(&mut service, clerk, "x")?;
-        }
-        let figures = service.check(Vec::new())?;
-        assert!(figures.list.iter().any(|figure| !figure.is_within()), "{:?}", figures.list);
-        Ok(())
+/// This is no test of the course. The servers take no snapshots, so their logs must exceed the limits.
+pub fn without_snapshots(seed: u64) -> Verdict {
+    let limits = LogLimits { log_bytes_max: u64::MAX, ..logs(LOG_LAB_MAX) };
+    let mut service = Service::of_logs(3, false, Some(limits), seed)?;
+    let clerk = service.clerk_of_all();
+    for _ in 0..100 {
+        put(&mut service, clerk, "x")?;
     }
+    service.check(Vec::new())
 }

@@ -2,17 +2,17 @@
 //! servers no longer have the entries that it needs in memory. Meanwhile, clients keep writing and the other
 //! servers keep taking snapshots.
 
-use crate::checks::history::Condition;
+#![allow(clippy::print_stdout, reason = "the results are printed")]
+
 use bytes::Bytes;
 use quorate_raft::Index;
-
-use crate::checks::history::Action;
-use crate::invariants::Violation;
-use crate::lab::service::cluster::Service;
-use crate::run::options::HostOptions;
-use crate::world::World;
-use crate::world::network::Network;
-use crate::world::schedule::{Micros, SECOND};
+use quorate_sim::checks::history::{Action, Condition};
+use quorate_sim::invariants::Violation;
+use quorate_sim::lab::service::cluster::Service;
+use quorate_sim::run::options::HostOptions;
+use quorate_sim::world::World;
+use quorate_sim::world::network::Network;
+use quorate_sim::world::schedule::{Micros, SECOND};
 
 /// The server that was disconnected.
 const AWAY: usize = 2;

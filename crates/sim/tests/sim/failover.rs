@@ -1,13 +1,14 @@
 //! Measures how long a failover takes with the default settings if the leader dies or is paused. Also tests
 //! that a slow disk causes no election.
 
+#![allow(clippy::print_stdout, reason = "the results are printed")]
+
 use bytes::Bytes;
 use quorate_raft::Term;
-
-use crate::invariants::Violation;
-use crate::lab::service::cluster::Service;
-use crate::world::network::HostIndex;
-use crate::world::schedule::{MS, Micros, SECOND};
+use quorate_sim::invariants::Violation;
+use quorate_sim::lab::service::cluster::Service;
+use quorate_sim::world::network::HostIndex;
+use quorate_sim::world::schedule::{MS, Micros, SECOND};
 
 const SEEDS: u64 = 60;
 
