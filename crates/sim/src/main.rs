@@ -15,14 +15,13 @@ use cli::report::print_report;
 use cli::sabotage::Search;
 use cli::scenarios::{self, SeedArgs};
 use cli::show::{CaseArgs, OutputArgs, check, show};
-use quorate_sim::checks::liveness::ELECTION_TIMEOUT;
 use quorate_sim::lab::{Outcome, SCENARIOS};
 use quorate_sim::report::trace::Trace;
-use quorate_sim::run::Report;
 use quorate_sim::run::case::Case;
 use quorate_sim::run::overrides::Override;
 use quorate_sim::run::shrink;
 use quorate_sim::run::speed::{self, CALM_OPERATIONS_A_SECOND_MIN, Calm};
+use quorate_sim::run::{Report, SERVED_QUICKLY_MIN};
 use quorate_sim::world::schedule::SECOND;
 use quorate_sim::{explore, migrations, sabotage};
 
@@ -257,10 +256,6 @@ struct Totals {
     served_quickly: u64,
 }
 
-/// In at least this share of the seeds, the cluster must serve again within two election timeouts after the
-/// faults have ended.
-const SERVED_QUICKLY_MIN: f64 = 0.95;
-
 /// The fewest seeds for which `SERVED_QUICKLY_MIN` is checked.
 const SHARE_MEANS_SOMETHING_FROM: u64 = 100;
 
@@ -276,8 +271,7 @@ impl Totals {
         self.operations += report.operations.1;
         self.crashes += report.counts.crashes;
         self.partitions += report.counts.partitions;
-        self.served_quickly +=
-            u64::from(report.served_after.is_some_and(|after| after <= 2 * ELECTION_TIMEOUT));
+        self.served_quickly += u64::from(report.has_served_quickly());
     }
 }
 

@@ -34,7 +34,7 @@ impl Search {
                 }
             }
             None => {
-                writeln!(out, "{name} ({simulation}): NOT FOUND within {} seeds from {from}", self.seeds)?
+                writeln!(out, "{name} ({simulation}): NOT FOUND within {} seeds from {from}", self.seeds)?;
             }
         }
         out.flush()?;

@@ -13,6 +13,7 @@ use std::panic::{self, AssertUnwindSafe};
 
 use crate::checks::effects::Effects;
 use crate::checks::history::History;
+use crate::checks::liveness::ELECTION_TIMEOUT;
 use crate::invariants::Violation;
 use crate::report::explain::Explanation;
 use crate::report::timeline::Timeline;
@@ -21,6 +22,9 @@ use crate::run::options::Options;
 use crate::world::prng::Prng;
 use crate::world::schedule::Micros;
 use crate::world::{Counts, World};
+
+/// In at least this share of the seeds, [`Report::has_served_quickly`] must hold.
+pub const SERVED_QUICKLY_MIN: f64 = 0.95;
 
 #[derive(Debug)]
 pub struct Report {
@@ -41,6 +45,13 @@ pub struct Report {
     pub timeline: Timeline,
     /// The operations that contradict each other, if the clients' history is wrong.
     pub explanation: Option<Explanation>,
+}
+
+impl Report {
+    /// The cluster has served again within two election timeouts after the faults ended.
+    pub fn has_served_quickly(&self) -> bool {
+        self.served_after.is_some_and(|after| after <= 2 * ELECTION_TIMEOUT)
+    }
 }
 
 pub fn run(seed: u64, trace: Trace) -> Report {

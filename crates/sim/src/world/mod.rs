@@ -42,6 +42,7 @@ pub(crate) mod subscribers;
 use std::collections::VecDeque;
 
 use quorate_raft::Entry;
+use quorate_replica::sabotage::take_read_work;
 use quorate_replica::wire::PeerEnvelope;
 
 use crate::checks::effects::Effects;
@@ -290,6 +291,8 @@ impl World {
     /// A cluster with empty directories, in which no server runs yet.
     pub fn new(options: Options, prng: &mut Prng, trace: Trace) -> Self {
         Poison::begin(options.faults.flags.poison);
+        // The reads of an earlier run in this thread must not delay a server of this run.
+        take_read_work();
         let count = (options.nodes + options.spares) as usize;
         let network = Network::new(count, options.network.clone(), prng.fork());
         let mut random = RandomStreams::new(prng);

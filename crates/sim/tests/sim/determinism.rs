@@ -5,7 +5,7 @@ use quorate_sim::run::run;
 
 #[test]
 fn the_same_seed_gives_the_same_trace_byte_for_byte() {
-    for seed in [1, 2] {
+    for seed in 1..=3 {
         let (first, second) = (run(seed, Trace::kept()), run(seed, Trace::kept()));
         assert!(first.trace.lines().count() > 1_000, "seed {seed}: almost nothing happened");
         // Not `assert_eq`, which would print megabytes.

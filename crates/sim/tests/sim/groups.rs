@@ -2,6 +2,8 @@
 
 use quorate_sim::groups::{run, run_parallel};
 
+use crate::support::numbered;
+
 #[test]
 fn applications_notice_nothing_of_the_groups() {
     passes(run, 200);
@@ -13,12 +15,13 @@ fn parallel_groups_give_up_only_the_order_between_groups() {
 }
 
 fn passes(run: fn(u64) -> Result<Vec<u64>, String>, count: u64) {
-    let seeds: Vec<Vec<u64>> = (1..=count)
+    let seeds: Vec<Vec<u64>> = numbered(1..=count)
+        .into_iter()
         .map(|seed| run(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}")))
         .collect();
     for scenario in 0..seeds[0].len() {
         assert!(
-            seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 10 * count,
+            seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 10 * seeds.len() as u64,
             "scenario {scenario} gets nothing done"
         );
     }

@@ -2,11 +2,14 @@
 
 use quorate_sim::machines::run;
 
+use crate::support::numbered;
+
 #[test]
 fn no_step_puts_a_group_at_risk() {
     let run = |seed| run(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}"));
-    let changes: u64 = (1..=300).map(run).sum();
-    assert!(changes > 3_000, "the commands get nothing done: {changes} changes");
+    let seeds = numbered(1..=300);
+    let changes: u64 = seeds.iter().copied().map(run).sum();
+    assert!(changes > 10 * seeds.len() as u64, "the commands get nothing done: {changes} changes");
 }
 
 #[test]

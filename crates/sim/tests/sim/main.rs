@@ -25,3 +25,4 @@ mod sabotage;
 mod seeds;
 mod shutdown;
 mod speed;
+mod support;

@@ -1,52 +1,44 @@
-//! Runs a few seeds, and seeds that once failed, with an explanation. `./check` runs more through
-//! `quorate-sim seeds`. (A change of the options that a seed draws changes all its runs. So a regression test
-//! should set its own options.)
+//! Runs numbered seeds, and seeds that once failed, with an explanation. (A change of the options that a seed
+//! draws changes all its runs. So a regression test should set its own options.)
 
 use std::collections::BTreeMap;
 
 use quorate_sim::checks::degraded_servers::Degradation;
 use quorate_sim::report::trace::Trace;
 use quorate_sim::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
-use quorate_sim::run::{run, run_with};
+use quorate_sim::run::{Report, SERVED_QUICKLY_MIN, run};
 use quorate_sim::world::prng::Prng;
 use quorate_sim::world::schedule::{MS, SECOND};
 
+use crate::support::{numbered, passed};
+
+fn passed_as_drawn(seed: u64) -> Report {
+    let report = run(seed, Trace::default());
+    if let Some(violation) = &report.violation {
+        panic!("seed {seed}: {violation}\n  replay: quorate-sim run --seed {seed} --trace");
+    }
+    assert!(report.simulated >= 30 * SECOND, "seed {seed} was too short");
+    report
+}
+
 fn passes(seeds: impl IntoIterator<Item = u64>) {
     for seed in seeds {
-        let report = run(seed, Trace::default());
-        if let Some(violation) = report.violation {
-            panic!("seed {seed}: {violation}\n  replay: quorate-sim run --seed {seed} --trace");
-        }
-        assert!(report.simulated >= 30 * SECOND, "seed {seed} was too short");
+        passed_as_drawn(seed);
     }
-}
-
-/// Four seeds per test, so that they run in parallel and a hanging one is found.
-macro_rules! fresh {
-    ($($name:ident: $from:literal,)*) => {
-        $(#[test]
-        fn $name() {
-            passes($from..$from + 4);
-        })*
-    };
-}
-
-fresh! {
-    seeds_from_1: 1,
-    seeds_from_5: 5,
 }
 
 /// Runs seeds with changed options.
 fn passes_with(seeds: impl IntoIterator<Item = u64>, change: impl Fn(&mut Options)) {
     for seed in seeds {
-        let mut prng = Prng::new(seed);
-        let mut options = Options::swarm(&mut prng);
-        change(&mut options);
-        let report = run_with(seed, options, &mut prng, Trace::default());
-        if let Some(violation) = report.violation {
-            panic!("seed {seed}: {violation}");
-        }
+        passed(seed, &change);
     }
+}
+
+#[test]
+fn numbered_seeds_pass_and_most_serve_again_quickly() {
+    let seeds = numbered(1..=100);
+    let quick = seeds.iter().filter(|seed| passed_as_drawn(**seed).has_served_quickly()).count();
+    assert!(quick as f64 >= SERVED_QUICKLY_MIN * seeds.len() as f64, "{quick} of {} seeds", seeds.len());
 }
 
 /// No election begins, and each large write succeeds and crosses each link once.
@@ -93,12 +85,10 @@ fn two_deletions_of_one_key_change_their_session_together() {
 #[test]
 fn servers_also_take_snapshots_so_that_they_start_quickly() {
     for seed in 1..=4 {
-        let mut prng = Prng::new(seed);
-        let mut options = Options::swarm(&mut prng);
-        options.host.log_bytes_max = NO_SNAPSHOTS;
-        options.faults.flags.replay_work_max = Some(2_000);
-        let report = run_with(seed, options, &mut prng, Trace::default());
-        assert_eq!(report.violation, None, "seed {seed}");
+        let report = passed(seed, |options| {
+            options.host.log_bytes_max = NO_SNAPSHOTS;
+            options.faults.flags.replay_work_max = Some(2_000);
+        });
         assert!(report.counts.snapshots >= 10, "seed {seed}: {} snapshots", report.counts.snapshots);
     }
 }
@@ -214,18 +204,16 @@ fn the_swarm_draws_every_fault() {
 fn servers_find_flipped_bits() {
     let mut refused = 0;
     for seed in 1..=10 {
-        let mut prng = Prng::new(seed);
-        let mut options = Options::swarm(&mut prng);
-        options.nodes = 5;
-        options.faults_last = 10 * SECOND;
-        options.faults = FaultOptions {
-            rot: Some(500 * MS),
-            process_crash: Some(500 * MS),
-            lasts_max: 100 * MS,
-            ..FaultOptions::default()
-        };
-        let report = run_with(seed, options, &mut prng, Trace::default());
-        assert_eq!(report.violation, None, "seed {seed}");
+        let report = passed(seed, |options| {
+            options.nodes = 5;
+            options.faults_last = 10 * SECOND;
+            options.faults = FaultOptions {
+                rot: Some(500 * MS),
+                process_crash: Some(500 * MS),
+                lasts_max: 100 * MS,
+                ..FaultOptions::default()
+            };
+        });
         refused += report.counts.refusals;
     }
     assert!(refused > 5, "{refused} servers refused to start on damage");
