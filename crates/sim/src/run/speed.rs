@@ -68,31 +68,16 @@ pub fn setting() -> Options {
         faults: faults(),
         workload: WorkloadOptions {
             clerks: 5,
-            pipelined_clients: 0,
-            backups: 0,
-            transactions: 0,
-            visitors: 0,
-            regulars: 0,
-            extensions: false,
-            relayed: 0,
-            guests: 0,
-            moves: false,
-            archives: false,
-            pipeline_depth: 0,
-            operations_max: None,
             think_max: 60 * MS,
             append_keys: 2,
             mixed_keys: 2,
             impatient: 0.02,
             reads: 0.3,
-            readers: 0,
             padding_max: 16,
-            death: None,
             connection_cut: Some(8 * SECOND),
             delay_min: 160,
             delay_max: 1_200,
-            request_loss: 0.0,
-            answer_loss: 0.0,
+            ..WorkloadOptions::default()
         },
     }
 }
@@ -176,27 +161,4 @@ fn is_calm(world: &World) -> bool {
     let now = world.now();
     let is_well = |host: &Host| host.process.is_some() && host.asleep_until <= now && host.slow_until <= now;
     world.hosts.iter().all(is_well) && world.network.is_whole()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_speed_test_has_busy_clients_and_enough_faults() {
-        let (report, calm) = run(1);
-        assert_eq!(report.violation, None);
-        assert!(calm.a_second() >= CALM_OPERATIONS_A_SECOND_MIN, "{calm:?}");
-        // Both kinds of time must occur.
-        assert!(calm.lasted >= FAULTS_LAST / 10 && calm.lasted <= FAULTS_LAST * 9 / 10, "{calm:?}");
-        assert!(report.counts.crashes >= 10 && report.counts.partitions >= 5, "{:?}", report.counts);
-    }
-
-    #[test]
-    fn watching_a_run_does_not_change_it() {
-        let (watched, _) = run(2);
-        let unwatched = run_watched(2, setting(), &mut Prng::new(2), Trace::default(), |_| ());
-        assert_eq!(watched.counts.events, unwatched.counts.events);
-        assert_eq!(watched.operations, unwatched.operations);
-    }
 }

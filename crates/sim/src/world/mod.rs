@@ -42,6 +42,7 @@ pub(crate) mod subscribers;
 use std::collections::VecDeque;
 
 use quorate_raft::Entry;
+use quorate_replica::sabotage::take_read_work;
 use quorate_replica::wire::PeerEnvelope;
 
 use crate::checks::effects::Effects;
@@ -226,8 +227,8 @@ pub struct World {
     pub(crate) schedule: Schedule<SimEvent>,
     pub(crate) trace: Trace,
     pub(crate) phase: Phase,
-    pub(crate) hosts: Vec<Host>,
-    pub(crate) network: Network,
+    pub hosts: Vec<Host>,
+    pub network: Network,
     slow_links: SlowLinks,
     pub(crate) client_links: ClientLinks,
     pub(crate) clients: Vec<Client>,
@@ -238,8 +239,8 @@ pub struct World {
     /// The number of operations when the faults ended.
     pub(crate) healed_at: usize,
     /// A client was refused because of full memory since the faults ended.
-    pub(crate) is_short_of_memory: bool,
-    pub(crate) invariants: Invariants,
+    pub is_short_of_memory: bool,
+    pub invariants: Invariants,
     pub(crate) effects: Option<Effects>,
     /// Committed entries that are not in [`Self::effects`] yet. The first entry may have a write that the
     /// servers skip, so these entries wait until a server has applied it.
@@ -290,6 +291,8 @@ impl World {
     /// A cluster with empty directories, in which no server runs yet.
     pub fn new(options: Options, prng: &mut Prng, trace: Trace) -> Self {
         Poison::begin(options.faults.flags.poison);
+        // The reads of an earlier run in this thread must not delay a server of this run.
+        take_read_work();
         let count = (options.nodes + options.spares) as usize;
         let network = Network::new(count, options.network.clone(), prng.fork());
         let mut random = RandomStreams::new(prng);

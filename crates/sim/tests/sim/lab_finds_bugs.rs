@@ -1,6 +1,8 @@
 //! Deliberate bugs must make the matching tests of the course fail.
 
+use quorate_sim::lab::service::part_3b;
 use quorate_sim::lab::{Outcome, SCENARIOS};
+use quorate_sim::sabotage::with_bug;
 
 /// Some bugs only show if the timing is right, so each test runs with a few seeds.
 const SEEDS: u64 = 8;
@@ -11,9 +13,7 @@ fn fails(name: &str, seed: u64) -> bool {
 }
 
 fn finds(bug: &'static str, name: &str) {
-    quorate_raft::sabotage::turn_on(Some(bug));
-    let found = (1..=SEEDS).find(|seed| fails(name, *seed));
-    quorate_raft::sabotage::turn_on(None);
+    let found = with_bug(bug, || (1..=SEEDS).find(|seed| fails(name, *seed)));
     let seed = found.unwrap_or_else(|| panic!("{name} passes with {bug}"));
     assert!(!fails(name, seed), "{name} fails with seed {seed} without a bug");
 }
@@ -60,4 +60,11 @@ fn a_leader_that_sends_from_a_compacted_log_is_found() {
 fn an_incomplete_snapshot_is_found() {
     finds("snapshot-without-data", "SnapshotRPC3B");
     finds("snapshot-without-sessions", "SnapshotRecover3B");
+}
+
+/// Proves that the check of the log's size can fail.
+#[test]
+fn a_log_without_snapshots_exceeds_the_limit() {
+    let figures = part_3b::without_snapshots(1).unwrap();
+    assert!(figures.list.iter().any(|figure| !figure.is_within()), "{:?}", figures.list);
 }
