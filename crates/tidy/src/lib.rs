@@ -5,6 +5,7 @@
 //! | `prose` | the manual and the comments use no retired phrase, and comments are wrapped |
 //! | `links` | every link leads to a file and a heading, in the repository and in the installed manual |
 //! | `reference` | the reference names every setting, metric, `INFO` field and error class |
+//! | `determinism` | every deterministic crate has a `clippy.toml` that rejects clocks and random orders |
 //! | this file | the length of source files, the layers of the server, and version numbers |
 
 #![forbid(unsafe_code)]
@@ -62,6 +63,8 @@ fn collect(root: &Path, path: &Path, files: &mut Vec<TextFile>) {
     }
 }
 
+#[cfg(test)]
+mod determinism;
 #[cfg(test)]
 mod links;
 #[cfg(test)]
