@@ -18,27 +18,38 @@
 //! | `writer`, `route`, `steps`, `groups` | send data and steps to the groups of the cluster |
 //! | `users` | copy the users |
 
+mod acts;
+mod args;
+mod at_once;
 mod catching_up;
+mod changed;
 mod closing;
 mod compare;
 mod copy_once;
 mod copying;
+mod databases;
+mod discovery;
 mod events;
 mod executor;
 mod file_summary;
 mod files;
 mod follow;
+mod follower;
 mod groups;
+mod keepalive;
 mod key_counts;
 mod large_collection;
 mod live_migration;
 mod load;
 mod migrate_back;
+mod overwrite;
 pub mod preflight;
+mod receiving;
 mod recopy;
 mod record;
 mod replication_spool;
 mod route;
+mod runs;
 mod scan;
 mod sentinels;
 mod share;
@@ -50,102 +61,25 @@ mod steps;
 mod stream;
 mod topology;
 mod transaction;
+mod units;
 mod users;
 mod values;
 mod writer;
 
-use std::fs::File;
-use std::path::PathBuf;
-
-use anyhow::bail;
-use bytes::Bytes;
-use clap::Args;
 use quorate_basis::log_output;
 use quorate_cutover::Command;
 
-use super::keys::{Name, error_in, select};
-use super::{Failed, Target};
-use file_summary::Found;
+use crate::Failed;
+pub use args::ImportArgs;
+use args::each_group;
+pub(super) use live_migration::Exporter;
 use live_migration::LiveMigration;
-pub(super) use migrate_back::Exporter;
+pub(super) use overwrite::{delete, put};
 use preflight::KnownCommands;
+pub(super) use runs::give_back;
 pub(super) use source::{Connecting, Questions, Source, text, time_ms};
 pub(super) use topology::redis_cluster::View;
 pub(super) use values::{are_equal, differ_by_rounding, has_expired_fields_only, parts};
-use writer::Writer;
-
-/// The most keys that one command deletes.
-const DELETED_MAX: usize = 1_000;
-
-/// The arguments of `quorate import`.
-#[derive(Args, Debug)]
-pub struct ImportArgs {
-    /// The source: a running Redis, Valkey or Quorate, or any node of such a cluster, such as
-    /// `redis://old-host:6379`, or an RDB file, such as dump.rdb. `-` reads an RDB file from standard input
-    source: PathBuf,
-    #[command(flatten)]
-    files: files::FileArgs,
-    /// Shows what the source has that a cluster cannot hold, and what the migration needs. Changes no data. A
-    /// running source is asked to store its current settings (CONFIG REWRITE), because the cutover needs that
-    /// command to work
-    #[arg(long)]
-    check: bool,
-    /// Allows an import into a cluster that already has keys. A file replaces the keys with the same names,
-    /// which also continues an interrupted import. For a running source, the databases that it needs are
-    /// emptied first, unless applications may have written to them after an earlier migration
-    #[arg(long, conflicts_with = "check")]
-    replace: bool,
-    /// Performs the cutover: the source stops accepting writes, and the cluster takes over
-    #[arg(long, conflicts_with_all = ["check", "replace"])]
-    switch: bool,
-    /// Ends the migration: the source stays in use as before, and the copy in the cluster is deleted
-    #[arg(long, conflicts_with_all = ["check", "replace", "switch"])]
-    abort: bool,
-    /// Shows the phase and the progress of the migration
-    #[arg(long, conflicts_with_all = ["check", "replace", "switch", "abort"])]
-    status: bool,
-    /// Only for a source that will not come back. With --switch, the cluster takes over with the last copy.
-    /// With --abort, the copy is deleted
-    #[arg(long)]
-    source_lost: bool,
-    /// A node of a Redis Cluster that cannot be reached and will never come back. Without this flag, such a
-    /// node stops the cutover, because it could accept writes later. Can be repeated
-    #[arg(long, value_name = "HOST:PORT", conflicts_with = "source_lost")]
-    node_lost: Vec<String>,
-    /// Confirms that you have stopped all applications. With --switch: for a source that cannot pause its
-    /// writes. With --scan alone: copies the source once and compares it, for a source that reports no
-    /// changes, such as Kvrocks
-    #[arg(long, conflicts_with_all = ["source_lost", "abort", "status", "check"])]
-    writes_stopped: bool,
-    /// With --abort, after a rehearsal: also deletes what applications have written to the cluster since the
-    /// cutover
-    #[arg(long, requires = "abort", conflicts_with = "source_lost")]
-    discard_writes: bool,
-    /// For managed services that allow no replica: reads all keys with SCAN, and follows changes through
-    /// keyspace notifications
-    #[arg(long)]
-    scan: bool,
-    /// With --switch: performs the cutover even if some keys differ between the source and the cluster, for
-    /// example because they belong to a module
-    #[arg(long, requires = "switch")]
-    accept_differences: bool,
-    /// With --switch: one of the Redis Sentinels through which applications find the source, such as
-    /// `redis://old-host:26379`. After the cutover, all Sentinels name the cluster
-    #[arg(long, value_name = "URL", requires = "switch")]
-    sentinel: Option<Source>,
-    /// Also copies the users of the source, with their permissions and password hashes. The cutover brings
-    /// the copied users up to date
-    #[arg(long, conflicts_with_all = ["check", "abort"])]
-    users: bool,
-    #[command(flatten)]
-    connecting: Connecting,
-    /// Directory that buffers the data of the source until it is in the cluster [default: the directory for
-    /// temporary files]
-    #[arg(long, value_name = "DIR")]
-    spool: Option<PathBuf>,
-    #[command(flatten)]
-    target: Target,
-}
 
 /// Runs the command.
 pub fn import(args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {
@@ -203,74 +137,4 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
         () if source_is_lost => Err(Failed::not_executed("--source-lost needs --switch or --abort")),
         () => live.run(Command::Import),
     }
-}
-
-/// `export --switch`: migrates back, so that the source takes over from the cluster. `exporter` serves the
-/// data if the source does not replicate the cluster yet.
-pub(super) fn give_back(
-    url: &str,
-    connecting: &Connecting,
-    target: &Target,
-    (exporter, sentinel): (Option<Exporter>, Option<&Source>),
-) -> Result<(), Failed> {
-    let mut source = connecting.source(url)?;
-    source.timeout = target.timeout;
-    let live = LiveMigration {
-        source,
-        groups: std::slice::from_ref(target),
-        is_quorate: false,
-        spool: std::env::temp_dir(),
-        copies_users: false,
-        replaces: false,
-        accepts_differences: false,
-        // The source may be a managed service, which allows no replica.
-        scans: true,
-        is_stopped: false,
-        lost: Vec::new(),
-        sentinel: sentinel.map(|sentinel| connecting.sentinel(sentinel)).transpose()?,
-        exporter,
-    };
-    live.run(Command::GiveBack)
-}
-
-/// Writes the keys of an RDB file into the cluster. Existing keys are replaced if `replaces` is set, and are
-/// otherwise left alone.
-pub(super) fn put(file: File, target: &Target, replaces: bool) -> Result<(), Failed> {
-    let (found, ended) =
-        load::load(load::items_of(file), std::slice::from_ref(target), None, replaces, &mut |_| {});
-    match ended {
-        Ok(()) if found.left_out.is_empty() => Ok(()),
-        Ok(()) => Err(Failed::not_executed(found.to_string().trim_end())),
-        Err(error) => Err(Failed::not_executed(format!(
-            "{error:#}; {} keys are done. Run the same command again",
-            found.keys
-        ))),
-    }
-}
-
-/// Deletes keys of the cluster. `is_alone` means that the cluster is not sharded, so one command can name any
-/// keys.
-pub(super) fn delete(names: &[Name], target: &Target, is_alone: bool) -> anyhow::Result<()> {
-    let writer = Writer::open(std::slice::from_ref(target), target.timeout)?;
-    let of_one_database = names.chunk_by(|(one, _), (other, _)| one == other);
-    for names in of_one_database.flat_map(|names| names.chunks(DELETED_MAX)) {
-        let delete = |names: &[Name]| {
-            let keys = names.iter().map(|(_, key)| Bytes::copy_from_slice(key));
-            [Bytes::from_static(b"UNLINK")].into_iter().chain(keys).collect()
-        };
-        let deletes = names.chunks(if is_alone { DELETED_MAX } else { 1 }).map(delete);
-        let commands: Vec<_> = [select(names[0].0)].into_iter().chain(deletes).collect();
-        if let Some(text) = error_in(&writer.send(&commands)?) {
-            bail!("{text}");
-        }
-    }
-    Ok(())
-}
-
-/// The targets for all groups. An import cannot be limited to one group.
-fn each_group(target: &Target) -> Result<Vec<Target>, Failed> {
-    if target.access.group.is_some() {
-        return Err(Failed::not_executed("an import concerns all groups: leave out --group"));
-    }
-    Ok(target.each_group()?)
 }

@@ -19,8 +19,14 @@ pub mod import;
 mod keys;
 pub mod restore_keys;
 
+use std::time::Duration;
+
 use quorate_backup::{backup, backup_file, old_backup};
 use quorate_tool::{
     Failed, LOGIN, TLS, Target, ask_info, complain, exit, parse_server, pause, print, read_tls,
     server_connection, table, wait,
 };
+
+/// How long a command is retried if no server answers, while an import loads a file or follows the source
+/// before the cutover.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);

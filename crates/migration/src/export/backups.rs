@@ -17,7 +17,7 @@ use quorate_storage::SnapshotFile;
 use quorate_tool::Access;
 use quorate_tool::groups::of_group;
 
-use super::ExportArgs;
+use super::args::ExportArgs;
 use crate::{Failed, Target, backup, backup_file, complain, old_backup};
 
 /// The oldest RDB version that can hold function libraries and streams.

@@ -12,8 +12,8 @@ use quorate_basis::wording::plural;
 use quorate_keyspace::{DATABASES, REDIS_VERSION};
 use quorate_rdb::Writer;
 
+use super::args::{ExportArgs, Reader};
 use super::backups::{Backups, Survey, VERSION_OF_LIBRARIES, values};
-use super::{ExportArgs, Reader};
 use crate::{Failed, complain, print};
 
 /// The oldest RDB version that is written. Redis 5.0 loads it.

@@ -12,7 +12,7 @@ use quorate_basis::wording::plural;
 use quorate_keyspace::{DATABASES, dump};
 use quorate_resp::Frame;
 
-use super::ExportArgs;
+use super::args::ExportArgs;
 use super::backups::{Backups, Survey};
 use super::destination::{Batch, Destination, Master, is_large};
 use super::verify::Differences;

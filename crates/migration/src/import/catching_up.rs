@@ -8,7 +8,8 @@ use quorate_basis::progress::Progress;
 
 use super::compare::Comparison;
 use super::executor::Executor;
-use super::follow::{Follower, step_all};
+use super::follow::step_all;
+use super::follower::Follower;
 use super::scan::copy_libraries;
 use super::source::Questions;
 use super::source_control::PAUSE;

@@ -8,16 +8,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail};
 use quorate_cutover::{Command, Migration, Phase};
 
+use super::at_once::try_at_once;
 use super::events::silent_changes;
 use super::executor::Executor;
-use super::follow::{Follower, step_all};
+use super::follow::step_all;
+use super::follower::Follower;
 use super::live_migration::servers_in;
 use super::record::{RECORD, settings_of_older};
 use super::sentinels::refuse_without;
 use super::source::Questions;
 use super::source_control::{Closing, Settings, SourceControl, check_role, counted_as_replica};
 use super::source_nodes::SourceNodes;
-use super::topology::{Topology, try_at_once};
+use super::topology::Topology;
 use crate::complain;
 
 /// The advice for a source that does not answer.
@@ -26,15 +28,6 @@ const LOST: &str = "If the source does not come back, add --source-lost to --swi
 const QUIET: Duration = Duration::from_secs(5);
 
 impl Executor<'_> {
-    pub(super) fn nodes(&self) -> anyhow::Result<&SourceNodes> {
-        self.nodes.as_ref().context("the source is not connected")
-    }
-
-    /// The connection to a source that is a single server, or to the first shard.
-    pub(super) fn old(&self) -> anyhow::Result<&SourceControl> {
-        self.nodes().map(SourceNodes::first)
-    }
-
     /// A name for the connections of this run. The names of all runs of this cluster differ only after their
     /// last hyphen. A process id would not do, because it is the same in every container.
     fn new_connection_name(&self) -> anyhow::Result<String> {

@@ -9,20 +9,22 @@
 
 mod large;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use large::Large;
 use quorate_basis::progress::Progress;
 use quorate_resp::Frame;
 
-use super::follow::{Follower, Touched, databases_in};
+use super::changed::Changed;
+use super::databases::databases_in;
+use super::follower::Follower;
 use super::source::Questions;
 use super::source_control::PAUSE;
-use super::values::{are_equal, is_silent, parts};
+use super::values::{DEADLINE_MS, are_equal, has_same_deadline, is_silent, parts};
 use super::writer::Writer;
 use crate::keys::{self, Name, PIECE_BYTES, Scan, Value};
-use large::Large;
 
 /// The most keys, and bytes of values, that are compared at once. Their `DUMP` takes a few milliseconds.
 const KEYS_MAX: usize = 1_000;
@@ -37,9 +39,6 @@ const SHARD_MAX: Duration = Duration::from_millis(50);
 const LAST_AIM: Duration = Duration::from_millis(30);
 /// The most rounds of comparing the changed keys. [`is_last_round`] ends them earlier.
 const ROUNDS_MAX: usize = 50;
-/// The most milliseconds by which the expiry times of a key may differ. Redis 6.2 does not report expiry
-/// times exactly.
-const DEADLINE_MS: u64 = 1_000;
 /// The most key names in a message.
 const NAMES_SHOWN: usize = 5;
 
@@ -343,11 +342,6 @@ pub(super) fn only_in_cluster(names: &[Name], old: &mut Questions) -> anyhow::Re
     Ok(names)
 }
 
-/// Whether two deadlines are equal within [`DEADLINE_MS`]. 0 means no deadline.
-fn has_same_deadline(one_ms: u64, other_ms: u64) -> bool {
-    (one_ms == 0) == (other_ms == 0) && one_ms.abs_diff(other_ms) <= DEADLINE_MS
-}
-
 fn is_same(old: Option<&Value>, new: Option<&Value>, now_ms: u64) -> bool {
     match (old, new) {
         (None, None) => true,
@@ -356,42 +350,6 @@ fn is_same(old: Option<&Value>, new: Option<&Value>, now_ms: u64) -> bool {
         }
         // A key that is missing on one side may just have expired there.
         (Some(value), None) | (None, Some(value)) => (1..=now_ms + DEADLINE_MS).contains(&value.due_ms),
-    }
-}
-
-/// The keys that the replication stream has changed since they were compared.
-#[derive(Default)]
-pub(super) struct Changed {
-    /// The position of the last change of each key.
-    names: BTreeMap<Name, u64>,
-    /// The position of the last command that affected all keys.
-    all: u64,
-    is_swapped: bool,
-}
-
-impl Changed {
-    pub(super) fn note(&mut self, touched: &Touched, end: u64) {
-        self.names.extend(touched.names.iter().map(|name| (name.clone(), end)));
-        if touched.concerns_all {
-            self.all = end;
-        }
-        self.is_swapped |= touched.swapped != 0;
-    }
-
-    fn take(&mut self) -> BTreeSet<Name> {
-        std::mem::take(&mut self.names).into_keys().collect()
-    }
-
-    /// Whether the cluster still has this key as the source had it at `position`. If not, the key is noted
-    /// for another comparison. `ahead` is the position at which the key was last copied again.
-    fn is_settled(&mut self, name: &Name, position: u64, ahead: Option<u64>) -> bool {
-        let last = self.names.get(name).copied().max(ahead).unwrap_or(0).max(self.all);
-        if last > position {
-            self.names.insert(name.clone(), last);
-        } else {
-            self.names.remove(name);
-        }
-        last <= position
     }
 }
 

@@ -9,15 +9,16 @@ use quorate_basis::progress::Progress;
 use quorate_keyspace::DATABASES;
 use quorate_rdb::{Item, Key};
 
+use super::args::ImportArgs;
 use super::compare::{described, equal_in_cluster, only_in_cluster};
 use super::live_migration::LiveMigration;
 use super::scan::{Reading, all_keys, databases_of};
 use super::source::{Questions, Source, time_ms};
 use super::topology::Topology;
-use super::writer::{OUTAGE_MAX, Writer};
-use super::{ImportArgs, files, load};
+use super::writer::Writer;
+use super::{files, load};
 use crate::keys::{Name, Value};
-use crate::{Failed, complain, print};
+use crate::{Failed, OUTAGE_MAX, complain, print};
 
 /// The most keys, and bytes of values, that are compared at once.
 const KEYS_MAX: usize = 500;

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::Args;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_keyspace::slots::slot_of;
@@ -15,51 +14,17 @@ use quorate_keyspace::{DATABASES, Home};
 use quorate_rdb::{Item, Key, Reader};
 use quorate_resp::Frame;
 
+use super::args::{ImportArgs, ONE_SERVER, each_group};
+use super::file_summary::Found;
 use super::live_migration::ask_any;
 use super::load::{self, Items};
 use super::source::{SCHEME, Source};
 use super::writer::Writer;
-use super::{Found, ImportArgs, each_group};
 use crate::keys::error_in;
 use crate::{Failed, Target, ask_info, complain, feed, print, wait};
 
 /// For how long no client may write before `--empty-first` deletes anything.
 const QUIET: Duration = Duration::from_secs(2);
-
-/// The arguments of `quorate import` that concern no live migration.
-#[derive(Args, Debug)]
-pub(super) struct FileArgs {
-    /// Further RDB files, such as one from each master of a Redis Cluster. All files are checked before
-    /// anything is written
-    #[arg(value_name = "FILE")]
-    more: Vec<PathBuf>,
-    /// With files or with --scan --writes-stopped, after a rehearsal: deletes all keys and functions of the
-    /// cluster once the source has been checked. Needs --yes, and refuses while applications write to the
-    /// cluster
-    #[arg(long, conflicts_with_all = ["check", "replace"])]
-    empty_first: bool,
-    /// With --empty-first: really deletes the data of the cluster
-    #[arg(long, requires = "empty_first", conflicts_with_all = ["check", "replace"])]
-    yes: bool,
-}
-
-impl FileArgs {
-    /// Fails if one of these arguments is given, although the source is a running server. `copies_once` means
-    /// that the server is treated like a file.
-    pub(super) fn refuse_for_server(&self, copies_once: bool) -> Result<(), Failed> {
-        if self.empty_first && !copies_once {
-            return Err(Failed::not_executed(
-                "--empty-first needs files. For a running server, use --replace",
-            ));
-        }
-        if !self.more.is_empty() {
-            return Err(Failed::not_executed(ONE_SERVER));
-        }
-        Ok(())
-    }
-}
-
-const ONE_SERVER: &str = "a running server must be the only source: give one server, or only files";
 
 /// What the check has found in one file.
 #[derive(Default)]

@@ -3,7 +3,7 @@
 //!
 //! A *run* is one execution of `quorate import` or `quorate export`.
 
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow};
 use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};
 
 use super::steps::{Known, Trouble, change, join, migrations_in};
@@ -29,6 +29,24 @@ impl Runner<'_> {
 }
 
 impl Writer {
+    /// Takes a step in one group, and returns all migrations of that group after the step.
+    pub(crate) fn step(&self, group: usize, words: &[&str]) -> Result<Vec<Known>, Trouble> {
+        migrations_in(self.send_step(group, words))
+    }
+
+    /// Extends the migration to databases that the source has begun to use.
+    pub(super) fn add_databases(&self, databases: u16) -> anyhow::Result<()> {
+        let (now, run) = self.position().context("there is no import")?;
+        let runner = Runner { run, source: &now.source, replaces: false, aborts: false };
+        let (number, run, databases) = (now.number.to_string(), run.to_string(), databases.to_string());
+        let moves =
+            self.step_everywhere(&change([&number, &run], now.phase, Some(now.phase), &databases), &runner);
+        let found =
+            moves.map_err(|trouble| trouble.why)?.into_iter().find(|known| known.it.number == now.number);
+        self.note(found.map(|known| known.it), run.parse()?);
+        Ok(())
+    }
+
     /// Takes a step in the first group, and brings the other groups to the same phase. Returns the latest
     /// state of the first group's migrations.
     pub(super) fn step_everywhere(&self, words: &[&str], runner: &Runner<'_>) -> Result<Vec<Known>, Trouble> {

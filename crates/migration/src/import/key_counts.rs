@@ -9,9 +9,8 @@ use quorate_cutover::Command;
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 
+use super::databases::{databases_in, sizes};
 use super::executor::Executor;
-use super::follow::databases_in;
-use super::live_migration::sizes;
 use super::share::Share;
 use super::source::{Questions, Source};
 use crate::keys;

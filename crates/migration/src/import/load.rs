@@ -3,7 +3,6 @@
 
 use std::io::Read;
 use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::BytesMut;
@@ -14,16 +13,14 @@ use tokio::runtime::Builder;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinSet;
 
-use super::Found;
+use super::file_summary::Found;
 use super::large_collection::{Building, Part};
 use super::record::PART;
 use super::route::group_of;
-use super::steps::has_run;
-use super::transaction::OVERTAKEN;
-use super::writer::OUTAGE_MAX;
-use crate::Target;
+use super::steps::{Membership, join_run};
 use crate::cluster::Cluster;
-use crate::keys::{PIECE_BYTES, Pieces, Value, error_in, restore};
+use crate::keys::{PIECE_BYTES, Pieces, Value, restore};
+use crate::{OUTAGE_MAX, Target};
 
 /// The number of connections that write to one group at the same time.
 const CONNECTIONS: usize = 4;
@@ -68,9 +65,6 @@ enum Subject {
     Library,
     Script,
 }
-
-/// The arguments of `IMPORT MOVE` that let a session write for a run of a live migration.
-pub(super) type Membership = [String; 6];
 
 /// Returns the next thing to write, and a position that tells how much was read.
 pub(super) type Items = Box<dyn FnMut() -> anyhow::Result<Option<(Item, u64)>> + Send>;
@@ -342,30 +336,6 @@ async fn connect(
         connections.push(join_run(target, target.timeout.max(OUTAGE_MAX), import, database).await?);
     }
     Ok(connections)
-}
-
-/// Opens a connection to this database. With `import`, the session of the connection writes for that run of
-/// the import. Its commands fail once the cluster has closed the session.
-pub(super) async fn join_run(
-    target: &Target,
-    patience: Duration,
-    import: Option<&Membership>,
-    database: u64,
-) -> anyhow::Result<Cluster> {
-    let cluster = Cluster::open(target, patience)?;
-    // A later run of the import closes this session. The connection must not open a new session then, because
-    // its stale values could overwrite what applications have written since the cutover.
-    let cluster = if import.is_some() { cluster.in_one_session() } else { cluster };
-    let mut commands = vec![vec!["SELECT".to_owned(), database.to_string()]];
-    commands.extend(import.map(|join| [&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat()));
-    let answers = cluster.send(&commands).await?;
-    if let Some(text) = error_in(&answers) {
-        bail!("{text}");
-    }
-    if import.is_some_and(|[.., run, _, _]| !has_run(&answers[1], run)) {
-        bail!("{OVERTAKEN}");
-    }
-    Ok(cluster)
 }
 
 /// Waits for the replies to one batch. Returns how much of the file had been read when that batch was made.

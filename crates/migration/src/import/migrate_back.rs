@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use quorate_basis::address::Address;
 use quorate_basis::progress::Progress;
 use quorate_keyspace::DATABASES;
 use quorate_resp::Frame;
 
 use super::executor::Executor;
-use super::live_migration::LiveMigration;
+use super::live_migration::{Exporter, LiveMigration};
 use super::source::{Questions, Source, text};
 use crate::keys::{Scan, words};
 use crate::{LOGIN, TLS, complain, pause};
@@ -22,12 +21,6 @@ const MASTER_PASSWORD: &str = "masterauth";
 /// The longest time to wait for the source to catch up. The cluster refuses writes during this wait, and
 /// accepts them again if the wait fails.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
-
-/// The address from which the source replicates the cluster (`export --listen`), and the password for it.
-pub(crate) struct Exporter {
-    pub(crate) address: Address,
-    pub(crate) password: Option<String>,
-}
 
 impl Executor<'_> {
     /// Makes the source a replica of the cluster, unless it already is one. Waits for its full copy.

@@ -14,9 +14,10 @@ use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_resp::Frame;
 
+use super::databases::sizes;
 use super::events::PROBE;
 use super::file_summary::Found;
-use super::live_migration::{LiveMigration, sizes};
+use super::live_migration::LiveMigration;
 use super::source::{Questions, text, time_ms};
 use super::source_control::counted_as_replica;
 use super::topology::Topology;

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use quorate_rdb::is_empty;
 use quorate_resp::Frame;
 
-use super::follow::{BYTES_MAX, Follower, PATIENCE, bit, databases_in};
+use super::databases::{bit, databases_in};
+use super::follower::{BYTES_MAX, Follower, PATIENCE};
 use super::record::{PART, Record};
 use super::source::{Found, Questions};
 use super::stream::{Unit, is_flush, names_of};

@@ -6,7 +6,7 @@ use anyhow::bail;
 use quorate_rdb::{Foreign, Item, Key, is_empty};
 use quorate_resp::Frame;
 
-use super::live_migration::sizes;
+use super::databases::sizes;
 use super::load::Items;
 use super::source::{Questions, Source};
 use super::writer::Writer;

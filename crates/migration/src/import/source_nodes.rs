@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use quorate_cutover::LayoutFlaw;
 
+use super::at_once::try_at_once;
 use super::source::Source;
 use super::source_control::{Settings, SourceControl};
 use super::topology::redis_cluster::{QUESTION, View, layout_of};
-use super::topology::{Topology, explained, try_at_once};
+use super::topology::{Topology, explained};
 use crate::server_connection::Info;
 
 pub(super) struct SourceNodes {

@@ -4,12 +4,13 @@ use quorate_basis::wording::utc;
 use quorate_cutover::Phase;
 use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 
-use super::follow::databases_in;
+use super::at_once::{at_once, try_at_once};
+use super::databases::databases_in;
 use super::live_migration::{LiveMigration, servers_in};
 use super::source::Source;
 use super::source_control::SourceControl;
 use super::steps::Known;
-use super::topology::{Topology, at_once, try_at_once};
+use super::topology::Topology;
 use super::writer::Writer;
 use crate::{Failed, print, table};
 

@@ -4,28 +4,23 @@
 //! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::fs;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use quorate_cutover::{Migration, Phase, UserVersions, outdated_positions};
+use quorate_cutover::{Migration, Phase, UserVersions};
 use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 use quorate_resp::Frame;
 
-use super::groups::Runner;
-use super::record::{RECORD, Record, RecordPlace};
-use super::share::Share;
 use super::source::text;
-use super::writer::Writer;
 use crate::Target;
+use crate::cluster::Cluster;
 use crate::keys::error_in;
 
-/// The time between keepalives. Without them, a run that only waits would look like a run that has ended.
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(4);
+/// The error when another import has superseded this import, or has ended it.
+pub(super) const OVERTAKEN: &str = "another import has taken over";
 
-const _: () = assert!(3 * KEEPALIVE_EVERY.as_millis() < RUN_IDLE_MS_MAX as u128);
+/// The arguments of `IMPORT MOVE` that let a session write for a run of a live migration.
+pub(super) type Membership = [String; 6];
 
 /// Why a step has failed. `is_open` means that the outcome is unknown: the step may have taken effect, or may
 /// still do so.
@@ -74,13 +69,6 @@ pub(crate) fn name_of_run(command: &str) -> String {
     format!("{command} {} {}", std::process::id(), host_name())
 }
 
-impl Writer {
-    /// Takes a step in one group, and returns all migrations of that group after the step.
-    pub(crate) fn step(&self, group: usize, words: &[&str]) -> Result<Vec<Known>, Trouble> {
-        migrations_in(self.send_step(group, words))
-    }
-}
-
 /// The migrations in the reply to a step.
 pub(super) fn migrations_in(answer: anyhow::Result<Frame>) -> Result<Vec<Known>, Trouble> {
     let answer = answer.map_err(|why| Trouble { why, is_open: true })?;
@@ -93,54 +81,8 @@ pub(super) fn migrations_in(answer: anyhow::Result<Frame>) -> Result<Vec<Known>,
     Ok(moves.iter().map(known).collect::<Option<_>>().context("an unknown answer")?)
 }
 
-impl Writer {
-    /// Extends the migration to databases that the source has begun to use.
-    pub(super) fn add_databases(&self, databases: u16) -> anyhow::Result<()> {
-        let (now, run) = self.position().context("there is no import")?;
-        let runner = Runner { run, source: &now.source, replaces: false, aborts: false };
-        let (number, run, databases) = (now.number.to_string(), run.to_string(), databases.to_string());
-        let moves =
-            self.step_everywhere(&change([&number, &run], now.phase, Some(now.phase), &databases), &runner);
-        let found =
-            moves.map_err(|trouble| trouble.why)?.into_iter().find(|known| known.it.number == now.number);
-        self.note(found.map(|known| known.it), run.parse()?);
-        Ok(())
-    }
-}
-
-impl Writer {
-    /// Stores the first record of this run for a shard. Each later write checks that the record is still
-    /// there.
-    pub(super) fn begin_record(&self, share: &Share, record: &Record) -> anyhow::Result<()> {
-        self.ask(&RecordPlace::of(share).set(record)).map(drop)
-    }
-
-    /// Deletes the records that belong to none of these shares.
-    pub(super) fn delete_outdated_records(&self, shares: &[Share]) -> anyhow::Result<()> {
-        let current: Vec<String> = shares.iter().filter_map(Share::position_name).collect();
-        for group in 0..self.count() {
-            let (is_hash, stored) = match self.send_to(group, &[vec!["HKEYS", RECORD]])?.pop() {
-                Some(Frame::Array(fields)) => (!fields.is_empty(), fields.iter().map(text).collect()),
-                _ => (false, Vec::new()),
-            };
-            let outdated = outdated_positions(stored, &current);
-            let command: Vec<&str> = match () {
-                () if !outdated.is_empty() => {
-                    ["HDEL", RECORD].into_iter().chain(outdated.iter().map(String::as_str)).collect()
-                }
-                () if !is_hash && !current.is_empty() => vec!["DEL", RECORD],
-                () => continue,
-            };
-            if let Some(why) = error_in(&self.send_to(group, &[command])?) {
-                bail!("the cluster refuses to delete an outdated position: {why}");
-            }
-        }
-        Ok(())
-    }
-}
-
 /// Whether this reply to a step lists a migration that belongs to `run`.
-pub(super) fn has_run(answer: &Frame, run: &str) -> bool {
+fn has_run(answer: &Frame, run: &str) -> bool {
     let Frame::Array(moves) = answer else { return false };
     moves.iter().filter_map(known).any(|known| known.it.run.to_string() == run)
 }
@@ -173,38 +115,6 @@ pub(super) fn join(number: u64, after: u64, run: u64, by: &str, source: &str) ->
     ]
 }
 
-/// Tells the cluster periodically that the run is alive, until this value is dropped.
-pub(crate) struct Keepalive {
-    has_ended: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Keepalive {
-    pub(crate) fn begin(groups: &[Target], words: [String; 6]) -> anyhow::Result<Self> {
-        let (writer, has_ended) =
-            (Writer::open(groups, groups[0].timeout)?, Arc::new(AtomicBool::new(false)));
-        let ended = Arc::clone(&has_ended);
-        let thread = thread::Builder::new().name("keepalive".to_owned()).spawn(move || {
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            while !ended.load(Ordering::Relaxed) {
-                // If the cluster does not answer, the run notices that itself.
-                (0..writer.count()).for_each(|group| drop(writer.step(group, &words)));
-                thread::park_timeout(KEEPALIVE_EVERY);
-            }
-        });
-        Ok(Self { has_ended, thread: Some(thread.context("the keepalive thread")?) })
-    }
-}
-
-impl Drop for Keepalive {
-    fn drop(&mut self) {
-        self.has_ended.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            thread.thread().unpark();
-        }
-    }
-}
-
 /// The arguments of `IMPORT MOVE` that change the phase of a migration.
 pub(crate) fn change<'a>(
     [number, run]: [&'a str; 2],
@@ -213,4 +123,28 @@ pub(crate) fn change<'a>(
     databases: &'a str,
 ) -> Vec<&'a str> {
     vec!["CHANGE", number, run, from.name(), next.map_or("end", Phase::name), databases]
+}
+
+/// Opens a connection to this database. With `import`, the session of the connection writes for that run of
+/// the import. Its commands fail once the cluster has closed the session.
+pub(super) async fn join_run(
+    target: &Target,
+    patience: Duration,
+    import: Option<&Membership>,
+    database: u64,
+) -> anyhow::Result<Cluster> {
+    let cluster = Cluster::open(target, patience)?;
+    // A later run of the import closes this session. The connection must not open a new session then, because
+    // its stale values could overwrite what applications have written since the cutover.
+    let cluster = if import.is_some() { cluster.in_one_session() } else { cluster };
+    let mut commands = vec![vec!["SELECT".to_owned(), database.to_string()]];
+    commands.extend(import.map(|join| [&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat()));
+    let answers = cluster.send(&commands).await?;
+    if let Some(text) = error_in(&answers) {
+        bail!("{text}");
+    }
+    if import.is_some_and(|[.., run, _, _]| !has_run(&answers[1], run)) {
+        bail!("{OVERTAKEN}");
+    }
+    Ok(cluster)
 }

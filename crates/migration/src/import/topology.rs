@@ -1,33 +1,22 @@
-//! Finds the servers of a source from the address of any one of them, and waits for a source that is
-//! changing.
+//! The servers of a source, and whether they together have all keys.
 
-mod groups;
+pub(super) mod groups;
 pub(super) mod redis_cluster;
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use quorate_basis::address::Address;
-use quorate_basis::progress::Progress;
 use quorate_cutover::{Layout, LayoutFlaw};
 
 use super::share::Share;
-use super::source::{Questions, Source};
-use super::writer::OUTAGE_MAX;
-use crate::{complain, wait};
+use super::source::Source;
 
 /// The longest time that one server may take to say who it is. A server that hangs delays each search for
 /// this long.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// How long the slots must stay where they are before they are copied again. Resharding moves one slot after
-/// the other, and each copy makes the masters fork.
-const SETTLED: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The beginning of every error that means that a slot has moved, or a master has changed.
 pub(super) const RESHAPED: &str = "the slots or the masters of the source have changed";
-/// The errors of a Redis Cluster for a key whose slot is moving.
-const REDIRECTIONS: [&str; 3] = [": MOVED ", ": ASK ", ": TRYAGAIN "];
 
 /// The servers of a source.
 #[derive(Clone, Debug, Default)]
@@ -47,29 +36,6 @@ pub(super) struct Topology {
 }
 
 impl Topology {
-    /// Asks `given`, and then the servers that it names. If `given` does not answer, the servers at the
-    /// addresses `others` are asked, but only those count that have one of these `ids`.
-    pub(super) fn find(given: &Source, others: &[Address], ids: &[String]) -> anyhow::Result<Self> {
-        let why = match Self::through(given, given.timeout) {
-            Ok(topology) => return Ok(topology),
-            Err(why) => why,
-        };
-        let others = others.iter().filter(|address| **address != given.address);
-        let mut found = others.filter_map(|address| Self::through(&given.at(address), ANSWER_MAX).ok());
-        found.find(|topology| topology.ids.iter().any(|id| ids.contains(id))).ok_or(why)
-    }
-
-    fn through(given: &Source, timeout: Duration) -> anyhow::Result<Self> {
-        let mut questions = Questions::open_to_any(&Source { timeout, ..given.clone() })?;
-        let is_quorate = questions.is_quorate;
-        let found = match () {
-            () if is_quorate => groups::find(given, &mut questions)?,
-            () if questions.is_clustered => Some(redis_cluster::find(given, &mut questions)?),
-            () => None,
-        };
-        Ok(found.unwrap_or_else(|| Self { servers: vec![given.clone()], is_quorate, ..Self::default() }))
-    }
-
     /// The servers that together have all keys, except the [abandoned](Self::abandoned) keys. Fails if other
     /// keys have no such server.
     pub(super) fn shards(&self) -> anyhow::Result<&[Source]> {
@@ -111,51 +77,6 @@ impl Topology {
             (None, None) => {}
         }
         Ok(self)
-    }
-
-    fn has_shards_of(&self, other: &Self) -> bool {
-        let shards = |topology: &Self| {
-            let shards = topology.servers.iter().filter(|server| !server.share.is_empty());
-            shards.map(|shard| (shard.address.clone(), shard.share.clone())).collect::<Vec<_>>()
-        };
-        shards(self) == shards(other)
-    }
-
-    /// Decides whether an import that has failed with the error `why` can continue by itself. It can if a
-    /// slot has moved or a server has failed, once the source has settled again. Waits for as long as slots
-    /// move, but only for [`OUTAGE_MAX`] if some slots have no master.
-    pub(super) fn await_recovery(&self, (given, lost): (&Source, &[String]), why: &str) -> bool {
-        if self.ids.is_empty() || self.shards().is_err() {
-            return false;
-        }
-        let mut has_changed = why.contains(RESHAPED) || REDIRECTIONS.iter().any(|class| why.contains(class));
-        let mut progress = Progress::new(String::new(), &complain);
-        let (mut last, mut whole_at): (Option<(Self, Instant)>, _) = (None, Instant::now());
-        while whole_at.elapsed() < OUTAGE_MAX {
-            let given = Source { timeout: ANSWER_MAX, ..given.clone() };
-            let now = Self::find(&given, &self.addresses, &self.ids).and_then(|now| now.without(lost));
-            if now.as_ref().is_ok_and(|now| now.shards().is_ok()) {
-                whole_at = Instant::now();
-            }
-            match now.and_then(|now| now.settled_shards().map(drop).map(|()| now)) {
-                Ok(now) if !has_changed && now.has_shards_of(self) => return false,
-                Ok(now) => match &last {
-                    Some((before, since)) if now.has_shards_of(before) => {
-                        if since.elapsed() >= SETTLED {
-                            return true;
-                        }
-                    }
-                    _ => last = Some((now, Instant::now())),
-                },
-                Err(flaw) => {
-                    last = None;
-                    progress.step(&format!("waiting for the source: {flaw:#}"), None);
-                }
-            }
-            has_changed = true;
-            wait(LOOK_EVERY);
-        }
-        false
     }
 }
 
@@ -199,24 +120,4 @@ pub(super) fn explained(flaw: LayoutFlaw) -> anyhow::Error {
             anyhow!("{RESHAPED}, at the node {address}. Run the same command again")
         }
     }
-}
-
-/// Runs `work` for all items at the same time, and returns the results in the order of the items.
-pub(super) fn at_once<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    if let [item] = items {
-        return vec![work(item)];
-    }
-    thread::scope(|scope| {
-        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
-        let joined = threads.into_iter().map(thread::ScopedJoinHandle::join);
-        joined.map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
-    })
-}
-
-/// Like [`at_once`], for work that can fail. A failure does not stop the work for the other items.
-pub(super) fn try_at_once<T: Sync, R: Send>(
-    items: &[T],
-    work: impl Fn(&T) -> anyhow::Result<R> + Sync,
-) -> anyhow::Result<Vec<R>> {
-    at_once(items, work).into_iter().collect()
 }

@@ -7,16 +7,14 @@ use anyhow::bail;
 use bytes::Bytes;
 use quorate_resp::Frame;
 
-use super::follow::Follower;
+use super::follower::{Follower, Stored};
 use super::record::{RECORD, Record};
 use super::route::Route;
+use super::steps::OVERTAKEN;
 use crate::keys::{Words, encoded};
 
 /// A script that runs a command in another database.
 const IN_DATABASE: &str = "redis.call('select', ARGV[1]) return redis.pcall(unpack(ARGV, 2))";
-
-/// The error when another import has superseded this import, or has ended it.
-pub(super) const OVERTAKEN: &str = "another import has taken over";
 
 /// A database number and a command.
 type Step = (u8, Vec<Bytes>);
@@ -26,25 +24,6 @@ pub(super) enum Done {
     Ran(Vec<Frame>),
     /// The transaction was refused as a whole.
     Refused(String),
-}
-
-/// The record that one group has stored.
-#[derive(Clone)]
-pub(super) struct Stored {
-    text: String,
-    /// The record is under `WATCH`, so the next transaction fails if the record changes.
-    is_watched: bool,
-}
-
-impl Stored {
-    pub(super) fn new(record: &Record) -> Self {
-        Self { text: record.to_text(), is_watched: false }
-    }
-
-    fn check(&self, found: Option<&Frame>) -> anyhow::Result<()> {
-        let is_ours = found.and_then(Frame::as_text).is_some_and(|text| **text == *self.text.as_bytes());
-        if is_ours { Ok(()) } else { bail!("{OVERTAKEN}") }
-    }
 }
 
 impl Follower<'_> {

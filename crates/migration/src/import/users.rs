@@ -14,7 +14,7 @@ use quorate_resp::Frame;
 
 use super::live_migration::LiveMigration;
 use super::source::{Questions, Source, text};
-use super::transaction::OVERTAKEN;
+use super::steps::OVERTAKEN;
 use super::writer::Writer;
 use crate::{LOGIN, complain, print};
 

@@ -8,6 +8,10 @@ use quorate_resp::{Frame, double_text, parse_integer};
 
 use crate::keys::PIECE_BYTES;
 
+/// The most milliseconds by which the expiry times of a key may differ. Redis 6.2 does not report expiry
+/// times exactly.
+pub(super) const DEADLINE_MS: u64 = 1_000;
+
 /// A list of byte strings: the words of a command, or the elements of a value.
 type Words = Vec<Vec<u8>>;
 
@@ -195,6 +199,11 @@ fn part(command: &Words, length: &mut Option<(&'static str, usize)>) -> Option<(
         }
         _ => return None,
     })
+}
+
+/// Whether two deadlines are equal within [`DEADLINE_MS`]. 0 means no deadline.
+pub(super) fn has_same_deadline(one_ms: u64, other_ms: u64) -> bool {
+    (one_ms == 0) == (other_ms == 0) && one_ms.abs_diff(other_ms) <= DEADLINE_MS
 }
 
 #[cfg(test)]

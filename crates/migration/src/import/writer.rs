@@ -5,25 +5,21 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::{Bytes, BytesMut};
-use quorate_cutover::Migration;
+use quorate_cutover::{Migration, outdated_positions};
 use quorate_keyspace::Home;
 use quorate_resp::{Frame, encode_command};
 use tokio::runtime::{Builder, Runtime};
 
-use super::load::{Membership, join_run};
 use super::record::{RECORD, Record, RecordPlace};
 use super::route::{Route, group_of};
 use super::share::Share;
-use super::transaction::OVERTAKEN;
+use super::source::text;
+use super::steps::{Membership, OVERTAKEN, join_run};
 use crate::Target;
 use crate::cluster::Cluster;
-use crate::keys::{Name, Pieces, Scan, Words, encoded, select};
-
-/// How long a command is retried if no server answers, while an import loads a file or follows the source
-/// before the cutover.
-pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(60);
+use crate::keys::{Name, Pieces, Scan, Words, encoded, error_in, select};
 
 /// The connections to each group of the cluster. Groups are counted from 0 here.
 pub(super) struct Writer {
@@ -160,6 +156,35 @@ impl Writer {
         };
         let records = (0..self.count()).map(read).collect::<anyhow::Result<Vec<Option<Record>>>>()?;
         Ok(records.into_iter().reduce(|all, next| all?.and(&next?)).flatten())
+    }
+
+    /// Stores the first record of this run for a shard. Each later write checks that the record is still
+    /// there.
+    pub(super) fn begin_record(&self, share: &Share, record: &Record) -> anyhow::Result<()> {
+        self.ask(&RecordPlace::of(share).set(record)).map(drop)
+    }
+
+    /// Deletes the records that belong to none of these shares.
+    pub(super) fn delete_outdated_records(&self, shares: &[Share]) -> anyhow::Result<()> {
+        let current: Vec<String> = shares.iter().filter_map(Share::position_name).collect();
+        for group in 0..self.count() {
+            let (is_hash, stored) = match self.send_to(group, &[vec!["HKEYS", RECORD]])?.pop() {
+                Some(Frame::Array(fields)) => (!fields.is_empty(), fields.iter().map(text).collect()),
+                _ => (false, Vec::new()),
+            };
+            let outdated = outdated_positions(stored, &current);
+            let command: Vec<&str> = match () {
+                () if !outdated.is_empty() => {
+                    ["HDEL", RECORD].into_iter().chain(outdated.iter().map(String::as_str)).collect()
+                }
+                () if !is_hash && !current.is_empty() => vec!["DEL", RECORD],
+                () => continue,
+            };
+            if let Some(why) = error_in(&self.send_to(group, &[command])?) {
+                bail!("the cluster refuses to delete an outdated position: {why}");
+            }
+        }
+        Ok(())
     }
 
     /// Sends each of these groups its commands, all at the same time. Returns the replies of each group.

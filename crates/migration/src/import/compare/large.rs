@@ -5,9 +5,8 @@ use anyhow::{Context as _, bail};
 use quorate_keyspace::Kind;
 use quorate_resp::Frame;
 
-use super::has_same_deadline;
 use crate::import::source::{Questions, text, time_ms};
-use crate::import::values::are_equal_documents;
+use crate::import::values::{are_equal_documents, has_same_deadline};
 use crate::import::writer::Writer;
 use crate::keys::Name;
 

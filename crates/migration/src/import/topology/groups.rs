@@ -8,7 +8,8 @@ use quorate_keyspace::slots::Placement;
 use quorate_layout::map::{GroupMap, Map};
 use quorate_resp::Frame;
 
-use super::{ANSWER_MAX, Topology, at_once};
+use super::{ANSWER_MAX, Topology};
+use crate::import::at_once::at_once;
 use crate::import::share::Share;
 use crate::import::source::{Questions, Source, text};
 use crate::server_connection::ServerConnection;
@@ -42,7 +43,7 @@ fn map_of(given: &Source, address: &Address) -> Map {
 }
 
 /// `None` if the source has one group.
-pub(super) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Option<Topology>> {
+pub(in crate::import) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Option<Topology>> {
     let identity = questions.try_all(&[vec!["GROUP"]])?.first().and_then(Identity::parse);
     let Some(Identity { group, groups: groups @ 2.., .. }) = identity else { return Ok(None) };
     let mut map = map_of(given, &given.address);

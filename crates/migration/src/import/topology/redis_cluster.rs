@@ -8,7 +8,8 @@ use quorate_basis::address::Address;
 use quorate_cutover::{Layout, Slots, SourceNode};
 use quorate_resp::Frame;
 
-use super::{ANSWER_MAX, Topology, at_once};
+use super::{ANSWER_MAX, Topology};
+use crate::import::at_once::at_once;
 use crate::import::share::Share;
 use crate::import::source::{Questions, Source, text};
 
@@ -109,7 +110,7 @@ fn ask(given: &Source, node: &SourceNode) -> anyhow::Result<View> {
     Ok(view)
 }
 
-pub(super) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Topology> {
+pub(in crate::import) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Topology> {
     let mut first = View::parse(given, &questions.ask(&QUESTION)?)?;
     // The given address can be a name for all nodes, so the announced address is better. But behind NAT, only
     // the given address works.
