@@ -1,12 +1,21 @@
 //! `quorate export`: writes all data to an RDB file or into a running Redis or Valkey, or lets such a server
 //! replicate the cluster in order to migrate back.
 //!
+//! Each module uses only the modules below it in this table.
+//!
 //! | module | contents |
 //! |---|---|
-//! | `backups` | the backup of each group, from which `--out` and `--to` read |
 //! | `to_file` | `--out` |
-//! | `to_server`, `destination`, `verify` | `--to`: the steps, the masters that receive the keys, and the comparison |
-//! | `serve`, `replica`, `changes`, `feed`, `users` | `--listen`: act as the master of a Redis |
+//! | `to_server` | `--to` |
+//! | `verify` | compares a backup with the destination of `--to` |
+//! | `destination` | the masters that receive the keys of `--to` |
+//! | `backups` | the backup of each group, from which `--out` and `--to` read |
+//! | `serve` | `--listen`: acts as the master of a Redis |
+//! | `replica` | serves one replica |
+//! | `users` | warns when a user changes, because users are not replicated |
+//! | `feed` | follows the changes of all keys |
+//! | `changes` | the keys that must be sent to a replica |
+//! | `args` | the arguments |
 
 mod args;
 mod backups;
@@ -25,7 +34,8 @@ use std::thread;
 use quorate_basis::address::Address;
 use quorate_basis::log_output;
 
-use crate::import::{self, Exporter};
+use crate::steps::live_migration::Exporter;
+use crate::steps::runs;
 use crate::{Failed, exit};
 pub use args::ExportArgs;
 
@@ -55,7 +65,7 @@ fn give_back(old: &str, listen: Option<&Address>, args: &ExportArgs) -> Result<(
     let password = serve::password(args.replica_password_file.as_ref())?;
     let exporter = listen.map(|address| Exporter { address: address.clone(), password: password.clone() });
     let Some(listen) = listen.cloned() else {
-        return import::give_back(old, &args.connecting, &args.target, (exporter, args.sentinel.as_ref()));
+        return runs::give_back(old, &args.connecting, &args.target, (exporter, args.sentinel.as_ref()));
     };
     serve::check(&listen, password.as_deref())?;
     let target = args.target.clone();
@@ -65,5 +75,5 @@ fn give_back(old: &str, listen: Option<&Address>, args: &ExportArgs) -> Result<(
             exit(Err(failed));
         }
     });
-    import::give_back(old, &args.connecting, &args.target, (exporter, args.sentinel.as_ref()))
+    runs::give_back(old, &args.connecting, &args.target, (exporter, args.sentinel.as_ref()))
 }

@@ -1,85 +1,31 @@
 //! `quorate import`: copies the data of an RDB file, or of a running Redis, Valkey or Quorate (the source),
 //! into the cluster.
 //!
-//! For a running source, `quorate_cutover` decides the steps, and these modules perform them:
+//! Each module uses only the modules below it in this table.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `live_migration`, `status`, `preflight` | the commands and their messages, `--status` and `--check` |
-//! | `executor`, `copying`, `catching_up`, `closing`, `migrate_back` | perform each step of a run |
-//! | `topology`, `share` | find the shards of the source, and say which keys each shard has |
-//! | `source`, `source_control`, `source_nodes`, `sentinels` | query the source, close and open it, and redirect its Sentinels |
-//! | `replication_spool`, `stream` | receive and parse the replication stream |
-//! | `scan`, `events` | read the keys and their changes without replication (`--scan`) |
+//! | `preflight` | `--check` |
+//! | `status` | `--status` |
 //! | `copy_once` | copies a source whose changes cannot be followed |
-//! | `files`, `load`, `file_summary` | check files, write all keys of a snapshot or file, and summarise the result |
-//! | `follow`, `transaction`, `record`, `recopy` | apply each change exactly once |
-//! | `compare`, `values`, `key_counts` | compare both sides before the cutover, and before a new copy |
-//! | `writer`, `route`, `steps`, `groups` | send data and steps to the groups of the cluster |
-//! | `users` | copy the users |
+//! | `files` | checks RDB files, and loads them |
+//! | `args` | the arguments |
 
-mod acts;
 mod args;
-mod at_once;
-mod catching_up;
-mod changed;
-mod closing;
-mod compare;
 mod copy_once;
-mod copying;
-mod databases;
-mod discovery;
-mod events;
-mod executor;
-mod file_summary;
 mod files;
-mod follow;
-mod follower;
-mod groups;
-mod keepalive;
-mod key_counts;
-mod large_collection;
-mod live_migration;
-mod load;
-mod migrate_back;
-mod overwrite;
 pub mod preflight;
-mod receiving;
-mod recopy;
-mod record;
-mod replication_spool;
-mod route;
-mod runs;
-mod scan;
-mod sentinels;
-mod share;
-mod source;
-mod source_control;
-mod source_nodes;
 mod status;
-mod steps;
-mod stream;
-mod topology;
-mod transaction;
-mod units;
-mod users;
-mod values;
-mod writer;
 
 use quorate_basis::log_output;
 use quorate_cutover::Command;
 
 use crate::Failed;
+use crate::source::server::{Questions, Source};
+use crate::steps::live_migration::LiveMigration;
 pub use args::ImportArgs;
 use args::each_group;
-pub(super) use live_migration::Exporter;
-use live_migration::LiveMigration;
-pub(super) use overwrite::{delete, put};
 use preflight::KnownCommands;
-pub(super) use runs::give_back;
-pub(super) use source::{Connecting, Questions, Source, text, time_ms};
-pub(super) use topology::redis_cluster::View;
-pub(super) use values::{are_equal, differ_by_rounding, has_expired_fields_only, parts};
 
 /// Runs the command.
 pub fn import(args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {

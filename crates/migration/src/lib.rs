@@ -1,23 +1,33 @@
 //! Copies data between a cluster and Redis or Valkey, in both directions. For a live migration, the crate
 //! `quorate-cutover` decides the order of the steps, and this crate performs them.
 //!
-//! | module | contents |
-//! |---|---|
-//! | [`import`] | `quorate import`: loads RDB files, or migrates a running source |
-//! | [`export`] | `quorate export`: writes an RDB file, fills a running Redis, or migrates back |
-//! | [`restore_keys`] | `quorate restore --only`: restores some keys into a running cluster |
-//! | `cluster` | an exactly-once connection to one group |
-//! | `keys` | the commands that find, read and write keys |
-//! | `feed` | the commands that read the change feed of a cluster |
+//! Each module uses only the modules below it in this table.
+//!
+//! | module | contents | begin with |
+//! |---|---|---|
+//! | [`restore_keys`] | `quorate restore --only`: restores some keys into a running cluster | |
+//! | [`export`] | `quorate export`: writes an RDB file, fills a running Redis, or migrates back | |
+//! | [`import`] | `quorate import`: loads RDB files, or migrates a running source | |
+//! | `steps` | the steps of a live migration: copying, following, comparing, and the cutover | `acts.rs` |
+//! | `cluster` | the target of a migration: sends data and steps to its groups | `writer.rs` |
+//! | `source` | the source of a migration: finds its servers, reads them, and closes and opens them | `server.rs` |
+//! | `values` | whether two `DUMP` payloads contain the same value | |
+//! | `databases` | sets of databases, and their sizes | |
+//! | `feed` | the commands that read the change feed of a cluster | |
+//! | `keys` | the commands that find, read and write keys | |
 
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod databases;
 pub mod export;
 mod feed;
 pub mod import;
 mod keys;
 pub mod restore_keys;
+mod source;
+mod steps;
+mod values;
 
 use std::time::Duration;
 

@@ -14,8 +14,9 @@ use quorate_rdb::Writer;
 use quorate_replica::Machine;
 use ring::digest::{Context, SHA256};
 
-use super::keys::Name;
-use super::{Failed, Target, backup, backup_file, complain, import, print};
+use crate::cluster::overwrite;
+use crate::keys::Name;
+use crate::{Failed, Target, backup, backup_file, complain, print};
 
 /// The most key names that are shown for each kind of difference.
 const NAMES_SHOWN_MAX: usize = 10;
@@ -86,9 +87,9 @@ impl RestoreKeys<'_> {
         }
         let mut file = self.write(then.keyspace(), missing.iter().chain(replaced))?;
         file.rewind()?;
-        import::put(file, self.target, self.replaces)?;
+        overwrite::put(file, self.target, self.replaces)?;
         if self.deletes {
-            import::delete(newer, self.target, then.keyspace().placement().is_alone())?;
+            overwrite::delete(newer, self.target, then.keyspace().placement().is_alone())?;
         }
         let deleted = if self.deletes { newer.len() } else { 0 };
         Ok(print(format!("{} restored, {deleted} deleted\n", keys(missing.len() + replaced.len())))?)

@@ -7,7 +7,7 @@ use quorate_basis::address::Address;
 use quorate_keyspace::dump::Dialect;
 
 use crate::Target;
-use crate::import::{Connecting, Source};
+use crate::source::server::{Connecting, Source};
 
 /// The server that loads the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

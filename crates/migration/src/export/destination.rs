@@ -12,8 +12,9 @@ use quorate_keyspace::{DATABASES, Keyspace, Record};
 
 use super::backups::values;
 use crate::complain;
-use crate::import::{Questions, Source, View};
 use crate::keys::{Name, Value, error_in};
+use crate::source::redis_cluster::View;
+use crate::source::server::{Questions, Source};
 
 /// The most keys in a batch.
 const BATCH_KEYS_MAX: usize = 1_000;

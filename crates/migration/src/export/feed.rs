@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::changes::Changes;
-use crate::cluster::Cluster;
+use crate::cluster::connection::Cluster;
 use crate::complain;
 use crate::feed::{self, Position};
 

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::changes::{Change, Changes};
-use crate::cluster::Cluster;
+use crate::cluster::connection::Cluster;
 use crate::complain;
 use crate::keys::{Content, Name, Scan, Value, Words, encoded, restore, select, words};
 

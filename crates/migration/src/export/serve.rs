@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::changes::Changes;
 use super::replica::{INPUT_BYTES_MAX, Progress, ReplicaConnection, SILENCE_MAX};
 use super::users;
-use crate::cluster::Cluster;
+use crate::cluster::connection::Cluster;
 use crate::{Failed, Target, complain};
 
 /// The maximum number of simultaneous connections. Only one of them can be a replica.

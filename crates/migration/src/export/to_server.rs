@@ -16,8 +16,8 @@ use super::args::ExportArgs;
 use super::backups::{Backups, Survey};
 use super::destination::{Batch, Destination, Master, is_large};
 use super::verify::Differences;
-use crate::import::text;
 use crate::keys::{self, PIECE_BYTES, Value, Words, error_in, restore, select, words};
+use crate::source::server::text;
 use crate::{Failed, complain, print};
 
 /// The most commands for a large value that are sent at once.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::bail;
 use quorate_resp::Frame;
 
-use crate::cluster::Cluster;
+use crate::cluster::connection::Cluster;
 use crate::complain;
 
 /// The time between two checks of the users.

@@ -8,8 +8,9 @@ use quorate_resp::Frame;
 
 use super::destination::{Batch, Destination, Master, is_large};
 use crate::complain;
-use crate::import::{are_equal, differ_by_rounding, has_expired_fields_only, parts, text, time_ms};
 use crate::keys::{self, Name, Scan, Value, select};
+use crate::source::server::{text, time_ms};
+use crate::values::{are_equal, differ_by_rounding, has_expired_fields_only, parts};
 
 /// The most names in a message.
 const NAMES_SHOWN: usize = 5;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::source::{Connecting, Source};
+use crate::source::server::{Connecting, Source};
 use crate::{Failed, Target};
 
 pub(super) const ONE_SERVER: &str =

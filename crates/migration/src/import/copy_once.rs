@@ -10,14 +10,15 @@ use quorate_keyspace::DATABASES;
 use quorate_rdb::{Item, Key};
 
 use super::args::ImportArgs;
-use super::compare::{described, equal_in_cluster, only_in_cluster};
-use super::live_migration::LiveMigration;
-use super::scan::{Reading, all_keys, databases_of};
-use super::source::{Questions, Source, time_ms};
-use super::topology::Topology;
-use super::writer::Writer;
-use super::{files, load};
+use super::files;
+use crate::cluster::load;
+use crate::cluster::writer::Writer;
 use crate::keys::{Name, Value};
+use crate::source::server::{Questions, Source, time_ms};
+use crate::source::topology::Topology;
+use crate::steps::compare::{described, equal_in_cluster, only_in_cluster};
+use crate::steps::live_migration::LiveMigration;
+use crate::steps::scan::{Reading, all_keys, databases_of};
 use crate::{Failed, OUTAGE_MAX, complain, print};
 
 /// The most keys, and bytes of values, that are compared at once.

@@ -15,12 +15,12 @@ use quorate_rdb::{Item, Key, Reader};
 use quorate_resp::Frame;
 
 use super::args::{ImportArgs, ONE_SERVER, each_group};
-use super::file_summary::Found;
-use super::live_migration::ask_any;
-use super::load::{self, Items};
-use super::source::{SCHEME, Source};
-use super::writer::Writer;
+use crate::cluster::file_summary::Found;
+use crate::cluster::load::{self, Items};
+use crate::cluster::writer::Writer;
 use crate::keys::error_in;
+use crate::source::server::{SCHEME, Source};
+use crate::steps::live_migration::ask_any;
 use crate::{Failed, Target, ask_info, complain, feed, print, wait};
 
 /// For how long no client may write before `--empty-first` deletes anything.

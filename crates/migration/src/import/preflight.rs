@@ -14,15 +14,15 @@ use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_resp::Frame;
 
-use super::databases::sizes;
-use super::events::PROBE;
-use super::file_summary::Found;
-use super::live_migration::LiveMigration;
-use super::source::{Questions, text, time_ms};
-use super::source_control::counted_as_replica;
-use super::topology::Topology;
+use crate::cluster::file_summary::Found;
+use crate::databases::sizes;
 use crate::keys::{self, Name, Scan};
 use crate::server_connection::{Info, ask};
+use crate::source::control::counted_as_replica;
+use crate::source::events::PROBE;
+use crate::source::server::{Questions, text, time_ms};
+use crate::source::topology::Topology;
+use crate::steps::live_migration::LiveMigration;
 use crate::{Failed, complain, print};
 
 /// The data types that Quorate supports at every format level.

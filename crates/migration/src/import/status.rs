@@ -4,14 +4,14 @@ use quorate_basis::wording::utc;
 use quorate_cutover::Phase;
 use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 
-use super::at_once::{at_once, try_at_once};
-use super::databases::databases_in;
-use super::live_migration::{LiveMigration, servers_in};
-use super::source::Source;
-use super::source_control::SourceControl;
-use super::steps::Known;
-use super::topology::Topology;
-use super::writer::Writer;
+use crate::cluster::migrations::Known;
+use crate::cluster::writer::Writer;
+use crate::databases::databases_in;
+use crate::source::at_once::{at_once, try_at_once};
+use crate::source::control::SourceControl;
+use crate::source::server::Source;
+use crate::source::topology::Topology;
+use crate::steps::live_migration::{LiveMigration, servers_in};
 use crate::{Failed, print, table};
 
 impl LiveMigration<'_> {

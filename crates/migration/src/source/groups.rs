@@ -1,0 +1,100 @@
+//! Finds one server of each group of a source that is a sharded Quorate cluster.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, bail};
+use quorate_basis::address::Address;
+use quorate_keyspace::slots::Placement;
+use quorate_layout::map::{GroupMap, Map};
+use quorate_resp::Frame;
+
+use super::at_once::at_once;
+use super::server::{Questions, Source, text};
+use super::share::Share;
+use super::topology::{ANSWER_MAX, Topology};
+use crate::server_connection::ServerConnection;
+
+/// The reply to `GROUP`. A proxy has the group 0.
+struct Identity {
+    group: u8,
+    groups: u8,
+    cluster: String,
+    is_leader: bool,
+}
+
+impl Identity {
+    fn parse(answer: &Frame) -> Option<Self> {
+        let Frame::Array(items) = answer else { return None };
+        let item = |place: usize| items.get(place).map(text).unwrap_or_default();
+        let (group, groups) = (item(0).parse().ok()?, item(1).parse().ok()?);
+        Some(Self { group, groups, cluster: item(2), is_leader: item(3) == "1" })
+    }
+}
+
+/// Sends a command that needs no login, so that no password goes to an address that was only guessed.
+fn ask(given: &Source, address: &Address, command: &[&str]) -> Option<Frame> {
+    let wait = given.timeout.min(ANSWER_MAX);
+    ServerConnection::open_to(address, None, given.tls.as_ref(), wait).ok()?.call(command, wait).ok()
+}
+
+fn map_of(given: &Source, address: &Address) -> Map {
+    let answer = ask(given, address, &["GROUP", "MAP"]);
+    answer.and_then(|answer| Map::parse(answer.as_text()?)).unwrap_or_default()
+}
+
+/// `None` if the source has one group.
+pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Option<Topology>> {
+    let identity = questions.try_all(&[vec!["GROUP"]])?.first().and_then(Identity::parse);
+    let Some(Identity { group, groups: groups @ 2.., .. }) = identity else { return Ok(None) };
+    let mut map = map_of(given, &given.address);
+    let machine = if group == 0 { Some(given.address.clone()) } else { given.address.machine_of(group) };
+    // A server knows only its own group. The proxy of its machine knows all groups.
+    if let Some(machine) = machine.as_ref().filter(|_| group != 0) {
+        let all = map_of(given, machine);
+        if all.cluster_of(group) == map.cluster_of(group) {
+            map.merge(&all);
+        }
+    }
+    let clients = |group| map.groups.get(&group).into_iter().flat_map(GroupMap::clients);
+    let clients = |group| clients(group).filter_map(|client| client.parse::<Address>().ok());
+    let mut machines: BTreeSet<Address> = machine.into_iter().collect();
+    machines.extend((1..=groups).flat_map(|group| clients(group).filter_map(move |it| it.machine_of(group))));
+    let numbers: Vec<u8> = (1..=groups).collect();
+    let found = at_once(&numbers, |group| {
+        let guessed = machines.iter().filter_map(|machine| machine.of_group(*group).ok());
+        let candidates: BTreeSet<Address> = clients(*group).chain(guessed).collect();
+        servers_of(given, (*group, groups), &Vec::from_iter(candidates), &map)
+    });
+    let mut topology = Topology { is_quorate: true, ..Topology::default() };
+    for (group, servers) in numbers.into_iter().zip(found) {
+        let Some((address, identity)) = servers.iter().max_by_key(|(_, identity)| identity.is_leader) else {
+            topology.silent_groups.push(group);
+            continue;
+        };
+        let placement =
+            Placement::new(group, groups).with_context(|| format!("{given} has {groups} groups"))?;
+        topology.servers.push(Source { share: Share::Group(placement), ..given.at(address) });
+        topology.ids.push(identity.cluster.clone());
+        topology.addresses.extend(servers.into_iter().map(|(address, _)| address));
+    }
+    if topology.servers.is_empty() {
+        bail!("no server of any group of the source {given} answers");
+    }
+    Ok(Some(topology))
+}
+
+/// The candidates that answer as servers of this group.
+fn servers_of(
+    given: &Source,
+    (group, groups): (u8, u8),
+    candidates: &[Address],
+    map: &Map,
+) -> Vec<(Address, Identity)> {
+    let identities = at_once(candidates, |address| Identity::parse(&ask(given, address, &["GROUP"])?));
+    let is_member = |it: &Identity| {
+        let is_known = map.cluster_of(group).is_none_or(|cluster| *cluster == it.cluster);
+        (it.group, it.groups) == (group, groups) && !it.cluster.is_empty() && is_known
+    };
+    let both = candidates.iter().cloned().zip(identities);
+    both.filter_map(|(address, identity)| Some((address, identity.filter(is_member)?))).collect()
+}

@@ -1,0 +1,230 @@
+//! Copies the users of the source, with their permissions and password hashes. [`UserScope`] decides which
+//! users are copied.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, bail};
+use quorate_basis::wording::plural;
+use quorate_cutover::{UserScope, UserStep, UserVersions};
+use quorate_keyspace::mix;
+use quorate_replica::cluster::versions::LEVEL_OF_COPIED_USERS;
+use quorate_resp::Frame;
+
+use super::live_migration::LiveMigration;
+use crate::cluster::migrations::OVERTAKEN;
+use crate::cluster::writer::Writer;
+use crate::source::server::{Questions, Source, text};
+use crate::{LOGIN, complain, print};
+
+/// The name of the default user, which cannot be deleted.
+const DEFAULT: &str = "default";
+
+/// The users of the source.
+pub(super) struct SourceUsers {
+    /// The rules of each user that can be copied.
+    rules: BTreeMap<String, String>,
+    /// The users that are not copied, each with the reason.
+    staying: BTreeMap<String, &'static str>,
+}
+
+impl SourceUsers {
+    pub(super) fn read(source: &Source) -> anyhow::Result<Self> {
+        let answer = Questions::open(source)?.ask(&["ACL", "LIST"]).context("the users cannot be copied")?;
+        let Frame::Array(lines) = answer else { bail!("no answer to ACL LIST") };
+        let mut users = Self { rules: BTreeMap::new(), staying: BTreeMap::new() };
+        for line in lines.iter().map(text) {
+            let Some((name, rules)) = line.strip_prefix("user ").and_then(|rest| rest.split_once(' ')) else {
+                bail!("no answer to ACL LIST: {line}");
+            };
+            // Valkey 9.1 lists `alldbs` for a user who may use every database. That is the default, and a
+            // cluster that has not finished its upgrade would refuse the rule.
+            let rules = rules.split(' ').filter(|rule| *rule != "alldbs").collect::<Vec<_>>().join(" ");
+            match reason_to_stay(name, &rules, own_user()) {
+                Some(why) => drop(users.staying.insert(name.to_owned(), why)),
+                None => drop(users.rules.insert(name.to_owned(), rules)),
+            }
+        }
+        Ok(users)
+    }
+
+    fn versions(&self) -> UserVersions {
+        let version = |rules: &str| rules.bytes().fold(1, |sum, byte| mix(sum ^ u64::from(byte))) as u32;
+        self.rules.iter().map(|(name, rules)| (name.clone(), version(rules))).collect()
+    }
+}
+
+fn own_user() -> &'static str {
+    LOGIN.get().map_or(DEFAULT, |login| &login.user)
+}
+
+/// Copies the users at the start of a run. Returns the scope of the users that the cutover must copy again,
+/// or `None` if the migration includes no users.
+///
+/// Without `--users`, a run only follows the changes to those users that an earlier run has copied.
+pub(super) fn copy_users(
+    live: &LiveMigration<'_>,
+    source: &Source,
+    writer: &Writer,
+) -> anyhow::Result<Option<UserScope>> {
+    let copied = copied_users(writer)?;
+    if !live.copies_users {
+        let has_users = copied.iter().any(|users| !users.is_empty());
+        if has_users {
+            write_users(writer, &SourceUsers::read(source)?, copied, UserScope::Changed)?;
+        }
+        return Ok(has_users.then_some(UserScope::Changed));
+    }
+    let old = SourceUsers::read(source)?;
+    for (name, why) in &old.staying {
+        complain(&format!("the user {name} of the cluster stays as it is, because {why}"));
+    }
+    let levels = live.current_infos()?;
+    let is_fenced = levels.iter().all(|info| info.number("quorate_level") >= LEVEL_OF_COPIED_USERS.into());
+    let refused = if is_fenced {
+        write_users(writer, &old, copied, UserScope::All)?
+    } else {
+        write_unfenced(writer, &old)?
+    };
+    print(format!("copied {}\n", plural((old.rules.len() - refused.len()) as u64, "user")))?;
+    name_other_users(writer, &old)?;
+    Ok(is_fenced.then_some(UserScope::NewAndChanged))
+}
+
+/// Copies the changes to users since [`copy_users`].
+pub(super) fn update_users(source: &Source, writer: &Writer, scope: UserScope) -> anyhow::Result<()> {
+    write_users(writer, &SourceUsers::read(source)?, copied_users(writer)?, scope).map(drop)
+}
+
+/// For each group, the users that the migration has copied into it.
+fn copied_users(writer: &Writer) -> anyhow::Result<Vec<UserVersions>> {
+    let (now, run) = writer.position().context("there is no import")?;
+    let of_group = |group| {
+        let moves = writer.step(group, &["LOOK"]).map_err(|trouble| trouble.why)?;
+        let own = moves.into_iter().find(|known| known.it.number == now.number && known.it.run == run);
+        Ok(own.context(OVERTAKEN)?.users)
+    };
+    (0..writer.count()).map(of_group).collect()
+}
+
+/// Writes the users that `scope` selects to all groups. Returns the users that the cluster has refused.
+fn write_users(
+    writer: &Writer,
+    old: &SourceUsers,
+    copied: Vec<UserVersions>,
+    scope: UserScope,
+) -> anyhow::Result<BTreeSet<String>> {
+    let (versions, mut refused) = (old.versions(), BTreeSet::new());
+    for (group, mut copied) in copied.into_iter().enumerate() {
+        copied.retain(|name, _| !old.staying.contains_key(name) && name != own_user());
+        for step in scope.steps(&versions, &copied) {
+            let name = match step {
+                UserStep::Delete(name) => name,
+                UserStep::Set(name, version) => {
+                    let version = version.to_string();
+                    let words: Vec<&str> =
+                        ["SET", &version, "reset"].into_iter().chain(old.rules[&name].split(' ')).collect();
+                    let Err(why) = send_user(writer, group, &name, &words)? else { continue };
+                    if refused.insert(name.clone()) {
+                        complain(&format!("the user {name} is not copied: {why}"));
+                    }
+                    // Delete the earlier copy of the user, which has an outdated password or outdated
+                    // permissions.
+                    if !copied.contains_key(&name) || name == DEFAULT {
+                        continue;
+                    }
+                    name
+                }
+            };
+            if let Err(why) = send_user(writer, group, &name, &["DELETE"])? {
+                bail!("the user {name} is outdated, and cannot be deleted in the cluster: {why}");
+            }
+        }
+    }
+    Ok(refused)
+}
+
+/// Sends one change of a user to one group. The inner error is the reason why the group refuses this user.
+fn send_user(
+    writer: &Writer,
+    group: usize,
+    name: &str,
+    change: &[&str],
+) -> anyhow::Result<Result<(), String>> {
+    let (now, run) = writer.position().context("there is no import")?;
+    let (number, run) = (now.number.to_string(), run.to_string());
+    let answer =
+        writer.send_step(group, &[&["USER", &number, &run, now.phase.name(), name], change].concat())?;
+    if let Frame::Error(why) = &answer {
+        return Ok(Err(String::from_utf8_lossy(why).into_owned()));
+    }
+    if answer == Frame::Null { bail!("{OVERTAKEN}") } else { Ok(Ok(())) }
+}
+
+/// Writes the users with `ACL SETUSER`, for a cluster whose format level cannot fence such writes. Returns
+/// the users that the cluster has refused.
+fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<BTreeSet<String>> {
+    complain(
+        "the upgrade of the cluster is not finished, so users that change on the source from now on do not \
+         follow, and a command that is suspended could still write them after the cutover. To prevent both, \
+         run `quorate upgrade finish`, and then this command again",
+    );
+    let mut refused = BTreeSet::new();
+    for (name, rules) in &old.rules {
+        // This fails if another run has superseded this run, so at most one user can be written too late.
+        copied_users(writer)?;
+        let command: Vec<&str> =
+            ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules.split(' ')).collect();
+        if let [Frame::Error(why)] = &writer.send(&[command])?[..] {
+            complain(&format!("the user {name} is not copied: {}", String::from_utf8_lossy(why)));
+            refused.insert(name.clone());
+        }
+    }
+    Ok(refused)
+}
+
+/// Warns about users that only the cluster has. They can be left over from a rehearsal, and nothing deletes
+/// them.
+fn name_other_users(writer: &Writer, old: &SourceUsers) -> anyhow::Result<()> {
+    // The user of the import may lack the permission for this.
+    let Some(Frame::Array(names)) = writer.send_to(0, &[vec!["ACL", "USERS"]])?.pop() else { return Ok(()) };
+    let is_other = |name: &String| {
+        !old.rules.contains_key(name)
+            && !old.staying.contains_key(name)
+            && ![DEFAULT, own_user()].contains(&&**name)
+    };
+    let others: Vec<String> = names.iter().map(text).filter(is_other).collect();
+    if !others.is_empty() {
+        complain(&format!(
+            "the cluster also has users that the source does not have: {}. If they are not needed, delete \
+             them with ACL DELUSER",
+            others.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+/// Why the cluster's user must not be replaced by the source's user of this name. `own` is the user of the
+/// import.
+fn reason_to_stay(name: &str, rules: &str, own: &str) -> Option<&'static str> {
+    let is_open = rules.split(' ').any(|rule| rule == "nopass");
+    match name {
+        name if name == own => Some("the import uses it"),
+        "default" if is_open => Some("the user of that name on the source needs no password"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_opens_no_cluster_and_locks_no_one_out() {
+        assert!(reason_to_stay("default", "on nopass ~* &* +@all", "admin").is_some());
+        assert!(reason_to_stay("default", "on #00 ~* &* +@all", "default").is_some());
+        assert!(reason_to_stay("default", "on #00 ~* &* +@all", "admin").is_none());
+        assert!(reason_to_stay("bob", "on nopass ~* &* +@all", "default").is_none());
+    }
+}
