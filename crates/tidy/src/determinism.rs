@@ -23,12 +23,8 @@ const WITH_CLOCK: [&str; 13] = [
 ];
 
 /// What every deterministic crate must reject: either the whole type, or its function `now`.
-const REJECTED: [&str; 4] = [
-    "std::time::Instant",
-    "std::time::SystemTime",
-    "std::collections::HashMap",
-    "std::collections::HashSet",
-];
+const REJECTED: [&str; 4] =
+    ["std::time::Instant", "std::time::SystemTime", "std::collections::HashMap", "std::collections::HashSet"];
 
 /// The name of each crate, with the lines of its `clippy.toml` that are no comments, if it has that file.
 fn crates() -> Vec<(String, Option<String>)> {

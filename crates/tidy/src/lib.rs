@@ -6,7 +6,8 @@
 //! | `links` | every link leads to a file and a heading, in the repository and in the installed manual |
 //! | `reference` | the reference names every setting, metric, `INFO` field and error class |
 //! | `determinism` | every deterministic crate has a `clippy.toml` that rejects clocks and random orders |
-//! | this file | the length of source files, the layers of the server, and version numbers |
+//! | `layers` | the modules of the server and of the migration use only those below them |
+//! | this file | the length of source files, and version numbers |
 
 #![forbid(unsafe_code)]
 
@@ -66,6 +67,8 @@ fn collect(root: &Path, path: &Path, files: &mut Vec<TextFile>) {
 #[cfg(test)]
 mod determinism;
 #[cfg(test)]
+mod layers;
+#[cfg(test)]
 mod links;
 #[cfg(test)]
 mod prose;
@@ -74,8 +77,6 @@ mod reference;
 
 #[cfg(test)]
 mod tests {
-    use regex::Regex;
-
     use super::*;
 
     #[test]
@@ -86,46 +87,6 @@ mod tests {
         };
         let long: Vec<_> = text_files().into_iter().filter(is_long).map(|file| file.path).collect();
         assert!(long.is_empty(), "split these files: {long:?}");
-    }
-
-    /// The parts of the server from the lowest to the highest, as the table in its `lib.rs` lists them.
-    fn parts_of_the_server() -> Vec<String> {
-        let table = fs::read_to_string(root().join("crates/server/src/lib.rs")).unwrap();
-        let rows = table.lines().rev().filter_map(|line| line.strip_prefix("//! | `")?.split_once('`'));
-        rows.map(|(part, _)| part.to_owned()).collect()
-    }
-
-    #[test]
-    fn the_parts_of_the_server_use_only_those_below() {
-        let import = Regex::new(r"crate::(?:(\w+)|\{([^;]*)\})").expect("a valid pattern");
-        let name = Regex::new(r"(?:^|,)\s*(\w+)").expect("a valid pattern");
-        let parts = parts_of_the_server();
-        let place = |part: &str| parts.iter().position(|known| known == part);
-        let mut upward = Vec::new();
-        for TextFile { path, text } in text_files() {
-            let Ok(inside) = path.strip_prefix("crates/server/src") else { continue };
-            let first = inside.components().next().expect("a file").as_os_str().to_string_lossy();
-            let Some(own) = place(first.trim_end_matches(".rs")) else {
-                assert_eq!(first, "lib.rs", "add this part to the table in lib.rs");
-                continue;
-            };
-            let code = text.split("\n#[cfg(test)]\nmod tests").next().expect("at least one piece");
-            // A path of `super::` up to the crate's root, or an `impl Server` block, would let a part use a
-            // higher part without an import that names it.
-            let to_root = "super::".repeat(inside.components().count());
-            assert!(!code.contains(&to_root), "{}: name other parts with crate::", path.display());
-            assert!(
-                first == "server.rs" || !code.contains("impl Server {"),
-                "{}: use functions",
-                path.display()
-            );
-            for found in import.captures_iter(code) {
-                let list = found.get(1).or(found.get(2)).expect("one of both").as_str();
-                let others = name.captures_iter(list).filter_map(|name| place(&name[1]));
-                upward.extend(others.filter(|other| *other > own).map(|other| (path.clone(), &parts[other])));
-            }
-        }
-        assert!(upward.is_empty(), "these files import a higher part: {upward:#?}");
     }
 
     /// Runs this function of `./check`, and returns the status and what it writes to standard error.
