@@ -1,24 +1,16 @@
 """The largest commands that people send every day: how long each takes, and how long another client has to wait meanwhile."""
 
-import socket
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+
+from harness.client import encode
+from harness.load import Writer
+from harness.servers import Server
 
 MANY = 100_000
 MILLION = 1_000_000
 # Items in one command that prepares data.
 PART = 10_000
-# What the last answer ends with.
-MARK = b"$4\r\nend.\r\n"
-
-Words = Iterable[bytes]
-
-
-def encode(words: Words) -> bytes:
-    """A command as clients send it."""
-    parts = list(words)
-    return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
 
 
 def members(first: int, end: int) -> list[bytes]:
@@ -76,53 +68,16 @@ CASES: dict[str, tuple[Callable[[], Iterable[list[bytes]]], Callable[[], list[by
 }
 
 
-def run(connection: socket.socket, words: Words) -> bytes:
-    """Runs a command, and returns the beginning of the answer."""
-    connection.sendall(encode(words) + encode([b"echo", b"end."]))
-    first, last = b"", b""
-    while not last.endswith(MARK):
-        received = connection.recv(1 << 20)
-        if not received:
-            raise OSError("the server has closed the connection")
-        first, last = first or received[:100], (last + received)[-len(MARK) :]
-    return first
-
-
-class Other(threading.Thread):
-    """Another client, which writes all the time."""
-
-    def __init__(self, port: int) -> None:
-        super().__init__(daemon=True)
-        self.connection = socket.create_connection(("127.0.0.1", port))
-        self.is_over = False
-        self.longest = 0.0
-
-    def run(self) -> None:
-        """Until it is over."""
-        while not self.is_over:
-            begun = time.perf_counter()
-            run(self.connection, [b"set", b"other", b"x"])
-            self.longest = max(self.longest, time.perf_counter() - begun)
-
-
-def measure(port: int, name: str) -> tuple[float, float]:
+def measure(server: Server, name: str) -> tuple[float, float]:
     """The seconds of a command, and the longest wait of another client."""
     prepare, command = CASES[name]
-    with socket.create_connection(("127.0.0.1", port)) as connection:
-        run(connection, [b"flushall"])
-        for words in prepare():
-            run(connection, words)
+    with server.connect() as client:
+        client.call("FLUSHALL")
+        client.send_all(encode(*words) for words in prepare())
         words = command()
-        other = Other(port)
-        other.start()
-        time.sleep(0.2)
-        other.longest = 0.0
-        begun = time.perf_counter()
-        answer = run(connection, words)
-        seconds = time.perf_counter() - begun
-        other.is_over = True
-        other.join()
-        other.connection.close()
-        if answer.startswith(b"-"):
-            raise OSError(f"{name}: {answer.decode(errors='replace')}")
-        return seconds, other.longest
+        with Writer(server, lambda other, _: other.call("SET", "other", "x")) as writer:
+            time.sleep(0.2)
+            begun = time.monotonic()
+            client.send_all([encode(*words)])
+            seconds = time.monotonic() - begun
+    return seconds, writer.longest_seconds(since=begun)

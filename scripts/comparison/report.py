@@ -5,14 +5,15 @@ import os
 import statistics
 import subprocess
 
-from .measure import CAPACITY_TESTS, COMMAND_TESTS, FAILURES, QUOTAS, SCALING_TESTS, TESTS
+from harness.script import BENCH
+
+from .measure import COMMAND_TESTS, FAILURES, QUOTAS, SCALING_TESTS, TESTS
 
 BEGIN, END = "<!-- scripts/compare writes from here -->", "<!-- to here -->"
 NAMES = {
     "quorate": "Quorate, 3 servers",
     "baseline": "Quorate, other build",
     "redis": "Redis, 1 server",
-    "redis-threads": "Redis, 1 server, 2 threads",
     "redis-replicas": "Redis, 2 replicas, `WAIT 1`",
     "etcd": "etcd, 3 servers",
 }
@@ -23,11 +24,11 @@ def rounded(value):
     return None if value is None else float(f"{value:.3g}")
 
 
-def short(value, scale=1):
+def short(value):
     """A rounded value as text; `–` if it was not measured."""
     if value is None:
         return "–"
-    value = rounded(value / scale)
+    value = rounded(value)
     return f"{value:,.0f}" if value >= 100 else f"{value:g}"
 
 
@@ -126,17 +127,6 @@ def tables(results):
             rows.append([NAMES[name], *(f"{figure} µs" for figure in cpu), f"{disk} bytes"])
         yield Table("Cost of a command", "The sum over all servers of a database, measured with 64 clients.", rows)
 
-    if results.steps("capacity"):
-        rows = [["", *CAPACITY_TESTS]]
-        for name in results.systems("capacity"):
-            used = [results.median("capacity", "thread_us", test=test, system=name) for test in CAPACITY_TESTS]
-            rows.append([NAMES[name], *(f"{short(time)} µs" for time in used)])
-        for other in {"redis", "baseline"} & set(results.systems("capacity")):
-            ratios = [results.ratio("capacity", test, "thread_us", other) for test in CAPACITY_TESTS]
-            rows.append([f"Quorate / {other.title()}", *ratios])
-        note = "Processor time of the busiest thread of all servers for each command, with clients at all servers."
-        yield Table("The busiest thread", note, rows)
-
     if results.steps("quota"):
         cells = [(nodes, test) for nodes in QUOTAS for test in ("SET", "GET")]
         rows = [["cores for each server", *(f"{test}, {nodes} server{'s' * (nodes > 1)}" for nodes, test in cells)]]
@@ -174,13 +164,6 @@ def tables(results):
         note = "Latency of 2,000 `SET` per second in the seconds before the keys expire, and while they do."
         yield Table(f"{keys:,} keys expire at the same time", note, rows)
 
-    for keys in results.steps("memory"):
-        rows = [["", "memory", "bytes per key"]]
-        for name in results.systems("memory"):
-            size = results.median("memory", "bytes", system=name, step=keys)
-            rows.append([NAMES[name], f"{short(size, 1 << 20)} MiB", short(size, keys)])
-        yield Table(f"Memory with {keys:,} keys", "Of the largest server.", rows)
-
     for part, title in (("keys", "Number of keys"), ("nodes", "Number of servers")):
         cells = [(name, test) for name in results.systems(part) for test in SCALING_TESTS]
         cells = [(name, test) for name, test in cells if results.values(part, "test", system=name, test=test)]
@@ -197,13 +180,6 @@ def tables(results):
             if pauses := results.values("failover", "pause_ms", test=failure):
                 rows.append([failure, f"{short(statistics.median(pauses))} ms", f"{short(max(pauses))} ms"])
         yield Table("Failover", "The longest time in which no write was answered, under load.", rows)
-
-    for keys in results.steps("restart"):
-        rows = [["", "median", "longest"]]
-        for name in results.systems("restart"):
-            times = results.values("restart", "seconds", system=name, step=keys)
-            rows.append([NAMES[name], f"{short(statistics.median(times))} s", f"{short(max(times))} s"])
-        yield Table(f"Restart with {keys:,} keys", "From the start of a server until it answers a GET.", rows)
 
 
 def conditions(results):
@@ -224,7 +200,7 @@ def text(runs):
     return "\n".join([conditions(results), "", *(table.text() for table in tables(results))])
 
 
-def document(runs, root, bench):
+def document(runs, root):
     """Replaces the tables and charts of docs/guides/performance.md."""
     results = Results(runs)
     folder = os.path.join(root, "docs", "guides", "performance")
@@ -242,7 +218,7 @@ def document(runs, root, bench):
         names = [NAMES[system].replace(", `WAIT 1`", "") for system in systems]
         chart = {"title": title, "systems": names, "groups": groups}
         with open(os.path.join(folder, f"{name}.svg"), "wb") as file:
-            subprocess.run([bench, "--chart", "/dev/stdin"], input=json.dumps(chart).encode(), stdout=file, check=True)
+            subprocess.run([BENCH, "--chart", "/dev/stdin"], input=json.dumps(chart).encode(), stdout=file, check=True)
     with open(os.path.join(folder, "figures.json"), "w") as file:
         file.write(json.dumps(runs).replace("}, {", "},\n{") + "\n")
     path = os.path.join(root, "docs", "guides", "performance.md")

@@ -4,10 +4,11 @@ import os
 import tempfile
 import threading
 import time
+from pathlib import Path
 from typing import Self
 
-# A start and an end, by `time.monotonic`.
-Period = tuple[float, float]
+from harness.load import Period
+
 # A sync that takes longer than this is a stall. A healthy disk needs less than a millisecond.
 STALL_SECONDS = 0.05
 SYNC_EVERY_SECONDS = 0.01
@@ -17,7 +18,7 @@ BLOCK = bytes(4_096)
 class DiskProbe:
     """Overwrites and syncs one block in a directory, again and again, until the `with` statement ends."""
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, folder: Path) -> None:
         self.stalls: list[Period] = []
         self.is_over = threading.Event()
         self.thread = threading.Thread(target=self.probe, args=(folder,))
@@ -30,7 +31,7 @@ class DiskProbe:
         self.is_over.set()
         self.thread.join()
 
-    def probe(self, folder: str) -> None:
+    def probe(self, folder: Path) -> None:
         """Runs on its own thread."""
         with tempfile.TemporaryFile(dir=folder) as file:
             while not self.is_over.wait(SYNC_EVERY_SECONDS):

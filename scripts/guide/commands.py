@@ -3,11 +3,13 @@
 import re
 import subprocess
 from collections.abc import Sequence
-from pathlib import Path
 
-from guide.hosts import Failed, Host
+from harness.script import ROOT
+from harness.steps import Failed
 
-PAGE = Path(__file__).parents[2] / "docs/guides/sharding.md"
+from guide.hosts import Host
+
+PAGE = ROOT / "docs/guides/sharding.md"
 
 
 def block(heading: str, number: int = 0) -> list[tuple[str, str]]:

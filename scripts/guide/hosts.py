@@ -3,13 +3,13 @@
 import os
 import pty
 import re
-import shlex
 import signal
 import string
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
+
+from harness.network import create_machine, create_switch
+from harness.steps import Failed, run, wait_until
 
 NETWORK = "10.89.0."
 # The machine of the applications, which is the namespace of this script.
@@ -21,34 +21,10 @@ COMMAND_SECONDS_MAX = 180
 SSH = '#!/bin/sh\nhost=$1; shift\nexec chroot "/proc/1/root/mnt/$host/root" "$@"\n'
 
 
-class Failed(Exception):
-    """The guide does not work as it says."""
-
-
-def run(*command: str | Path) -> str:
-    """Runs a command outside the machines, and returns its output."""
-    done = subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
-    if done.returncode:
-        raise Failed(f"{shlex.join(map(str, command))} failed with {done.returncode}: {done.stdout}")
-    return done.stdout
-
-
-def wait_until(what: str, condition: Callable[[], object], seconds: float = 60) -> None:
-    """Waits until the condition is true."""
-    end = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > end:
-            raise Failed(f"not within {seconds} s: {what}")
-        time.sleep(0.1)
-
-
 def create_network(count: int) -> None:
     """Creates a switch for host1 and the following machines, and the list of their names."""
-    for folder in ["/mnt", "/run"]:
-        run("mount", "-t", "tmpfs", "-o", "size=32g", "machines", folder)
-    run("ip", "link", "set", "lo", "up")
-    run("ip", "link", "add", "switch", "up", "type", "bridge")
-    run("ip", "address", "add", f"{OWN_ADDRESS}/24", "dev", "switch")
+    run("mount", "-t", "tmpfs", "-o", "size=32g", "machines", "/mnt")
+    create_switch(f"{OWN_ADDRESS}/24")
     names = "".join(f"{NETWORK}{number} host{number}\n" for number in range(1, count + 1))
     Path("/mnt/hosts").write_text(f"127.0.0.1 localhost\n{names}")
     run("mount", "--bind", "/mnt/hosts", "/etc/hosts")
@@ -70,16 +46,11 @@ class Host:
         (self.root / "etc/hosts").write_text(Path("/mnt/hosts").read_text())
         (self.root / "usr/local/bin/ssh").write_text(SSH)
         (self.root / "usr/local/bin/ssh").chmod(0o755)
-        run("ip", "netns", "add", name)
-        run("ip", "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", name)
-        run("ip", "link", "set", name, "master", "switch", "up")
-        run("ip", "-n", name, "address", "add", f"{NETWORK}{number}/24", "dev", "eth0")
-        for device in ["lo", "eth0"]:
-            run("ip", "-n", name, "link", "set", device, "up")
+        self.network = create_machine(name, f"{NETWORK}{number}/24")
 
     def inside(self, words: list[str], variables: dict[str, str], user: str = "root") -> list[str]:
         """The command that runs a program on this machine, in the same process."""
-        enter = ["nsenter", f"--net=/run/netns/{self.name}", "unshare", "--uts"]
+        enter = ["nsenter", f"--net={self.network}", "unshare", "--uts"]
         name = ["sh", "-c", 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"', self.name]
         settings = [f"{key}={value}" for key, value in {"HOME": "/root", "PATH": PATH, **variables}.items()]
         return [*enter, *name, "chroot", f"--userspec={user}:{user}", str(self.root), "env", "-i", *settings, *words]
@@ -109,12 +80,14 @@ class Host:
 
     def says(self, line: str, text: str) -> str:
         """Repeats a command until its output contains this text, and returns that output."""
-        end = time.monotonic() + 60
-        while text not in (output := self.begin(line).communicate(timeout=COMMAND_SECONDS_MAX)[0]):
-            if time.monotonic() > end:
-                raise Failed(f"{self.name}: {line} does not say '{text}':\n{output}")
-            time.sleep(0.2)
-        return output
+
+        def output() -> str:
+            return self.begin(line).communicate(timeout=COMMAND_SECONDS_MAX)[0]
+
+        try:
+            return wait_until(f"{self.name}: {line} says '{text}'", lambda: said if text in (said := output()) else None, every=0.2)
+        except Failed as failure:
+            raise Failed(f"{failure}\n{output()}") from None
 
     def systemctl(self, verb: str, *words: str) -> None:
         """Starts, stops or restarts services."""

@@ -8,9 +8,9 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from guide.hosts import Failed, wait_until
+from harness.script import CLIENTS, ROOT
+from harness.steps import Failed, wait_until
 
-ROOT = Path(__file__).parents[2]
 PROGRAMS = {"Python": [sys.executable, "machine_shop.py"], "JavaScript": ["node", "machine_shop.cjs"]}
 ANSWER_SECONDS = 30
 
@@ -36,7 +36,7 @@ class Shop:
         with open("/mnt/shops.log", "ab") as log:
             self.process = subprocess.Popen(
                 [*PROGRAMS[language], *arguments],
-                cwd=ROOT / "crates/quorate/tests/clients",
+                cwd=CLIENTS,
                 env={**os.environ, "PYTHONPATH": modules},
                 text=True,
                 stdin=subprocess.PIPE,

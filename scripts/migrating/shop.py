@@ -3,18 +3,18 @@
 import itertools
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
 import redis
-from comparison.clusters import Failed
+from harness.processes import HOST
+from harness.steps import require, wait_until
 from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
 
-from migrating.clusters import HOST, connect, is_refusal, wait_until
+from migrating.migration import require_each_once
 
 CLERKS = 3
 SHELVES = 12
@@ -40,6 +40,16 @@ class NotedConnection(redis.Connection):
         """Sends a command."""
         self.last.connection = self
         super().send_packed_command(command, check_health)
+
+
+def is_refusal(error: Exception) -> bool:
+    """Whether a migration keeps the server from writing. The write has then had no effect."""
+    return isinstance(error, redis.ReadOnlyError) or (isinstance(error, redis.RedisError) and "NOREPLICAS" in str(error))
+
+
+def connect(port: int, timeout_s: float = 5.0) -> redis.Redis:
+    """A client of one server, which connects again after an error, but sends no command twice."""
+    return redis.Redis(HOST, port, socket_timeout=timeout_s, retry=Retry(NoBackoff(), 0), decode_responses=True, protocol=2)
 
 
 def cluster_client(ports: list[int], timeout_s: float = TIMEOUT_S) -> RedisCluster:
@@ -110,7 +120,7 @@ class Clerk(threading.Thread):
                 (self.confirmed if self.is_replicated() else self.doubtful).append(name)
             except (redis.RedisError, RedisClusterException) as error:
                 self.tries_new = self.new_writes > 0 or (self.shop.may_change and not self.tries_new)
-                if not is_sent or (isinstance(error, redis.RedisError) and is_refusal(error)):
+                if not is_sent or is_refusal(error):
                     continue
                 self.doubtful.append(name)
             return
@@ -157,9 +167,8 @@ class Shop:
 
     def audit(self, client: Client) -> int:
         """Fails unless each confirmed write has happened once, and each other write at most once. Returns the number of confirmed orders."""
-        confirmed = Counter(name for clerk in self.clerks for name in clerk.confirmed)
-        possible = confirmed + Counter(name for clerk in self.clerks for name in clerk.doubtful)
-        found, problems = Counter[tuple[str, str]](), []
+        confirmed = [name for clerk in self.clerks for name in clerk.confirmed]
+        doubtful = [name for clerk in self.clerks for name in clerk.doubtful]
 
         def read(command: str, keys: list[str], *more: int) -> dict[str, Any]:
             pipeline: Any = client.pipeline(transaction=False)
@@ -167,29 +176,26 @@ class Shop:
                 pipeline.execute_command(command, key, *more)
             return dict(zip(keys, pipeline.execute(), strict=True))
 
-        orders = read("GET", [name for kind, name in possible if kind == "order"])
-        found.update(("order", order) for order, value in orders.items() if value == f"paid {order}")
+        orders = read("GET", [name for kind, name in confirmed + doubtful if kind == "order"])
+        found = [("order", order) for order, value in orders.items() if value == f"paid {order}"]
         shelves = [f"{{shelf:{number}}}" for number in range(SHELVES)]
         lists, counts = read("LRANGE", [f"{it}:orders" for it in shelves], 0, -1), read("GET", [f"{it}:count" for it in shelves])
         for (key, queued), count in zip(lists.items(), counts.values(), strict=True):
-            found.update(("queued", order) for order in queued)
-            problems += [f"{key} has {len(queued)} orders, and its counter says {count}"] * (len(queued) != int(count or 0))
+            found += [("queued", order) for order in queued]
+            require(len(queued) == int(count or 0), f"{key} has {len(queued)} orders, and its counter says {count}")
         revenues = read("GET", [f"revenue:{number}" for number in range(SHELVES)])
-        found.update({("revenue", key): int(value or 0) for key, value in revenues.items()})
+        found += [("revenue", key) for key, value in revenues.items() for _ in range(int(value or 0))]
         carts = read("EXISTS", [f"cart:{number}" for number in range(CARTS)])
-        found.update(("deleted", cart) for cart, exists in carts.items() if not exists)
-        found.update(name for name in possible if name[0] == "deleted" and name[1] not in carts)
-        problems += [f"lost: {' '.join(name)}" for name in confirmed - found]
-        problems += [f"duplicated or invented: {' '.join(name)}" for name in found - possible]
+        found += [("deleted", cart) for cart, exists in carts.items() if not exists]
+        found += [name for name in confirmed + doubtful if name[0] == "deleted" and name[1] not in carts]
+        require_each_once(confirmed, doubtful, found)
 
         products = read("HGETALL", [f"product:{number}" for number in range(PRODUCTS)])
         deadlines = read("PEXPIRETIME", [f"session:{number}" for number in range(PRODUCTS)])
         for number, (product, deadline) in enumerate(zip(products.values(), deadlines.values(), strict=True)):
             # Moving a key between masters turns its deadline into a TTL, and back.
-            if product != {"name": f"product {number}", "price": str(number)} or abs(deadline - FAR_FUTURE_MS) > 5_000:
-                problems.append(f"changed: product:{number} or session:{number}")
-        if problems:
-            raise Failed(f"{len(problems)} problems: {'; '.join(problems[:8])}")
+            is_intact = product == {"name": f"product {number}", "price": str(number)} and abs(deadline - FAR_FUTURE_MS) <= 5_000
+            require(is_intact, f"product:{number} or session:{number} has changed")
         return sum(kind == "queued" for kind, _ in confirmed)
 
 
@@ -239,8 +245,7 @@ class Probes:
         """The time from the last write of the source to the first write of the last group that has begun."""
         wait_until("writes to all groups", lambda: all(self.first_new))
         self.stop()
-        if self.last_old > min(self.first_new):
-            raise Failed("the source has accepted a write after the new cluster has")
+        require(self.last_old <= min(self.first_new), "the source has accepted a write after the new cluster has")
         return max(self.first_new) - self.last_old
 
     def stop(self) -> None:

@@ -9,5 +9,5 @@
 | `containers` | images, and one process in its namespaces |
 | `network` | addresses, DNS and services |
 | `control_plane` | the real API server, controllers and scheduler |
-| `steps` | commands, waits and failures |
+| `steps` | commands that must fail, and threads |
 """

@@ -7,9 +7,12 @@ import re
 import shlex
 import socket
 
+from harness.script import ROOT
+from harness.steps import require, run, wait_until
+
 from pods.clients import encrypt
 from pods.cluster import INSTALL, UPGRADE, Cluster
-from pods.steps import ROOT, refused, require, run, wait_until
+from pods.steps import refused
 
 # Values, and a part of the message that refuses them.
 WRONG_VALUES = {

@@ -1,6 +1,5 @@
 """Clients that write during the test, and check afterwards what the cluster has."""
 
-import contextlib
 import ctypes
 import math
 import socket
@@ -9,9 +8,11 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
-from pods.steps import in_background, require, wait_until
+from harness.client import Client
+from harness.steps import require, wait_until
+
+from pods.steps import in_background
 
 # Enough keys to reach each of four groups.
 LISTS = 16
@@ -30,28 +31,6 @@ def enter_network(path: str) -> None:
     """Moves the calling thread into a network namespace."""
     with open(path, "rb") as namespace:
         require(ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) == 0, f"cannot enter {path}")
-
-
-class Client:
-    """A plain client of Redis. It raises `OSError` for an error reply, too."""
-
-    def __init__(self, stream: socket.socket) -> None:
-        self.stream, self.replies = stream, stream.makefile("rb")
-
-    def ask(self, command: str) -> Any:
-        self.stream.sendall(command.encode() + b"\r\n")
-        return self.read()
-
-    def read(self) -> Any:
-        line = self.replies.readline().decode().strip()
-        match line[:1]:
-            case "+" | ":":
-                return line[1:]
-            case "$":
-                return None if line == "$-1" else self.replies.read(int(line[1:]) + 2)[:-2].decode()
-            case "*":
-                return [self.read() for _ in range(int(line[1:]))]
-        raise OSError(line or "connection closed")
 
 
 @dataclass
@@ -76,7 +55,7 @@ class Writer:
             enter_network(self.network)
         while not self.is_stopping.wait(WRITE_EVERY):
             try:
-                with contextlib.closing((client := self.connect()).stream), client.replies:
+                with self.connect() as client:
                     while not self.is_stopping.wait(WRITE_EVERY):
                         number, write = len(self.writes), Write(time.time())
                         self.writes.append(write)

@@ -12,12 +12,17 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
-from pods.clients import Client, Writer, encrypt
+from harness.client import Client
+from harness.network import create_switch
+from harness.script import ROOT
+from harness.steps import Failed, require, run, wait_until
+
+from pods.clients import Writer, encrypt
 from pods.containers import Image, Process
 from pods.control_plane import NAMESPACE, ControlPlane
-from pods.network import DOMAIN, SERVICES, Services, create_bridge
+from pods.network import DOMAIN, HOST, SERVICES, Services
 from pods.node import Nodes, Pod
-from pods.steps import ROOT, Failed, Json, require, run, wait_until
+from pods.steps import Json
 
 GUIDE = "docs/guides/kubernetes.md"
 INSTALL = "helm install quorate deploy/helm --wait --wait-for-jobs"
@@ -30,7 +35,7 @@ class Cluster:
         self.folder = folder
         self.image = Image(image, folder / "image")
         images = {f"quorate:{self.image.version}": self.image, "quorate:before": Image(before, folder / "before")}
-        create_bridge()
+        create_switch(f"{HOST}/16")
         self.plane = ControlPlane(folder / "kubernetes", SERVICES, copies_zones)
         self.services = Services(self.plane)
         self.nodes = Nodes(self.plane, folder, images)

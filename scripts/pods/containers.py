@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from pods.steps import COMMAND_SECONDS, Failed, Json, run
+from harness.steps import COMMAND_SECONDS, Failed, run
+
+from pods.steps import Json
 
 
 class Image:

@@ -8,7 +8,9 @@ import ssl
 import subprocess
 from pathlib import Path
 
-from pods.steps import Failed, Json, in_background, require, run, wait_until
+from harness.steps import Failed, require, run, wait_until
+
+from pods.steps import Json, in_background
 
 PROGRAMS = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "helm"]
 NAMESPACE = "shop"

@@ -5,11 +5,13 @@ import signal
 import socket
 import time
 
+from harness.steps import require, run, wait_until
+
 from pods.clients import Writer, encrypt
 from pods.cluster import INSTALL, SERVICE_NAME, UPGRADE, Cluster
 from pods.control_plane import CORE, ZONES
 from pods.node import Pod
-from pods.steps import refused, require, run, wait_until
+from pods.steps import refused
 
 RESTORE = f'{UPGRADE} --set restore.from="$ARCHIVE" --set restore.at="$TIME" --set archive.to="$NEW_ARCHIVE"'
 # A machine without its data is watched for this number of readiness probes, which is longer than minReadySeconds.

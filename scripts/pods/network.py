@@ -7,22 +7,16 @@ import random
 import socket
 import time
 
+from harness.network import SWITCH, create_machine
+from harness.steps import run
+
 from pods.control_plane import CORE, NAMESPACE, ControlPlane
-from pods.steps import Json, in_background, run
+from pods.steps import Json, in_background
 
 HOST = "10.88.0.1"
 SERVICES = "10.88.255.0/24"
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
 RESOLV_CONF = f"nameserver {HOST}\nsearch {DOMAIN} svc.cluster.local cluster.local\noptions ndots:5\n"
-
-
-def create_bridge() -> None:
-    run("mount", "-t", "tmpfs", "none", "/run")
-    run("ip", "link", "set", "lo", "up")
-    # Otherwise the bridge takes the hardware address of a pod, and changes it when that pod ends.
-    run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "type", "bridge")
-    run("ip", "address", "add", f"{HOST}/16", "dev", "pods")
-    run("ip", "link", "set", "pods", "up")
 
 
 class PodNetwork:
@@ -33,12 +27,7 @@ class PodNetwork:
     def __init__(self) -> None:
         number = next(self.numbers)
         self.name, self.address = f"pod{number}", f"10.88.{number // 256}.{number % 256}"
-        self.path = f"/run/netns/{self.name}"
-        run("ip", "netns", "add", self.name)
-        run("ip", "link", "add", self.name, "type", "veth", "peer", "name", "eth0", "netns", self.name)
-        run("ip", "link", "set", self.name, "master", "pods", "up")
-        inside = f"address add {self.address}/16 dev eth0\nlink set eth0 up\nlink set lo up\n"
-        run("ip", "-n", self.name, "-batch", "-", text=inside)
+        self.path = create_machine(self.name, f"{self.address}/16")
 
     def remove(self) -> None:
         run("ip", "link", "delete", self.name)
@@ -99,7 +88,7 @@ class Services:
                 address = service["spec"]["clusterIP"]
                 if address == "None" or address in self.opened:
                     continue
-                run("ip", "address", "add", f"{address}/32", "dev", "pods")
+                run("ip", "address", "add", f"{address}/32", "dev", SWITCH)
                 for port in service["spec"]["ports"]:
                     listener = socket.create_server((address, port["port"]))
                     in_background(functools.partial(self.accept, listener, name, port["name"]))

@@ -15,10 +15,12 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 
+from harness.steps import Failed, require
+
 from pods.containers import Image, Launch, Mount, Process
 from pods.control_plane import CORE, ControlPlane
 from pods.network import RESOLV_CONF, PodNetwork
-from pods.steps import Failed, Json, in_background, require
+from pods.steps import Json, in_background
 
 LOOK_EVERY = 0.1
 # The image of the application in deploy/kubernetes-sidecar.yaml. The test itself plays that application.

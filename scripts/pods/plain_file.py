@@ -5,10 +5,13 @@ import socket
 import subprocess
 from http import HTTPStatus
 
-from pods.clients import Client, Writer
+from harness.client import Client
+from harness.script import ROOT
+from harness.steps import require, run, wait_until
+
+from pods.clients import Writer
 from pods.cluster import Cluster
 from pods.network import DOMAIN
-from pods.steps import ROOT, require, run, wait_until
 
 NAMES = ["quorate-1", "quorate-2", "quorate-3"]
 
