@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use quorate_replica::cluster::versions::LEVEL_MAX;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_resp::Frame;
 use tempfile::TempDir;
 

@@ -15,7 +15,7 @@ use crate::data_budget::charge_ns;
 use crate::error::{CommandError, ErrorText};
 use crate::feed::Feed;
 use crate::flags::Flags;
-pub use crate::levels::LEVEL_OF_SPLIT_COMMANDS;
+use crate::levels::LEVEL_OF_SPLIT_COMMANDS;
 use crate::spec::{Args, Spec};
 
 /// The number of slots in Redis Cluster.

@@ -26,9 +26,9 @@ use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
 use crate::extensions::Extensions;
 use crate::keyspace::Keyspace;
-pub use crate::levels::{
+use crate::levels::{
     LEVEL_OF_DATA_BUDGETS, LEVEL_OF_EXTENSIONS, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES,
-    LEVEL_OF_MODULE_TYPES, LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE,
+    LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE,
 };
 use crate::record::Record;
 use crate::reply::Reply;

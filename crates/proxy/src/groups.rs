@@ -5,10 +5,8 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_client::upstream::{Socket, Upstream};
-use quorate_routing::{
-    ClientIds, GroupSet, LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS, ParallelGroups, SharedScripts,
-    SubscriberCounts,
-};
+use quorate_keyspace::levels::{LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
+use quorate_routing::{ClientIds, GroupSet, ParallelGroups, SharedScripts, SubscriberCounts};
 use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;

@@ -81,8 +81,6 @@ pub use client_ids::ClientIds;
 pub use cluster_map::{ClusterMap, ClusterNode};
 pub use group_set::GroupSet;
 pub use node::Node;
-pub use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
-pub use quorate_keyspace::slots::LEVEL_OF_SPLIT_COMMANDS;
 pub use router::{Activity, Output, ParallelGroups, Router, ToGroups};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use quorate_frontend::{Client as State, ClientRequest, Exec, Then};
 pub(crate) use quorate_keyspace::commands::is_word;
-use quorate_keyspace::view::LEVEL_OF_RELEASE;
+use quorate_keyspace::levels::LEVEL_OF_RELEASE;
 use quorate_keyspace::{Flags, Spec};
 use quorate_replica::command::Operation;
 use quorate_replica::machine::users::Users;

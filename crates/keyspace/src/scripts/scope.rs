@@ -10,8 +10,6 @@ use crate::flags::Flags;
 use crate::slots::tag_of;
 use crate::spec::{Args, Spec};
 
-pub use crate::levels::LEVEL_OF_SCRIPT_SCOPES;
-
 /// In place of the number of keys, this word says that a script has no keys, and is meant for all keys of the
 /// group that runs it. A proxy sends this word for clients of Redis Cluster, which run such a script on each
 /// master.

@@ -7,10 +7,10 @@ use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::clock::now_ms;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{Bytes, plural};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_MODULE_TYPES};
 use quorate_keyspace::long_strings::string_bytes_max;
-use quorate_keyspace::view::{Context, LEVEL_OF_MODULE_TYPES};
+use quorate_keyspace::view::Context;
 use quorate_keyspace::{Command, DATABASES, Keyspace, Kind, Reply};
-use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_resp::Frame;
 

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, bail};
 use quorate_basis::wording::plural;
 use quorate_cutover::{UserScope, UserStep, UserVersions};
+use quorate_keyspace::levels::LEVEL_OF_COPIED_USERS;
 use quorate_keyspace::mix;
-use quorate_replica::cluster::versions::LEVEL_OF_COPIED_USERS;
 use quorate_resp::Frame;
 
 use super::live_migration::LiveMigration;

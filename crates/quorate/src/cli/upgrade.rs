@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate::Kind;
-use quorate_replica::cluster::versions::LEVEL_MAX;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_resp::Frame;
 use serde_json::Value;
 

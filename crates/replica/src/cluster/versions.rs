@@ -12,8 +12,6 @@ use std::collections::BTreeMap;
 use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
 
-pub use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN, LEVEL_OF_COPIED_USERS, LEVEL_OF_RELEASE};
-
 /// The most servers whose greetings (handshake messages) are remembered: all members, and room for servers
 /// that want to join.
 const PROGRAMS_MAX: usize = 64;
@@ -86,6 +84,8 @@ impl Programs {
 
 #[cfg(test)]
 mod tests {
+    use quorate_keyspace::levels::LEVEL_MAX;
+
     use super::*;
 
     fn id(number: u64) -> NodeId {

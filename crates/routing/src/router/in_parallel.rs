@@ -30,7 +30,7 @@ const OVERTAKEN: &str = "SESSIONEXPIRED later commands may have run in other gro
 pub enum ParallelGroups {
     /// The commands of a connection take effect in order.
     Off,
-    /// The setting is on, but a group is below [`LEVEL_OF_SPLIT_COMMANDS`](crate::LEVEL_OF_SPLIT_COMMANDS).
+    /// The setting is on, but a group is below [`LEVEL_OF_SPLIT_COMMANDS`](quorate_keyspace::levels).
     /// Writes are not split, because only some groups might run their parts, and sessions get no offer.
     BeforeUpgrade,
     /// Pipelines go to all their groups at once, and commands such as `MGET` are split.

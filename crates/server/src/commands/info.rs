@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use quorate_basis::address::Address;
 use quorate_basis::wording::Bytes;
+use quorate_keyspace::levels::LEVEL_MIN;
 use quorate_raft::{NodeId, Role};
-use quorate_replica::cluster::versions::LEVEL_MIN;
 use quorate_replica::{Standing, Status};
 use quorate_storage::WritePlace;
 

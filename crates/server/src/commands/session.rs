@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_frontend::{ClientRequest, Numbering, Once, Then};
+use quorate_keyspace::levels::LEVEL_OF_RELEASE;
 use quorate_keyspace::{self as keyspace, Flags};
-use quorate_replica::cluster::versions::LEVEL_OF_RELEASE;
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
 

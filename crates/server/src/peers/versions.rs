@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_replica::cluster::versions::{LEVEL_MAX, LEVEL_MIN};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
 use quorate_replica::wire::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 
 /// Versions from the oldest to the newest, inclusive.

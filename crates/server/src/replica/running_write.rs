@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use quorate_basis::log_output;
-use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
+use quorate_keyspace::levels::LEVEL_OF_DATA_BUDGETS;
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::write_marks::WriteMarks;
 use quorate_storage::process_record::PROCESS_FILE;

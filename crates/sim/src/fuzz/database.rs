@@ -1,10 +1,10 @@
 //! A state machine at the highest format level, for the fuzz targets that run commands.
 
 use bytes::Bytes;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Command, Reply as Data};
 use quorate_raft::{Entry, NodeId, Payload, Position, Term};
 use quorate_replica::Loader;
-use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
 use quorate_replica::machine::users::Caller;

@@ -4,8 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_frontend::{Page, Part};
-use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
-use quorate_keyspace::slots::LEVEL_OF_SPLIT_COMMANDS;
+use quorate_keyspace::levels::{LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
 use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction, commands};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Protocol;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_cutover::{Migration, Phase};
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::view::{Context, Limits};
 use quorate_keyspace::{Call, Command, Reply as Data, Transaction, commands};
 use quorate_raft::{Entry, Index, NodeId, Payload, Position, Term};
 use quorate_replica::Machine;
-use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::ApplyObserver;
 use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};

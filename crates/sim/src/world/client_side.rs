@@ -12,8 +12,8 @@ use quorate_frontend::{
     Client, ClientCommand, ClientRequest, Clients, Exec, Input, Look, Numbering, Once, Output, Page,
     SentCommand, Then, bytes_of,
 };
+use quorate_keyspace::levels::LEVEL_OF_RELEASE;
 use quorate_keyspace::{Call, Command, Published, Spec, commands};
-use quorate_replica::cluster::versions::LEVEL_OF_RELEASE;
 use quorate_replica::command::{Operation, Seq};
 use quorate_replica::event::ChangedKey;
 use quorate_replica::machine::entry::LoggedWrite;

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_keyspace::levels::LEVEL_MIN;
 use quorate_raft::{Index, NodeId};
-use quorate_replica::cluster::versions::{Greeted, LEVEL_MIN};
+use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::command::Reply;
 use quorate_replica::disk_queue::DiskQueue;
 use quorate_replica::replica::{DiskWrite, Event, Now, Replica, Request};

@@ -1,8 +1,8 @@
 //! The settings with which a simulated server starts. Many of them differ from boot to boot.
 
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_raft::Index;
 use quorate_replica::EvictionPolicy;
-use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::config::QUICK_READ_WORK_MAX;
 use quorate_replica::replica::Config;
 use quorate_storage::{FolderConfig, Incarnation};

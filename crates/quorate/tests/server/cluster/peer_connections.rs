@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use quorate_harness::{Cluster, Plan, Server, free_port, ok, succeeds, wait_for};
-use quorate_replica::cluster::versions::LEVEL_MAX;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_replica::wire::PROTOCOL_VERSION;
 use tempfile::TempDir;
 

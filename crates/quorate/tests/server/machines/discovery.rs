@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use quorate_harness::{Fleet, host, ok, text, wait_for};
-use quorate_replica::cluster::versions::LEVEL_MAX;
+use quorate_keyspace::levels::LEVEL_MAX;
 use rustix::process::Signal;
 
 use super::payments;

@@ -1,7 +1,7 @@
 //! Builds greetings of servers that do not exist.
 
 use bytes::{Buf, BufMut, BytesMut};
-use quorate_replica::cluster::versions::{LEVEL_MAX, LEVEL_MIN};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
 use quorate_replica::wire::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 
 /// Bytes before the texts.

@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use quorate_frontend::{Client, ClientRequest, Clients, ConnectionId, Exec, Kind, Numbering, Once, Then};
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Call, Command, commands};
-use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
 
