@@ -89,9 +89,9 @@ fn open_place(text: &str) -> anyhow::Result<Place> {
 /// Whether the directory has no file of an archive, as when its disk is not mounted. Always false for a
 /// bucket, which cannot silently become empty in that way.
 fn has_lost_all(place: &Place) -> anyhow::Result<bool> {
-    let Place::Folder(folder) = place else { return Ok(false) };
+    let Place::Directory(directory) = place else { return Ok(false) };
     // An archive can have hundreds of thousands of files, so stop at the first such file.
-    for name in names_in(folder).with_context(|| place.to_string())? {
+    for name in names_in(directory).with_context(|| place.to_string())? {
         let name = name.with_context(|| place.to_string())?;
         if LogName::parse(&name).is_some() || SnapshotName::parse(&name).is_some() {
             return Ok(false);
@@ -129,7 +129,7 @@ pub(super) fn keep(
     let spool = Spool::open(spool, to)?;
     let place = match open_place(to) {
         // The spool shows that the directory existed, so expect it to come back.
-        Err(_) if !Location::is_meant(to) && spool.latest()?.is_some() => Place::Folder(to.into()),
+        Err(_) if !Location::is_meant(to) && spool.latest()?.is_some() => Place::Directory(to.into()),
         place => place?,
     };
     let keeper = Archiver {
@@ -195,17 +195,17 @@ mod tests {
     /// An archive of one month, with one snapshot and one part of the log a day. The clock that named the
     /// snapshots is `ahead` by some days.
     fn month(ahead: i64) -> (TempDir, Place) {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         for number in 10..40 {
             let index = number as u64 * 100;
             let log = LogName::new(day(number), Index(index), Index(index + 100));
             let snapshot = SnapshotName::new(day(number + ahead), Index(index + 50));
             for name in [log.name, snapshot.name] {
-                fs::write(folder.path().join(name), b"").unwrap();
+                fs::write(directory.path().join(name), b"").unwrap();
             }
         }
-        let place = Place::Folder(folder.path().to_owned());
-        (folder, place)
+        let place = Place::Directory(directory.path().to_owned());
+        (directory, place)
     }
 
     fn left(place: &Place) -> (usize, usize) {
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_wrong_clock_deletes_nothing() {
-        let (_folder, place) = month(0);
+        let (_directory, place) = month(0);
         prune(&place, 40 * DAY, 0).unwrap();
         prune(&place, 40 * DAY, now_ms()).unwrap();
         assert_eq!(left(&place), (30, 30));
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn what_is_needed_for_later_moments_stays() {
         for ahead in [0, -10_000] {
-            let (_folder, place) = month(ahead);
+            let (_directory, place) = month(ahead);
             prune(&place, 10 * DAY, now_ms()).unwrap();
             // The last snapshot that is at least ten days old stays, and everything since. With a wrong
             // clock, the oldest snapshot that stays may be one day younger.

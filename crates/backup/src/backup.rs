@@ -223,8 +223,8 @@ pub fn back_up(target: &Target, path: &Path) -> Result<(), Failed> {
 /// Takes a backup that only this process can read.
 pub fn take(target: &Target) -> Result<SnapshotFile, Failed> {
     let mut failed = None;
-    let file = backup_file::temporary(|folder| {
-        let path = folder.join("backup");
+    let file = backup_file::temporary(|directory| {
+        let path = directory.join("backup");
         failed = back_up(target, &path).err();
         backup_file::open(&path)
     });

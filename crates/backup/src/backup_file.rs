@@ -23,31 +23,32 @@ pub fn open(path: &Path) -> anyhow::Result<SnapshotFile> {
     if let Some(place) = path.to_str().filter(|text| Location::is_meant(text)) {
         return download(place);
     }
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
+    let (Some(directory), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str()))
+    else {
         bail!("not a file");
     };
     if !path.is_file() {
         bail!("no such file");
     }
-    let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-    Ok(SnapshotFile::open_named(&FileDisk::open_existing(folder)?, name)?)
+    let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
+    Ok(SnapshotFile::open_named(&FileDisk::open_existing(directory)?, name)?)
 }
 
 /// Lets `write` create a backup in a temporary directory, which is then removed. The open file stays
 /// readable.
 pub fn temporary(write: impl FnOnce(&Path) -> anyhow::Result<SnapshotFile>) -> anyhow::Result<SnapshotFile> {
-    let folder = std::env::temp_dir().join(format!("quorate-{:016x}", getrandom::u64()?));
-    let advice = || format!("{}; TMPDIR can name another directory", folder.display());
-    DirBuilder::new().mode(0o700).create(&folder).with_context(advice)?;
-    let file = write(&folder);
-    std::fs::remove_dir_all(&folder).with_context(advice)?;
+    let directory = std::env::temp_dir().join(format!("quorate-{:016x}", getrandom::u64()?));
+    let advice = || format!("{}; TMPDIR can name another directory", directory.display());
+    DirBuilder::new().mode(0o700).create(&directory).with_context(advice)?;
+    let file = write(&directory);
+    std::fs::remove_dir_all(&directory).with_context(advice)?;
     file
 }
 
 /// Writes a state to a new file in this directory, as a server writes its snapshots.
-pub fn write(machine: &Machine, folder: &Path) -> anyhow::Result<SnapshotFile> {
+pub fn write(machine: &Machine, directory: &Path) -> anyhow::Result<SnapshotFile> {
     let snapshot = machine.snapshot();
-    let disk = Arc::new(FileDisk::open(folder)?);
+    let disk = Arc::new(FileDisk::open(directory)?);
     let mut writer = SnapshotWriter::create(disk, snapshot.cluster(), snapshot.position())?;
     let digest = snapshot.digest();
     for block in snapshot.blocks() {
@@ -58,9 +59,9 @@ pub fn write(machine: &Machine, folder: &Path) -> anyhow::Result<SnapshotFile> {
 
 fn download(place: &str) -> anyhow::Result<SnapshotFile> {
     let (location, name) = Location::of_file(place)?;
-    temporary(|folder| {
-        let advice = || format!("{}; TMPDIR can name another directory", folder.display());
-        let path = folder.join(&name);
+    temporary(|directory| {
+        let advice = || format!("{}; TMPDIR can name another directory", directory.display());
+        let path = directory.join(&name);
         let mut file = File::create(&path).with_context(advice)?;
         let mut reader = location.read(&name, None)?;
         let mut buffer = vec![0; READ_BYTES];

@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use quorate_basis::groups::{file_of, folder_of};
+use quorate_basis::groups::{directory_of, file_of};
 use quorate_keyspace::Placement;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_replica::Machine;
@@ -21,7 +21,7 @@ const ENDS_APART_S_MAX: i64 = 3 * 60;
 
 /// The directory of this group in a directory or a bucket.
 pub fn place_of(group: u8, place: &str) -> String {
-    format!("{}/{}", place.trim_end_matches('/'), folder_of(group))
+    format!("{}/{}", place.trim_end_matches('/'), directory_of(group))
 }
 
 /// The directory of this group, which is created if `place` is an existing local directory.
@@ -40,10 +40,10 @@ pub fn create_file_of(group: u8, file: &Path) -> anyhow::Result<PathBuf> {
     Ok(own)
 }
 
-fn create(folder: &Path) -> anyhow::Result<()> {
-    match DirBuilder::new().mode(0o700).create(folder) {
+fn create(directory: &Path) -> anyhow::Result<()> {
+    match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        created => created.with_context(|| folder.display().to_string()),
+        created => created.with_context(|| directory.display().to_string()),
     }
 }
 
@@ -51,7 +51,7 @@ fn create(folder: &Path) -> anyhow::Result<()> {
 /// the files of the last groups are missing, the result is too low, so the caller must also call [`check`].
 pub fn count_in(path: &Path) -> u8 {
     let is_there = |group: &u8| {
-        if path.exists() { path.join(folder_of(*group)).is_dir() } else { file_of(*group, path).is_file() }
+        if path.exists() { path.join(directory_of(*group)).is_dir() } else { file_of(*group, path).is_file() }
     };
     // A directory with only `group-1` is an incomplete backup of at least two groups.
     (1..=GROUPS_MAX).rfind(is_there).map_or(1, |last| last.max(2))

@@ -29,7 +29,7 @@ pub fn load(file: SnapshotFile, progress: &mut Progress<'_>) -> anyhow::Result<(
             let content = Content { reader: file.reader(), bytes: Vec::new(), at: 0 };
             // If the backup does not have the older format either, report the first error.
             let Ok(machine) = read(content, &file) else { return Err(error) };
-            Ok((backup_file::temporary(|folder| backup_file::write(&machine, folder))?, machine))
+            Ok((backup_file::temporary(|directory| backup_file::write(&machine, directory))?, machine))
         }
     }
 }

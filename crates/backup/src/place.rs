@@ -12,14 +12,14 @@ use anyhow::{Context as _, bail};
 use crate::s3::{Location, Upload};
 
 pub(crate) enum Place {
-    Folder(PathBuf),
+    Directory(PathBuf),
     Bucket(Arc<Location>),
 }
 
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Folder(folder) => folder.display().fmt(f),
+            Self::Directory(directory) => directory.display().fmt(f),
             Self::Bucket(location) => location.fmt(f),
         }
     }
@@ -30,18 +30,18 @@ impl Place {
         if Location::is_meant(text) {
             return Ok(Self::Bucket(Arc::new(Location::open(text)?)));
         }
-        let folder = PathBuf::from(text);
-        if !folder.is_dir() {
+        let directory = PathBuf::from(text);
+        if !directory.is_dir() {
             bail!("{text} is not a directory: create it first");
         }
-        Ok(Self::Folder(folder))
+        Ok(Self::Directory(directory))
     }
 
     /// The names of all files.
     pub(crate) fn names(&self) -> anyhow::Result<Vec<String>> {
         match self {
-            Self::Folder(folder) => {
-                names_in(folder).and_then(Iterator::collect).with_context(|| self.to_string())
+            Self::Directory(directory) => {
+                names_in(directory).and_then(Iterator::collect).with_context(|| self.to_string())
             }
             Self::Bucket(location) => location.list(""),
         }
@@ -50,7 +50,7 @@ impl Place {
     /// The path or the address of a file.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         match self {
-            Self::Folder(folder) => folder.join(name),
+            Self::Directory(directory) => directory.join(name),
             Self::Bucket(location) => PathBuf::from(format!("{location}/{name}")),
         }
     }
@@ -58,8 +58,8 @@ impl Place {
     pub(crate) fn read(&self, name: &str) -> anyhow::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let read = match self {
-            Self::Folder(folder) => {
-                File::open(folder.join(name)).and_then(|mut file| file.read_to_end(&mut bytes))
+            Self::Directory(directory) => {
+                File::open(directory.join(name)).and_then(|mut file| file.read_to_end(&mut bytes))
             }
             Self::Bucket(location) => location.read(name, None)?.read_to_end(&mut bytes),
         };
@@ -70,7 +70,7 @@ impl Place {
     /// Stores a file whose size is `bytes`. The file is durable when this returns.
     pub(crate) fn store(&self, name: &str, source: impl Read, bytes: u64) -> anyhow::Result<()> {
         match self {
-            Self::Folder(folder) => store_in(folder, name, &format!("{name}.part"), source),
+            Self::Directory(directory) => store_in(directory, name, &format!("{name}.part"), source),
             Self::Bucket(location) => {
                 let mut upload = Upload::begin(location, name.to_owned())?;
                 upload.expect(bytes);
@@ -87,28 +87,35 @@ impl Place {
 
     pub(crate) fn delete(&self, name: &str) -> anyhow::Result<()> {
         match self {
-            Self::Folder(folder) => fs::remove_file(folder.join(name)).with_context(|| name.to_owned()),
+            Self::Directory(directory) => {
+                fs::remove_file(directory.join(name)).with_context(|| name.to_owned())
+            }
             Self::Bucket(location) => location.delete(name),
         }
     }
 }
 
 /// The names of all files in a directory.
-pub(crate) fn names_in(folder: &Path) -> io::Result<impl Iterator<Item = io::Result<String>>> {
-    Ok(fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())))
+pub(crate) fn names_in(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<String>>> {
+    Ok(fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())))
 }
 
 /// Stores a file in a directory, under the name `part` until it is complete. The file is durable when this
 /// returns.
-pub(crate) fn store_in(folder: &Path, name: &str, part: &str, mut source: impl Read) -> anyhow::Result<()> {
-    let part = folder.join(part);
+pub(crate) fn store_in(
+    directory: &Path,
+    name: &str,
+    part: &str,
+    mut source: impl Read,
+) -> anyhow::Result<()> {
+    let part = directory.join(part);
     let mut options = File::options();
     let file = options.write(true).create(true).truncate(true).mode(0o600).open(&part);
     let stored = file.and_then(|mut file| {
         io::copy(&mut source, &mut file)?;
         file.sync_all()?;
-        fs::rename(&part, folder.join(name))?;
-        File::open(folder)?.sync_all()
+        fs::rename(&part, directory.join(name))?;
+        File::open(directory)?.sync_all()
     });
     if stored.is_err() {
         // Free the room for other files. If this fails too, the next attempt replaces the file.

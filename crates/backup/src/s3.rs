@@ -53,14 +53,14 @@ pub(super) struct Location {
     bucket: Bucket,
     credentials: CurrentCredentials,
     /// The prefix of all keys. It is empty, or ends with a slash.
-    folder: String,
+    directory: String,
     agent: Agent,
     has_answered: AtomicBool,
 }
 
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = format!("{}/{}", self.bucket.name(), self.folder);
+        let path = format!("{}/{}", self.bucket.name(), self.directory);
         write!(f, "{SCHEME}{}", path.trim_end_matches('/'))
     }
 }
@@ -96,8 +96,8 @@ impl Location {
         if path.split('/').any(|part| ["", ".", ".."].contains(&part)) {
             bail!("{text} is not a location: write s3://BUCKET or s3://BUCKET/FOLDER");
         }
-        let (name, folder) = path.split_once('/').unwrap_or((path, ""));
-        let folder = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+        let (name, directory) = path.split_once('/').unwrap_or((path, ""));
+        let directory = if directory.is_empty() { String::new() } else { format!("{directory}/") };
         let credentials = CurrentCredentials::read().with_context(|| text.to_owned())?;
         let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
@@ -118,7 +118,7 @@ impl Location {
         Ok(Self {
             bucket,
             credentials,
-            folder,
+            directory,
             agent: agent(SILENCE_MAX),
             has_answered: AtomicBool::new(false),
         })
@@ -127,15 +127,16 @@ impl Location {
     /// Splits the URL of a file, such as `s3://backups/orders/quorate-20261220T073000Z.snap`, into its
     /// directory and its name.
     pub(super) fn of_file(text: &str) -> anyhow::Result<(Self, String)> {
-        let parts =
-            text.rsplit_once('/').filter(|(folder, name)| folder.len() > SCHEME.len() && !name.is_empty());
-        let (folder, name) =
+        let parts = text
+            .rsplit_once('/')
+            .filter(|(directory, name)| directory.len() > SCHEME.len() && !name.is_empty());
+        let (directory, name) =
             parts.with_context(|| format!("{text} is not a file: write s3://BUCKET/FILE"))?;
-        Ok((Self::open(folder)?, name.to_owned()))
+        Ok((Self::open(directory)?, name.to_owned()))
     }
 
     fn key(&self, name: &str) -> String {
-        format!("{}{name}", self.folder)
+        format!("{}{name}", self.directory)
     }
 
     /// Begins an upload in parts, and returns its id.
@@ -171,7 +172,7 @@ impl Location {
         let patient = Self {
             bucket: self.bucket.clone(),
             credentials: self.credentials.clone(),
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             agent: agent(COMPLETION_MAX),
             has_answered: AtomicBool::new(true),
         };
@@ -240,7 +241,7 @@ impl Location {
             };
             let answer = self.text(&sign, None, "")?;
             let answer = ListObjectsV2::parse_response(&answer).with_context(|| self.malformed(""))?;
-            let keys = answer.contents.iter().filter_map(|found| found.key.strip_prefix(&self.folder));
+            let keys = answer.contents.iter().filter_map(|found| found.key.strip_prefix(&self.directory));
             names.extend(keys.map(str::to_owned));
             next = answer.next_continuation_token;
             if next.is_none() {

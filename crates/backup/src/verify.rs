@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use quorate_basis::file_disk::FileDisk;
-use quorate_basis::groups::{file_of, folder_of};
+use quorate_basis::groups::{directory_of, file_of};
 use quorate_basis::progress::Progress;
 use quorate_keyspace::Placement;
 use quorate_replica::Machine;
@@ -53,7 +53,7 @@ fn verify_groups(args: &VerifyArgs, path: &Path, count: u8) -> anyhow::Result<St
     // directory is reported below.
     let gap = groups::gap_between(&path.to_string_lossy(), count).unwrap_or_default();
     let verify = |group| {
-        let own = if path.exists() { path.join(folder_of(group)) } else { file_of(group, path) };
+        let own = if path.exists() { path.join(directory_of(group)) } else { file_of(group, path) };
         let (found, placement) = verify_one(args, &own)?;
         placement.map_or(Ok(()), |placement| groups::check_placement(placement, (group, count)))?;
         anyhow::Ok(format!("group {group}:\n{found}"))
@@ -74,7 +74,7 @@ fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<(String, Option<
         archive::replay::verify(&archive::Archive::open(&text, args.decrypt.as_ref())?)?
     } else if args.data.is_some() || path.is_dir() {
         return Ok((
-            verify_folder(path).with_context(|| format!("the data directory {}", path.display()))?,
+            verify_directory(path).with_context(|| format!("the data directory {}", path.display()))?,
             None,
         ));
     } else {
@@ -84,13 +84,13 @@ fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<(String, Option<
     Ok((found, machine.limits().map(|_| machine.keyspace().placement())))
 }
 
-fn verify_folder(data: &Path) -> anyhow::Result<String> {
+fn verify_directory(data: &Path) -> anyhow::Result<String> {
     if !data.is_dir() {
         bail!("no such directory");
     }
     let disk = FileDisk::open(data)?;
     let mut progress = Progress::new(data.display().to_string(), &complain);
-    let found = storage::folder(&disk, &mut |done, total| progress.at(done, total))?;
+    let found = storage::directory(&disk, &mut |done, total| progress.at(done, total))?;
     let Some(found) = found else { bail!("it contains no data of a server") };
     let mut text = String::new();
     for (position, bytes) in &found.snapshots {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_storage::disk::LOCK_FILE;
-use quorate_storage::{Disk, DiskError, DiskFile, DiskOperation, FolderLock};
+use quorate_storage::{DirectoryLock, Disk, DiskError, DiskFile, DiskOperation};
 use tracing::warn;
 
 use crate::open_files::are_too_many;
@@ -17,26 +17,29 @@ use crate::open_files::are_too_many;
 pub struct FileDisk {
     path: PathBuf,
     /// The open directory. Syncing it makes file names durable.
-    folder: File,
+    directory: File,
 }
 
 impl FileDisk {
     /// Opens the directory, and creates it if necessary.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
-        create_folder(path).map_err(|source| DiskError::folder(DiskOperation::Create, source))?;
-        let folder = File::open(path).map_err(|source| DiskError::folder(DiskOperation::Open, source))?;
-        let metadata = folder.metadata().map_err(|source| DiskError::folder(DiskOperation::Open, source))?;
+        create_directory(path).map_err(|source| DiskError::directory(DiskOperation::Create, source))?;
+        let directory =
+            File::open(path).map_err(|source| DiskError::directory(DiskOperation::Open, source))?;
+        let metadata =
+            directory.metadata().map_err(|source| DiskError::directory(DiskOperation::Open, source))?;
         if !metadata.is_dir() {
             let source = io::Error::from(io::ErrorKind::NotADirectory);
-            return Err(DiskError::folder(DiskOperation::Open, source));
+            return Err(DiskError::directory(DiskOperation::Open, source));
         }
-        Ok(Self { path: path.to_owned(), folder })
+        Ok(Self { path: path.to_owned(), directory })
     }
 
     /// Opens an existing directory for reading. Writes nothing, because the medium may be read-only.
     pub fn open_existing(path: &Path) -> Result<Self, DiskError> {
-        let folder = File::open(path).map_err(|source| DiskError::folder(DiskOperation::Open, source))?;
-        Ok(Self { path: path.to_owned(), folder })
+        let directory =
+            File::open(path).map_err(|source| DiskError::directory(DiskOperation::Open, source))?;
+        Ok(Self { path: path.to_owned(), directory })
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -47,7 +50,7 @@ impl FileDisk {
 /// Creates the directory, and syncs its parent: a power failure must not delete a directory in which the
 /// server has stored a Raft vote. Syncs even if the directory exists, because the process that created it may
 /// have died before its own sync.
-fn create_folder(path: &Path) -> Result<(), io::Error> {
+fn create_directory(path: &Path) -> Result<(), io::Error> {
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         Some(_) => Path::new("."),
@@ -57,7 +60,7 @@ fn create_folder(path: &Path) -> Result<(), io::Error> {
     let was_there = path.is_dir();
     if !was_there {
         if !parent.is_dir() {
-            create_folder(parent)?;
+            create_directory(parent)?;
         }
         // Other users must not read the data, or connect to the socket `owner.sock` in the directory.
         match DirBuilder::new().mode(0o700).create(path) {
@@ -76,8 +79,8 @@ fn create_folder(path: &Path) -> Result<(), io::Error> {
 
 /// How many more files (inodes) the file system of this directory can have. `None` if it has no such limit. A
 /// file system can run out of inodes although it has a lot of space.
-pub fn files_left(folder: &Path) -> Option<u64> {
-    let info = rustix::fs::statvfs(folder).ok()?;
+pub fn files_left(directory: &Path) -> Option<u64> {
+    let info = rustix::fs::statvfs(directory).ok()?;
     (info.f_files > 0).then_some(info.f_favail)
 }
 
@@ -146,7 +149,7 @@ impl Disk for FileDisk {
     }
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        let error = |source: io::Error| DiskError::folder(DiskOperation::List, source);
+        let error = |source: io::Error| DiskError::directory(DiskOperation::List, source);
         let mut names = Vec::new();
         for entry in open_patiently(|| std::fs::read_dir(&self.path)).map_err(error)? {
             let entry = entry.map_err(error)?;
@@ -170,12 +173,12 @@ impl Disk for FileDisk {
             .map_err(|source| DiskError::new(DiskOperation::Rename, from, source))
     }
 
-    fn sync_folder(&self) -> Result<(), DiskError> {
-        self.folder.sync_all().map_err(|source| DiskError::folder(DiskOperation::SyncFolder, source))
+    fn sync_directory(&self) -> Result<(), DiskError> {
+        self.directory.sync_all().map_err(|source| DiskError::directory(DiskOperation::SyncDirectory, source))
     }
 
-    fn lock(&self) -> Result<Box<dyn FolderLock>, DiskError> {
-        let error = |source: io::Error| DiskError::folder(DiskOperation::Lock, source);
+    fn lock(&self) -> Result<Box<dyn DirectoryLock>, DiskError> {
+        let error = |source: io::Error| DiskError::directory(DiskOperation::Lock, source);
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.file(LOCK_FILE));
         let file = file.map_err(error)?;
         match file.try_lock() {
@@ -186,8 +189,8 @@ impl Disk for FileDisk {
     }
 
     fn free_bytes(&self) -> Result<u64, DiskError> {
-        let info = rustix::fs::fstatvfs(&self.folder)
-            .map_err(|source| DiskError::folder(DiskOperation::FreeBytes, source.into()))?;
+        let info = rustix::fs::fstatvfs(&self.directory)
+            .map_err(|source| DiskError::directory(DiskOperation::FreeBytes, source.into()))?;
         Ok(info.f_bavail.saturating_mul(info.f_frsize))
     }
 }
@@ -197,7 +200,7 @@ struct Locked {
     _file: File,
 }
 
-impl FolderLock for Locked {}
+impl DirectoryLock for Locked {}
 
 struct OpenFile {
     name: String,
@@ -239,8 +242,8 @@ mod tests {
 
     #[test]
     fn files_are_made_once_written_at_offsets_and_renamed() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = FileDisk::open(&folder.path().join("a/b")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(&directory.path().join("a/b")).unwrap();
         let mut file = disk.create("one").unwrap();
         file.write_zeros(0, 100_000).unwrap();
         file.write_at(99_999, b"xyz").unwrap();
@@ -252,7 +255,7 @@ mod tests {
         assert!(file.read_at(100_000, &mut read).is_err());
         assert!(disk.create("one").is_err());
         disk.rename("one", "two").unwrap();
-        disk.sync_folder().unwrap();
+        disk.sync_directory().unwrap();
         assert!(!disk.exists("one").unwrap());
         assert_eq!(disk.list().unwrap(), ["two"]);
         assert!(disk.open("one").map(drop).unwrap_err().is_not_found());
@@ -261,9 +264,10 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_locked_once_and_free_again_when_the_lock_is_gone() {
-        let folder = tempfile::tempdir().unwrap();
-        let (one, two) = (FileDisk::open(folder.path()).unwrap(), FileDisk::open(folder.path()).unwrap());
+    fn a_directory_is_locked_once_and_free_again_when_the_lock_is_gone() {
+        let directory = tempfile::tempdir().unwrap();
+        let (one, two) =
+            (FileDisk::open(directory.path()).unwrap(), FileDisk::open(directory.path()).unwrap());
         let lock = one.lock().unwrap();
         assert!(two.lock().map(drop).unwrap_err().is_in_use());
         drop(lock);
@@ -272,9 +276,9 @@ mod tests {
 
     #[test]
     fn a_file_is_opened_to_read_without_the_right_to_write() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("one"), b"abc").unwrap();
-        let disk = FileDisk::open_existing(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("one"), b"abc").unwrap();
+        let disk = FileDisk::open_existing(directory.path()).unwrap();
         let mut file = disk.open_to_read("one").unwrap();
         let mut read = [0; 3];
         file.read_at(0, &mut read).unwrap();
@@ -285,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_no_folder() {
+    fn a_file_is_no_directory() {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(FileDisk::open(file.path()).is_err());
     }

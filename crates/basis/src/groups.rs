@@ -33,13 +33,13 @@ impl Address {
 pub const SUPERVISOR_PORT_DISTANCE: u16 = 1;
 
 /// The name of the directory of this group.
-pub fn folder_of(group: u8) -> String {
+pub fn directory_of(group: u8) -> String {
     format!("group-{group}")
 }
 
 /// This group's version of a file: for group 2, `backups/monday.snap` becomes `backups/group-2/monday.snap`.
 pub fn file_of(group: u8, file: &Path) -> PathBuf {
-    file.with_file_name(folder_of(group)).join(file.file_name().unwrap_or_default())
+    file.with_file_name(directory_of(group)).join(file.file_name().unwrap_or_default())
 }
 
 /// A verdict is the sentence that sums up the health of a group. These words begin the verdict of a group

@@ -16,7 +16,7 @@ pub struct OwnerPath {
     pub path: PathBuf,
     /// The open data directory, if its path is too long for a socket. `path` then leads through this
     /// descriptor.
-    _folder: Option<File>,
+    _directory: Option<File>,
 }
 
 impl OwnerPath {
@@ -27,10 +27,10 @@ impl OwnerPath {
     pub fn new(data: &Path) -> io::Result<Self> {
         let path = data.join(NAME);
         if path.as_os_str().len() <= PATH_BYTES_MAX {
-            return Ok(Self { path, _folder: None });
+            return Ok(Self { path, _directory: None });
         }
-        let folder = File::open(data)?;
-        let path = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(NAME);
-        Ok(Self { path, _folder: Some(folder) })
+        let directory = File::open(data)?;
+        let path = Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(NAME);
+        Ok(Self { path, _directory: Some(directory) })
     }
 }

@@ -119,8 +119,9 @@ fn number(value: &Value) -> f64 {
 #[test]
 fn all_workloads_are_measured_and_reported() {
     let (server, keys) = server(|_| Act::Answer);
-    let folder = tempfile::tempdir().unwrap();
-    let [json, html] = ["a.json", "a.html"].map(|name| folder.path().join(name).to_str().unwrap().to_owned());
+    let directory = tempfile::tempdir().unwrap();
+    let [json, html] =
+        ["a.json", "a.html"].map(|name| directory.path().join(name).to_str().unwrap().to_owned());
     let workloads = ["fill", "get", "set=1,get=3", "append"];
     let options = ["-n", "2000", "--keys", "200", "-c", "8", "-P", "4", "--json", &json, "--html", &html];
     let output = run(&server, &[&workloads[..], &options].concat());

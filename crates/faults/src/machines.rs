@@ -27,7 +27,7 @@ pub(crate) struct Machines<'a> {
     pub(crate) setup: &'a Setup,
     pub(crate) network: Network,
     forwarders: Option<Forwarders>,
-    folder: &'a Path,
+    directory: &'a Path,
     processes: Vec<Process>,
     /// The processes that have ended although no fault has killed them.
     pub(crate) crashes: Vec<String>,
@@ -40,25 +40,25 @@ struct Process {
     child: Child,
 }
 
-pub(crate) fn log_file(folder: &Path, machine: usize) -> PathBuf {
-    folder.join(format!("machine-{machine}.log"))
+pub(crate) fn log_file(directory: &Path, machine: usize) -> PathBuf {
+    directory.join(format!("machine-{machine}.log"))
 }
 
 /// The directory that holds the directories of all machines.
-pub(crate) fn data_folder(folder: &Path) -> PathBuf {
-    folder.join("data")
+pub(crate) fn data_directory(directory: &Path) -> PathBuf {
+    directory.join("data")
 }
 
 impl<'a> Machines<'a> {
     /// Machines that are prepared, but not started.
-    pub(crate) fn new(setup: &'a Setup, folder: &'a Path, seed: u64) -> Result<Self> {
-        fs::create_dir(data_folder(folder))?;
-        let network = Network::new(data_folder(folder).join("namespaces"), setup.machines)?;
+    pub(crate) fn new(setup: &'a Setup, directory: &'a Path, seed: u64) -> Result<Self> {
+        fs::create_dir(data_directory(directory))?;
+        let network = Network::new(data_directory(directory).join("namespaces"), setup.machines)?;
         let forwarders = setup.peer_port.map(|port| Forwarders::new(setup, port, seed)).transpose()?;
         let machines =
-            Self { setup, network, forwarders, folder, processes: Vec::new(), crashes: Vec::new() };
+            Self { setup, network, forwarders, directory, processes: Vec::new(), crashes: Vec::new() };
         for machine in machines.all() {
-            fs::create_dir(data_folder(folder).join(machine.to_string()))?;
+            fs::create_dir(data_directory(directory).join(machine.to_string()))?;
             if let Some(script) = &setup.prepare {
                 machines.execute(machine, script).context("`prepare` failed")?;
             }
@@ -77,8 +77,8 @@ impl<'a> Machines<'a> {
     fn command(&self, machine: usize, script: &str) -> Result<Command> {
         let mut command = self.network.shell(machine, script);
         command.env("MACHINE", machine.to_string()).env("ADDRESS", address(machine).to_string());
-        let home = data_folder(self.folder).join(machine.to_string());
-        self.complete(command, &home, &log_file(self.folder, machine))
+        let home = data_directory(self.directory).join(machine.to_string());
+        self.complete(command, &home, &log_file(self.directory, machine))
     }
 
     fn complete(&self, mut command: Command, home: &Path, log: &Path) -> Result<Command> {
@@ -91,7 +91,7 @@ impl<'a> Machines<'a> {
     /// Runs a command on a machine, and waits for its end.
     pub(crate) fn execute(&self, machine: usize, script: &str) -> Result<()> {
         let status = self.command(machine, script)?.status()?;
-        ensure!(status.success(), "{status}; see {}", log_file(self.folder, machine).display());
+        ensure!(status.success(), "{status}; see {}", log_file(self.directory, machine).display());
         Ok(())
     }
 
@@ -99,8 +99,8 @@ impl<'a> Machines<'a> {
     pub(crate) fn start_beside_clients(&self, script: &str) -> Result<()> {
         let mut command = Command::new("sh");
         command.args(["-ec", script]);
-        let log = self.folder.join("beside-clients.log");
-        self.complete(command, &data_folder(self.folder), &log)?.spawn()?;
+        let log = self.directory.join("beside-clients.log");
+        self.complete(command, &data_directory(self.directory), &log)?.spawn()?;
         Ok(())
     }
 
@@ -134,7 +134,7 @@ impl<'a> Machines<'a> {
     /// A supervisor restarts a server that has panicked, so only the log shows the crash.
     pub(crate) fn note_panics(&mut self) -> Result<()> {
         for machine in self.all() {
-            let log = fs::read(log_file(self.folder, machine))?;
+            let log = fs::read(log_file(self.directory, machine))?;
             if let Some(line) =
                 String::from_utf8_lossy(&log).lines().find(|line| line.contains("panicked at"))
             {

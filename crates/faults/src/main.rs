@@ -26,7 +26,7 @@ enum Command {
     List,
     /// One run, as `run` starts it
     #[command(hide = true)]
-    InNamespaces { folder: PathBuf },
+    InNamespaces { directory: PathBuf },
 }
 
 fn main() -> ExitCode {
@@ -48,7 +48,7 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
                 println!("{name:21}{}", Setup::load(name)?.description);
             }
         }
-        Command::InNamespaces { folder } => run::in_namespaces(&folder)?,
+        Command::InNamespaces { directory } => run::in_namespaces(&directory)?,
     }
     Ok(ExitCode::SUCCESS)
 }

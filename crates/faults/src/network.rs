@@ -18,16 +18,16 @@ pub(crate) fn address(machine: usize) -> Ipv4Addr {
 }
 
 pub(crate) struct Network {
-    folder: PathBuf,
+    directory: PathBuf,
     /// How many faults block each pair of machines.
     blocked: BTreeMap<(usize, usize), u32>,
 }
 
 impl Network {
-    /// Creates the namespaces, and keeps them alive by mounting them on files in `folder`.
-    pub(crate) fn new(folder: PathBuf, machines: usize) -> Result<Self> {
-        fs::create_dir(&folder)?;
-        let network = Self { folder, blocked: BTreeMap::new() };
+    /// Creates the namespaces, and keeps them alive by mounting them on files in `directory`.
+    pub(crate) fn new(directory: PathBuf, machines: usize) -> Result<Self> {
+        fs::create_dir(&directory)?;
+        let network = Self { directory, blocked: BTreeMap::new() };
         succeed(Command::new("ip").args(["link", "set", "lo", "up"]))?;
         // The addresses of the forwarders.
         succeed(Command::new("ip").args(["route", "add", "local", "10.78.0.0/16", "dev", "lo"]))?;
@@ -55,7 +55,7 @@ impl Network {
     }
 
     fn file(&self, machine: usize) -> PathBuf {
-        self.folder.join(machine.to_string())
+        self.directory.join(machine.to_string())
     }
 
     /// The number by which `/proc` identifies the namespace of a machine.

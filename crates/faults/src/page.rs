@@ -45,8 +45,8 @@ fn seconds(time: Micros) -> f64 {
 }
 
 impl Page<'_> {
-    /// `folder` holds the logs.
-    pub(crate) fn html(&self, folder: &Path) -> String {
+    /// `directory` holds the logs.
+    pub(crate) fn html(&self, directory: &Path) -> String {
         let title = escape(&format!("{}, seed {}: the first violation", self.job.setup.name, self.job.seed));
         let first = self.finding.operations[0];
         let ends =
@@ -70,7 +70,7 @@ impl Page<'_> {
             close = self.chart(first.call_at.saturating_sub(CLOSE_UP), first.returned_at + CLOSE_UP),
             faults = self.fault_table(),
             operations = self.operation_table(),
-            logs = self.logs(folder),
+            logs = self.logs(directory),
         )
     }
 
@@ -180,11 +180,11 @@ impl Page<'_> {
         table + "</table>"
     }
 
-    fn logs(&self, folder: &Path) -> String {
+    fn logs(&self, directory: &Path) -> String {
         let mut html = String::new();
         for machine in 1..=self.job.setup.machines {
             let log =
-                std::fs::read(log_file(folder, machine)).unwrap_or_else(|error| error.to_string().into());
+                std::fs::read(log_file(directory, machine)).unwrap_or_else(|error| error.to_string().into());
             let log = String::from_utf8_lossy(&log);
             let lines: Vec<&str> = log.lines().collect();
             let end = escape(&lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
@@ -219,13 +219,13 @@ mod tests {
 
     #[test]
     fn text_from_a_server_stays_text() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(log_file(folder.path(), 1), "</pre><script>log()</script>").unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(log_file(directory.path(), 1), "</pre><script>log()</script>").unwrap();
         let operations =
             history("a", vec![append("x;", Outcome::Integer(2)), read("<script>value()</script>")]);
         let job = Job { setup: Setup::load("etcd").unwrap(), seed: 1, branches_max: 100, keeps: false };
         let finding = &examine(&operations, job.branches_max).findings[0];
-        let html = Page { job: &job, faults: &[], operations: &operations, finding }.html(folder.path());
+        let html = Page { job: &job, faults: &[], operations: &operations, finding }.html(directory.path());
         assert!(!html.contains("<script"), "{html}");
         assert!(html.contains("&lt;script&gt;log()") && html.contains("&lt;script&gt;value()"), "{html}");
         assert!(html.contains("lost: c0 a append"), "{html}");

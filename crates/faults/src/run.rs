@@ -96,13 +96,13 @@ impl Report {
     }
 }
 
-/// Does the job in `folder`, and writes the report there. This process must be the first one in new
+/// Does the job in `directory`, and writes the report there. This process must be the first one in new
 /// namespaces: it changes routes and sends signals, and the kernel ends all servers when it exits.
-pub fn in_namespaces(folder: &Path) -> Result<()> {
+pub fn in_namespaces(directory: &Path) -> Result<()> {
     ensure!(std::process::id() == 1, "this subcommand is internal: use `quorate-faults run`");
-    let job: Job = serde_json::from_slice(&fs::read(folder.join(JOB_FILE))?)?;
+    let job: Job = serde_json::from_slice(&fs::read(directory.join(JOB_FILE))?)?;
     end_with_parent_or_after(RUN_TIMEOUT + Duration::from_secs(job.setup.schedule.seconds()));
-    let mut machines = Machines::new(&job.setup, folder, job.seed)?;
+    let mut machines = Machines::new(&job.setup, directory, job.seed)?;
     start(&mut machines).context("the cluster does not start")?;
     let recorder = Arc::new(Recorder::default());
     let faults = load(&mut machines, &recorder, job.seed)?;
@@ -126,14 +126,14 @@ pub fn in_namespaces(folder: &Path) -> Result<()> {
     );
     report.doubts.append(&mut machines.crashes);
     if job.keeps || report.verdict() != Verdict::Passed {
-        write_history(folder, &operations)?;
-        fs::write(folder.join(FAULTS_FILE), serde_json::to_vec(&faults)?)?;
+        write_history(directory, &operations)?;
+        fs::write(directory.join(FAULTS_FILE), serde_json::to_vec(&faults)?)?;
     }
     if let Some(finding) = examination.findings.first() {
         let page = Page { job: &job, faults: &faults, operations: &operations, finding };
-        fs::write(folder.join(PAGE_FILE), page.html(folder))?;
+        fs::write(directory.join(PAGE_FILE), page.html(directory))?;
     }
-    Ok(fs::write(folder.join(REPORT_FILE), serde_json::to_vec(&report)?)?)
+    Ok(fs::write(directory.join(REPORT_FILE), serde_json::to_vec(&report)?)?)
 }
 
 /// Ctrl-C does not end the first process of a namespace. So it watches its standard input, which the parent
@@ -234,8 +234,8 @@ fn recover(machines: &mut Machines<'_>, recorder: &Recorder) -> Result<()> {
     Ok(())
 }
 
-fn write_history(folder: &Path, operations: &[Operation]) -> io::Result<()> {
-    let mut file = BufWriter::new(File::create(folder.join(HISTORY_FILE))?);
+fn write_history(directory: &Path, operations: &[Operation]) -> io::Result<()> {
+    let mut file = BufWriter::new(File::create(directory.join(HISTORY_FILE))?);
     jsonl::write(&mut file, operations, &vec![None; operations.len()])?;
     file.flush()
 }

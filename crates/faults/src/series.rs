@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, value_parser};
 
 use crate::findings::Tally;
-use crate::machines::data_folder;
+use crate::machines::data_directory;
 use crate::run::{JOB_FILE, Job, PAGE_FILE, REPORT_FILE, Report, Verdict};
 use crate::setup::Setup;
 
@@ -104,18 +104,19 @@ impl Series {
 
     fn run_one(&self, job: &Job) -> Result<Report> {
         let title = format!("{}, seed {}", job.setup.name, job.seed);
-        let folder = self.output.join(format!("{}-{}", job.setup.name, job.seed));
+        let directory = self.output.join(format!("{}-{}", job.setup.name, job.seed));
         // Only a directory of an earlier run is replaced.
-        if folder.join(JOB_FILE).exists() {
-            fs::remove_dir_all(&folder)?;
+        if directory.join(JOB_FILE).exists() {
+            fs::remove_dir_all(&directory)?;
         }
-        fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        fs::write(folder.join(JOB_FILE), serde_json::to_vec(job)?)?;
-        let report = launch(&folder).with_context(|| format!("{title} (logs in {})", folder.display()))?;
-        println!("{title}: {}", summary(&report, &folder));
+        fs::create_dir(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+        fs::write(directory.join(JOB_FILE), serde_json::to_vec(job)?)?;
+        let report =
+            launch(&directory).with_context(|| format!("{title} (logs in {})", directory.display()))?;
+        println!("{title}: {}", summary(&report, &directory));
         // The data of a cluster takes hundreds of megabytes, and a series can have many violations.
         let is_kept = job.keeps || report.verdict() != Verdict::Passed;
-        fs::remove_dir_all(if is_kept { data_folder(&folder) } else { folder })?;
+        fs::remove_dir_all(if is_kept { data_directory(&directory) } else { directory })?;
         Ok(report)
     }
 }
@@ -125,10 +126,10 @@ impl Series {
 fn command(program: &str) -> Result<Command> {
     let beside = std::env::current_exe()?.parent().map(Path::to_owned);
     let inherited = std::env::var_os("PATH").unwrap_or_default();
-    let folders = beside.into_iter().chain(std::env::split_paths(&inherited));
+    let directories = beside.into_iter().chain(std::env::split_paths(&inherited));
     // The servers run in other directories. `ip` may be in a directory that only root has in its path.
-    let folders = folders.filter_map(|folder| std::path::absolute(folder).ok());
-    let path: OsString = std::env::join_paths(folders.chain(["/usr/sbin".into(), "/sbin".into()]))?;
+    let directories = directories.filter_map(|directory| std::path::absolute(directory).ok());
+    let path: OsString = std::env::join_paths(directories.chain(["/usr/sbin".into(), "/sbin".into()]))?;
     let mut command = Command::new(program);
     command.env_clear().env("PATH", path);
     command.envs(std::env::var_os("LD_LIBRARY_PATH").map(|path| ("LD_LIBRARY_PATH", path)));
@@ -164,9 +165,9 @@ fn check_namespaces() -> Result<()> {
     Ok(())
 }
 
-fn launch(folder: &Path) -> Result<Report> {
+fn launch(directory: &Path) -> Result<Report> {
     let mut command = unshare()?;
-    command.arg(std::env::current_exe()?).arg("in-namespaces").arg(fs::canonicalize(folder)?);
+    command.arg(std::env::current_exe()?).arg("in-namespaces").arg(fs::canonicalize(directory)?);
     let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     // The run ends if this pipe closes, and `wait` would close it.
     let _pipe = child.stdin.take();
@@ -174,10 +175,10 @@ fn launch(folder: &Path) -> Result<Report> {
     child.stderr.take().expect("it is a pipe").read_to_string(&mut said)?;
     let status = child.wait()?;
     ensure!(status.success(), "the run has failed ({status}): {}", said.trim().trim_start_matches("error: "));
-    Ok(serde_json::from_slice(&fs::read(folder.join(REPORT_FILE))?)?)
+    Ok(serde_json::from_slice(&fs::read(directory.join(REPORT_FILE))?)?)
 }
 
-fn summary(report: &Report, folder: &Path) -> String {
+fn summary(report: &Report, directory: &Path) -> String {
     let Tally { answered, acknowledged, lost, duplicated, stale, unknown, .. } = report.tally;
     let verdict = match report.verdict() {
         Verdict::Passed => "passed",
@@ -192,12 +193,12 @@ fn summary(report: &Report, folder: &Path) -> String {
         let _ = write!(text, "\n    {line}");
     }
     if let more @ 1.. = report.violations.len().saturating_sub(VIOLATIONS_SHOWN) {
-        let _ = write!(text, "\n    and {more} more in {}", folder.join(REPORT_FILE).display());
+        let _ = write!(text, "\n    and {more} more in {}", directory.join(REPORT_FILE).display());
     }
-    if folder.join(PAGE_FILE).exists() {
-        let _ = write!(text, "\n    timeline: {}", folder.join(PAGE_FILE).display());
+    if directory.join(PAGE_FILE).exists() {
+        let _ = write!(text, "\n    timeline: {}", directory.join(PAGE_FILE).display());
     } else if report.verdict() != Verdict::Passed {
-        let _ = write!(text, "\n    logs and history: {}", folder.display());
+        let _ = write!(text, "\n    logs and history: {}", directory.display());
     }
     text
 }

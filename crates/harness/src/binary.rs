@@ -29,7 +29,7 @@ pub fn binary() -> &'static Path {
 }
 
 /// The directory for files that all tests share, and that stay for the next run: `target/tmp`.
-pub fn state_folder() -> PathBuf {
+pub fn state_directory() -> PathBuf {
     let directory = PROGRAMS.with_file_name("tmp");
     std::fs::create_dir_all(&directory).unwrap();
     directory
@@ -42,10 +42,10 @@ pub fn quorate() -> Command {
 
 /// A command that runs a copy of the binary, or a program that starts the binary, such as a shell.
 ///
-/// The servers on this machine share a key in [`state_folder`] instead of the user's own.
+/// The servers on this machine share a key in [`state_directory`] instead of the user's own.
 pub fn quorate_at(program: impl AsRef<Path>) -> Command {
     let mut command = Command::new(program.as_ref());
-    command.env("XDG_STATE_HOME", state_folder());
+    command.env("XDG_STATE_HOME", state_directory());
     // Variables such as QUORATE_SEEDS are meant for the tests, and the binary would warn about them.
     for (name, _) in std::env::vars_os() {
         let is_for_tests = |name: &str| {

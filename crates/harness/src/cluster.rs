@@ -11,7 +11,7 @@ pub struct Cluster {
     pub plans: Vec<Plan>,
     /// In the order of `plans`; `None` while it is down.
     pub servers: Vec<Option<Server>>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Cluster {
@@ -30,11 +30,11 @@ impl Cluster {
 
     /// A cluster whose servers are not started.
     pub fn plan(count: usize, flags: &[&str]) -> Self {
-        let folder = TempDir::new().unwrap();
-        let plans = Plan::group(count, folder.path(), free_port);
+        let directory = TempDir::new().unwrap();
+        let plans = Plan::group(count, directory.path(), free_port);
         let plans: Vec<Plan> = plans.into_iter().map(|plan| plan.with_flags(flags)).collect();
         let servers = plans.iter().map(|_| None).collect();
-        Self { plans, servers, _folder: folder }
+        Self { plans, servers, _directory: directory }
     }
 
     /// Gives each server a further port with this flag, such as `--http-listen`. Returns these ports.

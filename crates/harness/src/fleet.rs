@@ -27,17 +27,17 @@ pub struct Fleet {
     pub settings: String,
     /// The supervisors, by the numbers of their machines.
     pub running: BTreeMap<usize, Server>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Fleet {
     /// Machines without TLS and passwords, of which none runs yet.
     pub fn plan(groups: u8) -> Self {
-        let folder = TempDir::new().unwrap();
-        let out = folder.path().join("etc").display().to_string();
+        let directory = TempDir::new().unwrap();
+        let out = directory.path().join("etc").display().to_string();
         succeeds(&["init", &host(1), &host(2), &host(3), "--groups", &groups.to_string(), "--out", &out]);
         let ports = [(); 3].map(|()| free_ports((0..=u16::from(groups)).map(|group| 10 * group).chain([1])));
-        Self { groups, ports, settings: String::new(), running: BTreeMap::new(), folder }
+        Self { groups, ports, settings: String::new(), running: BTreeMap::new(), directory }
     }
 
     /// A cluster on three machines.
@@ -54,7 +54,7 @@ impl Fleet {
 
     /// The path of a file in the directory in which commands run.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// The data directory of a machine.
@@ -136,7 +136,7 @@ impl Fleet {
         };
         let mut command = quorate();
         command.args(line.split(' ').map(word)).env("QUORATE_CONFIG", self.path(&format!("etc/{on}.toml")));
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
+        command.current_dir(self.directory.path()).stdin(Stdio::null());
         command
     }
 

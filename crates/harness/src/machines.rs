@@ -11,7 +11,7 @@ pub struct Machines {
     /// For each group, its servers; none while it is down.
     pub groups: Vec<Vec<Server>>,
     /// Holds the data directory of each machine.
-    pub folder: TempDir,
+    pub directory: TempDir,
 }
 
 impl Machines {
@@ -24,15 +24,15 @@ impl Machines {
 
     /// Machines on which nothing runs yet. `{port}` in a flag stands for another address on each machine.
     pub fn plan(machines: usize, groups: u8, flags: &[&str]) -> Self {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let own = |flag: &&str| {
             if *flag == "{port}" { format!("127.0.0.1:{}", port_for(groups)) } else { (*flag).to_owned() }
         };
-        let mut plans = Plan::group(machines, folder.path(), || port_for(groups));
+        let mut plans = Plan::group(machines, directory.path(), || port_for(groups));
         for plan in &mut plans {
             plan.flags = ["--groups", &groups.to_string()].iter().chain(flags).map(own).collect();
         }
-        Self { plans, groups: (0..groups).map(|_| Vec::new()).collect(), folder }
+        Self { plans, groups: (0..groups).map(|_| Vec::new()).collect(), directory }
     }
 
     /// The proxy of a machine, on the port of its settings.
@@ -61,7 +61,7 @@ impl Machines {
 
     /// The path of a file that is removed with these machines.
     pub fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     /// Starts the server of a group on this machine, without waiting.

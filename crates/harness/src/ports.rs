@@ -24,11 +24,11 @@ pub fn free_ports(distances: impl IntoIterator<Item = u16>) -> u16 {
     const FIRST: u16 = 21_000;
     const COUNT: u16 = 9_000;
     let distances = Vec::from_iter(distances);
-    let folder = std::env::temp_dir().join("quorate-test-ports");
-    std::fs::create_dir_all(&folder).unwrap();
+    let directory = std::env::temp_dir().join("quorate-test-ports");
+    std::fs::create_dir_all(&directory).unwrap();
     let seed = u16::try_from(std::process::id() * 37 % u32::from(COUNT)).unwrap();
     let lock = |port: u16| {
-        let file = File::options().create(true).append(true).open(folder.join(port.to_string())).unwrap();
+        let file = File::options().create(true).append(true).open(directory.join(port.to_string())).unwrap();
         (file.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok()).then_some(file)
     };
     for _ in 0..COUNT {

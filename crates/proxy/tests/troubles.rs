@@ -175,8 +175,8 @@ async fn half_sent_commands_do_not_fill_the_memory() {
 /// otherwise.
 #[test]
 fn systemd_never_gives_up_a_service() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     for path in files.filter(|path| path.extension().is_some_and(|end| end == "service")) {
         let text = std::fs::read_to_string(&path).unwrap();
         let setting = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));

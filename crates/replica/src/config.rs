@@ -67,7 +67,7 @@ pub struct Config {
     /// Bytes of the disk that must stay free. If less is free, writes that add data are refused.
     pub disk_reserve_bytes: u64,
     /// The path of the data directory, for error messages about a full disk.
-    pub folder: Box<str>,
+    pub directory: Box<str>,
     /// A read that needs more work than this limit runs on another thread ([`crate::long_read`]).
     pub quick_read_work_max: u64,
     /// Bytes of log entries after which a snapshot is taken.
@@ -193,7 +193,7 @@ impl Config {
             memory_bytes_max: 0,
             eviction: EvictionPolicy::NoEviction,
             disk_reserve_bytes: 0,
-            folder: "".into(),
+            directory: "".into(),
             quick_read_work_max: QUICK_READ_WORK_MAX,
             log_bytes_max: LOG_BYTES_MAX,
             replay_work_max: REPLAY_WORK_MAX,

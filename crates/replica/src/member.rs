@@ -45,7 +45,7 @@ impl Member {
         Self {
             group,
             candidates: Candidates::default(),
-            disks: Disks::new(config.disk_reserve_bytes, &config.folder),
+            disks: Disks::new(config.disk_reserve_bytes, &config.directory),
             followers: FollowerHealth::default(),
             reported: plausibility::Reported::new(),
             shutdown: ShutdownState::new(config.raft.election_ticks_min),

@@ -32,7 +32,7 @@ pub fn check(config: &ServeConfig) -> impl Iterator<Item = (&'static str, anyhow
         ("memory", memory),
         ("ports", ports),
         ("other servers", others),
-        ("data directory", folder),
+        ("data directory", directory),
         ("disk space", space),
         ("disk speed", speed),
         ("clock", clock),
@@ -103,7 +103,7 @@ fn others(config: &ServeConfig) -> anyhow::Result<String> {
 
 /// Checks that a restored data directory is not used with `--join`. A directory that cannot be read passes
 /// this check, because the server examines it completely when it starts.
-fn folder(config: &ServeConfig) -> anyhow::Result<String> {
+fn directory(config: &ServeConfig) -> anyhow::Result<String> {
     let path = std::path::absolute(&config.data)?;
     let found = FileDisk::open_existing(&path).ok().and_then(|disk| identity::load(&disk).ok().flatten());
     let path = path.display();
@@ -125,16 +125,16 @@ fn folder(config: &ServeConfig) -> anyhow::Result<String> {
 /// The data directory, or its nearest ancestor that exists.
 fn existing(data: &Path) -> anyhow::Result<&Path> {
     data.ancestors()
-        .map(|folder| if folder.as_os_str().is_empty() { Path::new(".") } else { folder })
-        .find(|folder| folder.is_dir())
+        .map(|directory| if directory.as_os_str().is_empty() { Path::new(".") } else { directory })
+        .find(|directory| directory.is_dir())
         .with_context(|| format!("no directory above {} exists", data.display()))
 }
 
 fn space(config: &ServeConfig) -> anyhow::Result<String> {
-    let folder = existing(&config.data)?;
-    let disk = rustix::fs::statvfs(folder).with_context(|| folder.display().to_string())?;
-    if files_left(folder) == Some(0) {
-        return Err(anyhow!("the file system of {} cannot have more files (`df -i`)", folder.display()));
+    let directory = existing(&config.data)?;
+    let disk = rustix::fs::statvfs(directory).with_context(|| directory.display().to_string())?;
+    if files_left(directory) == Some(0) {
+        return Err(anyhow!("the file system of {} cannot have more files (`df -i`)", directory.display()));
     }
     let free_bytes = disk.f_bavail * disk.f_frsize;
     let needed_bytes = config.disk_needed(0);
@@ -149,8 +149,8 @@ fn space(config: &ServeConfig) -> anyhow::Result<String> {
 }
 
 fn speed(config: &ServeConfig) -> anyhow::Result<String> {
-    let folder = existing(&config.data)?;
-    let path = folder.join(format!(".quorate-check-{}", std::process::id()));
+    let directory = existing(&config.data)?;
+    let path = directory.join(format!(".quorate-check-{}", std::process::id()));
     let measured = measure(&path).with_context(|| path.display().to_string());
     // An error of the measurement is more useful than an error of this cleanup.
     let _ = std::fs::remove_file(&path);

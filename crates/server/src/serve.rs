@@ -21,7 +21,7 @@ use quorate_replica::cluster::members::quorum;
 use quorate_replica::replica::{Config, Replica};
 use quorate_replica::write_marks::WriteMarks;
 use quorate_sockets::listener;
-use quorate_storage::{Disk, Folder, FolderError, Identity, QuarantinedWrites};
+use quorate_storage::{DataDirectory, DirectoryError, Disk, Identity, QuarantinedWrites};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::JoinSet;
@@ -190,8 +190,8 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
             loaded.map_err(|error| with_advice(error, config))?
         }
     };
-    let Loaded { disk, folder, machine } = *loaded;
-    let Folder { identity, boots: starts, held, wal, restored, snapshot, lock } = folder;
+    let Loaded { disk, directory, machine } = *loaded;
+    let DataDirectory { identity, boots: starts, held, wal, restored, snapshot, lock } = directory;
     // An open file would keep its disk space after the next snapshot has replaced it.
     drop(snapshot);
     let (replica_config, running_write) =
@@ -292,12 +292,12 @@ fn with_advice(error: anyhow::Error, config: &ServeConfig) -> anyhow::Error {
         cause.downcast_ref().is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied)
     };
     if error.chain().any(is_denied) {
-        let (user, folder) = (rustix::process::geteuid().as_raw(), shell_word(&config.data));
+        let (user, directory) = (rustix::process::geteuid().as_raw(), shell_word(&config.data));
         return anyhow!(
-            "{error:#}. The directory must belong to the user who runs the server: `chown -R {user} {folder}`"
+            "{error:#}. The directory must belong to the user who runs the server: `chown -R {user} {directory}`"
         );
     }
-    if !error.downcast_ref::<FolderError>().is_some_and(FolderError::is_damage) {
+    if !error.downcast_ref::<DirectoryError>().is_some_and(DirectoryError::is_damage) {
         return error;
     }
     let is_alone = config.join.is_empty() && config.peers.len() == 1;
@@ -341,7 +341,7 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     replica.restore_advice = config.restore_advice().into();
     replica.address = config.peer_advertise().to_string().into();
     replica.client_address = config.client_address().to_string().into();
-    replica.folder = config.data.display().to_string().into();
+    replica.directory = config.data.display().to_string().into();
     replica
 }
 

@@ -100,7 +100,7 @@ impl SystemMemory {
         let short = self.pools.iter().filter(|pool| left(pool) < pool.shared_reserve_bytes() / SHORT_PART);
         let pool = short.min_by_key(left)?.clone();
         let tcp_bytes = match &pool.group {
-            Some(folder) => field(&read(&folder.join("memory.stat")), "sock"),
+            Some(directory) => field(&read(&directory.join("memory.stat")), "sock"),
             None => tcp_bytes(&read(&self.root.join("proc/net/sockstat"))),
         };
         Some(Shortage { pool, resident_bytes: self.resident_bytes, tcp_bytes: tcp_bytes.unwrap_or(0) })
@@ -125,7 +125,7 @@ impl fmt::Display for Shortage {
         let Self { ref pool, resident_bytes, tcp_bytes } = *self;
         let other_bytes = pool.used_bytes.saturating_sub(resident_bytes).saturating_sub(tcp_bytes);
         match &pool.group {
-            Some(folder) => write!(f, "the control group {}", folder.display())?,
+            Some(directory) => write!(f, "the control group {}", directory.display())?,
             None => f.write_str("the machine")?,
         }
         // The server usually uses most of the pool. But it has not caused the shortage if TCP buffers or
@@ -187,17 +187,17 @@ fn control_groups(line: &str, root: &Path, machine_bytes: u64) -> Vec<Pool> {
         }
         _ => return Vec::new(),
     };
-    let pool = |folder: &Path| {
+    let pool = |directory: &Path| {
         let limit =
-            limits.iter().filter_map(|file| read(&folder.join(file)).trim().parse::<u64>().ok()).min();
+            limits.iter().filter_map(|file| read(&directory.join(file)).trim().parse::<u64>().ok()).min();
         let total_bytes = limit.filter(|limit| *limit < machine_bytes)?;
-        let stat = read(&folder.join("memory.stat"));
+        let stat = read(&directory.join("memory.stat"));
         let used_bytes =
             unreclaimable.iter().filter_map(|name| field(&stat, name)).fold(0, u64::saturating_add);
-        Some(Pool { group: Some(folder.to_owned()), total_bytes, used_bytes })
+        Some(Pool { group: Some(directory.to_owned()), total_bytes, used_bytes })
     };
     let own = top.join(path.trim_start_matches('/'));
-    own.ancestors().take_while(|folder| folder.starts_with(&top)).filter_map(pool).collect()
+    own.ancestors().take_while(|directory| directory.starts_with(&top)).filter_map(pool).collect()
 }
 
 #[cfg(test)]

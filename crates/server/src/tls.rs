@@ -138,11 +138,11 @@ impl Current {
 impl Files {
     fn new(config: &ServeConfig) -> anyhow::Result<Self> {
         let source = match (&config.peer_certs, &config.cluster_key) {
-            (Some(folder), _) => CertificateSource::Folder(folder.clone()),
+            (Some(directory), _) => CertificateSource::Directory(directory.clone()),
             (None, Some(path)) => CertificateSource::ClusterKey(path.clone()),
             (None, None) => CertificateSource::ClusterKey(local_key::path()?),
         };
-        let client_source = config.client_certs.clone().map(CertificateSource::Folder);
+        let client_source = config.client_certs.clone().map(CertificateSource::Directory);
         Ok(Self { source, client_source, config: config.clone() })
     }
 

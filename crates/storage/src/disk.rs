@@ -10,7 +10,7 @@ use std::io;
 /// report success before the operating system does: all guarantees of this crate depend on it.
 pub trait Disk: Send + Sync {
     /// Creates an empty file, open for reading and writing. Returns [`io::ErrorKind::AlreadyExists`] if the
-    /// name is taken. The **name** is durable only after [`Disk::sync_folder`].
+    /// name is taken. The **name** is durable only after [`Disk::sync_directory`].
     fn create(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError>;
 
     /// Opens an existing file for reading and writing. Returns [`io::ErrorKind::NotFound`] if there is none.
@@ -27,20 +27,20 @@ pub trait Disk: Send + Sync {
     /// The names of all files in the directory, in any order.
     fn list(&self) -> Result<Vec<String>, DiskError>;
 
-    /// Removes a file. Durable only after [`Disk::sync_folder`].
+    /// Removes a file. Durable only after [`Disk::sync_directory`].
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
     /// Renames a file and atomically replaces an existing file: after a crash, `to` is the old file or the
-    /// new file. Durable only after [`Disk::sync_folder`]. Does not sync the content.
+    /// new file. Durable only after [`Disk::sync_directory`]. Does not sync the content.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
     /// Makes all creations, removals and renames so far durable (`fsync` of the directory).
-    fn sync_folder(&self) -> Result<(), DiskError>;
+    fn sync_directory(&self) -> Result<(), DiskError>;
 
     /// Locks the directory for this process. The operating system must release the lock when the process ends
     /// for any reason (`flock` on the file [`LOCK_FILE`]). Does not wait: if another process has the lock, it
     /// returns [`io::ErrorKind::WouldBlock`], see [`DiskError::is_in_use`].
-    fn lock(&self) -> Result<Box<dyn FolderLock>, DiskError>;
+    fn lock(&self) -> Result<Box<dyn DirectoryLock>, DiskError>;
 
     /// Free bytes of the file system that this process may use.
     fn free_bytes(&self) -> Result<u64, DiskError>;
@@ -80,7 +80,7 @@ pub trait DiskFile: Send + Sync {
 }
 
 /// The directory is locked until this is dropped.
-pub trait FolderLock: Send {}
+pub trait DirectoryLock: Send {}
 
 /// The file that a real disk locks. It remains when the lock is released.
 pub const LOCK_FILE: &str = "lock";
@@ -111,8 +111,8 @@ pub enum DiskOperation {
     Remove,
     /// [`Disk::rename`].
     Rename,
-    /// [`Disk::sync_folder`].
-    SyncFolder,
+    /// [`Disk::sync_directory`].
+    SyncDirectory,
     /// [`Disk::lock`].
     Lock,
     /// [`Disk::free_bytes`].
@@ -134,7 +134,7 @@ impl fmt::Display for DiskOperation {
             Self::List => "list",
             Self::Remove => "remove",
             Self::Rename => "rename",
-            Self::SyncFolder => "sync the directory of",
+            Self::SyncDirectory => "sync the directory of",
             Self::Lock => "lock",
             Self::FreeBytes => "ask the free space of",
             Self::Read => "read",
@@ -165,7 +165,7 @@ impl DiskError {
     }
 
     /// An error that concerns the directory itself.
-    pub fn folder(operation: DiskOperation, source: io::Error) -> Self {
+    pub fn directory(operation: DiskOperation, source: io::Error) -> Self {
         Self::new(operation, "the data directory", source)
     }
 

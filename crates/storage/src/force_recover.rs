@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use quorate_raft::{Entry, HardState, Position};
 
-use crate::disk::{Disk, DiskError, FolderLock, LOCK_FILE};
-use crate::folder::{FolderError, check_origin, check_restored};
+use crate::directory::{DirectoryError, check_origin, check_restored};
+use crate::disk::{DirectoryLock, Disk, DiskError, LOCK_FILE};
 use crate::identity::{self, ClusterId, Founder, Identity, Incarnation};
 use crate::known_boots::KnownBoots;
 use crate::log_reader::{LogReader, ReadError};
@@ -35,9 +35,9 @@ const OLD_PREFIX: &str = "before-";
 /// Why a directory could not be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceRecoverError {
-    /// A server would not start on this directory either, see [`FolderError`].
+    /// A server would not start on this directory either, see [`DirectoryError`].
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] DirectoryError),
     /// The directory is empty.
     #[error("it is empty: no server was ever started on it")]
     Empty,
@@ -57,34 +57,34 @@ pub enum ForceRecoverError {
 
 impl From<DiskError> for ForceRecoverError {
     fn from(error: DiskError) -> Self {
-        Self::Folder(error.into())
+        Self::Directory(error.into())
     }
 }
 
 impl From<SnapshotError> for ForceRecoverError {
     fn from(error: SnapshotError) -> Self {
-        Self::Folder(error.into())
+        Self::Directory(error.into())
     }
 }
 
 impl From<OpenError> for ForceRecoverError {
     fn from(error: OpenError) -> Self {
-        Self::Folder(error.into())
+        Self::Directory(error.into())
     }
 }
 
 /// The state of a directory.
 pub enum Found {
     /// The intact directory of a member.
-    Member(Box<MemberFolder>),
+    Member(Box<MemberDirectory>),
     /// The recovery was confirmed, but interrupted.
     Unfinished(Unfinished),
 }
 
 /// The directory of a member, locked and unchanged.
-pub struct MemberFolder {
+pub struct MemberDirectory {
     disk: Arc<dyn Disk>,
-    lock: Box<dyn FolderLock>,
+    lock: Box<dyn DirectoryLock>,
     /// The owner of the directory.
     pub identity: Identity,
     /// The current term and vote.
@@ -100,7 +100,7 @@ pub struct MemberFolder {
 /// A directory with an interrupted recovery.
 pub struct Unfinished {
     disk: Arc<dyn Disk>,
-    lock: Box<dyn FolderLock>,
+    lock: Box<dyn DirectoryLock>,
 }
 
 /// The directory of the new cluster.
@@ -110,7 +110,7 @@ pub struct Recovered {
     /// Prefix of the old files, which can be deleted.
     pub old_files: String,
     /// Keeps the directory locked.
-    pub lock: Box<dyn FolderLock>,
+    pub lock: Box<dyn DirectoryLock>,
 }
 
 /// Reads and verifies the whole directory without changing it. `load` reads the state of the newest snapshot.
@@ -125,8 +125,8 @@ pub fn open(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Found, ForceRecoverError> {
     let lock = disk.lock().map_err(|error| match error.is_in_use() {
-        true => FolderError::InUse,
-        false => FolderError::Disk(error),
+        true => DirectoryError::InUse,
+        false => DirectoryError::Disk(error),
     })?;
     check_restored(&*disk)?;
     if disk.exists(RECOVERING_FILE)? {
@@ -134,14 +134,14 @@ pub fn open(
     }
     let positions = snapshot::list(&*disk)?;
     let numbers = segments(&*disk)?;
-    let Some(identity) = identity::load(&*disk).map_err(FolderError::from)? else {
+    let Some(identity) = identity::load(&*disk).map_err(DirectoryError::from)? else {
         let is_empty = positions.is_empty() && numbers.is_empty();
-        return Err(if is_empty { ForceRecoverError::Empty } else { FolderError::IdentityMissing.into() });
+        return Err(if is_empty { ForceRecoverError::Empty } else { DirectoryError::IdentityMissing.into() });
     };
     if identity.founding.is_empty() {
         return Err(ForceRecoverError::NotFounded);
     }
-    KnownBoots::load(&*disk).map_err(FolderError::from)?;
+    KnownBoots::load(&*disk).map_err(DirectoryError::from)?;
     let total = verify::bytes_to_read(&*disk, &positions, &numbers)?;
     let mut done = 0;
     if let Some((_, older)) = positions.split_last() {
@@ -152,7 +152,7 @@ pub fn open(
         }
     }
     let newest = snapshot::newest(&*disk, &identity, load, &mut |bytes| progress(done + bytes, total));
-    let newest = newest.map_err(FolderError::from)?;
+    let newest = newest.map_err(DirectoryError::from)?;
     check_origin(&identity, newest.is_some())?;
     done += newest.as_ref().map_or(0, SnapshotFile::bytes);
     let snapshot = newest.map_or(Position::ZERO, |file| file.position());
@@ -176,11 +176,11 @@ pub fn open(
     }
     let (hard_state, outcome) = (log.hard_state, log.outcome);
     let reader = LogReader::new(Arc::clone(&disk), identity.incarnation, log.places);
-    let folder = MemberFolder { disk, lock, identity, hard_state, snapshot, last, reader, outcome };
-    Ok(Found::Member(Box::new(folder)))
+    let directory = MemberDirectory { disk, lock, identity, hard_state, snapshot, last, reader, outcome };
+    Ok(Found::Member(Box::new(directory)))
 }
 
-impl MemberFolder {
+impl MemberDirectory {
     /// The position at which the new cluster starts.
     pub fn last(&self) -> Position {
         self.last
@@ -240,11 +240,11 @@ impl MemberFolder {
         last: Position,
         write: &mut WriteState<'_>,
     ) -> Result<Identity, ForceRecoverError> {
-        let new_folder: Arc<dyn Disk> = Arc::new(PrefixedDisk::new(Arc::clone(&self.disk), NEW_PREFIX));
+        let new_directory: Arc<dyn Disk> = Arc::new(PrefixedDisk::new(Arc::clone(&self.disk), NEW_PREFIX));
         let node = self.identity.node;
         let identity = Identity::new(node, incarnation).founded(&[Founder { id: node, incarnation }]);
         let cluster = identity.cluster().expect("it was founded");
-        write(&new_folder, cluster, last)?;
+        write(&new_directory, cluster, last)?;
         let config = WalConfig {
             owner: incarnation,
             segment_bytes: SEGMENT_BYTES_DEFAULT,
@@ -252,9 +252,9 @@ impl MemberFolder {
             snapshot: last,
             memory_bytes: 0,
         };
-        drop(Wal::open(Arc::clone(&new_folder), &config)?);
-        identity::store(&*new_folder, &identity)?;
-        let verified = verify::folder(&*new_folder, &mut |_, _| {})?;
+        drop(Wal::open(Arc::clone(&new_directory), &config)?);
+        identity::store(&*new_directory, &identity)?;
+        let verified = verify::directory(&*new_directory, &mut |_, _| {})?;
         let verified = verified.map(|found| (found.identity, found.snapshots.last().map(|(at, _)| *at)));
         assert_eq!(verified, Some((identity.clone(), Some(last))), "what was written is what is read");
         Ok(identity)
@@ -272,15 +272,15 @@ impl Unfinished {
     /// If the disk failed. You can try again.
     pub fn finish(self) -> Result<Recovered, ForceRecoverError> {
         let old_files = finish_replacement(&*self.disk)?.expect("no one else has the directory");
-        let identity = identity::load(&*self.disk).map_err(FolderError::from)?;
-        let identity = identity.ok_or(FolderError::IdentityMissing)?;
+        let identity = identity::load(&*self.disk).map_err(DirectoryError::from)?;
+        let identity = identity.ok_or(DirectoryError::IdentityMissing)?;
         Ok(Recovered { identity, old_files, lock: self.lock })
     }
 }
 
 /// Finishes a confirmed replacement of files, and returns the prefix of the old files. Call this before
 /// anything of the directory is read.
-pub(crate) fn finish_replacement(disk: &dyn Disk) -> Result<Option<String>, FolderError> {
+pub(crate) fn finish_replacement(disk: &dyn Disk) -> Result<Option<String>, DirectoryError> {
     match Plan::load(disk)? {
         Some(plan) => Ok(Some(execute(disk, &plan)?)),
         None => Ok(None),
@@ -314,7 +314,7 @@ fn is_kept(name: &str) -> bool {
 fn execute(disk: &dyn Disk, plan: &Plan) -> Result<String, DiskError> {
     // The directory entry of the file `recovering` may exist only in the cache. A power failure must not
     // remove that file in the middle of the replacement.
-    disk.sync_folder()?;
+    disk.sync_directory()?;
     let prefix = format!("{OLD_PREFIX}{}-", plan.before);
     for name in &plan.names {
         let old = format!("{prefix}{name}");
@@ -324,16 +324,16 @@ fn execute(disk: &dyn Disk, plan: &Plan) -> Result<String, DiskError> {
         }
     }
     // All old files are renamed before the first new one, so that each name is free.
-    disk.sync_folder()?;
+    disk.sync_directory()?;
     for name in disk.list()? {
         if let Some(place) = name.strip_prefix(NEW_PREFIX) {
             disk.rename(&name, place)?;
         }
     }
-    disk.sync_folder()?;
+    disk.sync_directory()?;
     disk.remove(RECOVERING_FILE)?;
     // Without this sync, the file `recovering` could come back after a power failure, and the new files would
     // be taken for old ones.
-    disk.sync_folder()?;
+    disk.sync_directory()?;
     Ok(prefix)
 }

@@ -97,17 +97,17 @@ impl KnownBoots {
     #[must_use]
     pub fn add(
         &mut self,
-        folder: (NodeId, Incarnation),
+        directory: (NodeId, Incarnation),
         boot: Boot,
         needed: impl Fn(NodeId, Incarnation) -> bool,
     ) -> bool {
-        assert_eq!(self.judge(folder.0, folder.1, boot), Verdict::New, "only new boots are added");
-        if self.latest.len() >= BOOTS_MAX && !self.latest.contains_key(&folder) {
+        assert_eq!(self.judge(directory.0, directory.1, boot), Verdict::New, "only new boots are added");
+        if self.latest.len() >= BOOTS_MAX && !self.latest.contains_key(&directory) {
             let is_needed = |known: &(NodeId, Incarnation)| needed(known.0, known.1);
             let Some(old) = self.latest.keys().copied().find(|known| !is_needed(known)) else { return false };
             self.latest.remove(&old);
         }
-        self.latest.insert(folder, boot);
+        self.latest.insert(directory, boot);
         true
     }
 
@@ -118,21 +118,21 @@ impl KnownBoots {
 
     /// Stores the known boots. The result is durable on return.
     pub fn store(&self, disk: &dyn Disk) -> Result<(), DiskError> {
-        let folders = self
+        let directories = self
             .latest
             .iter()
             .flat_map(|((node, incarnation), boot)| [node.get(), incarnation.0, boot.number, boot.nonce]);
-        let numbers = std::iter::once(self.latest.len() as u64).chain(folders);
+        let numbers = std::iter::once(self.latest.len() as u64).chain(directories);
         FILE.store(disk, &numbers.flat_map(u64::to_le_bytes).collect::<Vec<u8>>())
     }
 }
 
 fn decode(fields: &mut Fields<'_>) -> Option<KnownBoots> {
-    let folders = fields.list(BOOTS_MAX, |fields| {
-        let folder = (NodeId::new(fields.u64()?)?, Incarnation(fields.u64()?));
-        Some((folder, Boot { number: fields.u64()?, nonce: fields.u64()? }))
+    let directories = fields.list(BOOTS_MAX, |fields| {
+        let directory = (NodeId::new(fields.u64()?)?, Incarnation(fields.u64()?));
+        Some((directory, Boot { number: fields.u64()?, nonce: fields.u64()? }))
     })?;
-    Some(KnownBoots { latest: folders.into_iter().collect() })
+    Some(KnownBoots { latest: directories.into_iter().collect() })
 }
 
 #[cfg(test)]
@@ -140,12 +140,12 @@ mod tests {
     use super::*;
     use crate::SimDisk;
 
-    fn folder(node: u64, incarnation: u64) -> (NodeId, Incarnation) {
+    fn directory(node: u64, incarnation: u64) -> (NodeId, Incarnation) {
         (NodeId::new(node).unwrap(), Incarnation(incarnation))
     }
 
     fn judge(boots: &KnownBoots, number: u64, nonce: u64) -> Verdict {
-        let (node, incarnation) = folder(1, 10);
+        let (node, incarnation) = directory(1, 10);
         boots.judge(node, incarnation, Boot { number, nonce })
     }
 
@@ -154,12 +154,12 @@ mod tests {
         let mut boots = KnownBoots::default();
         assert_eq!(judge(&boots, 1, 7), Verdict::New);
         let known = Boot { number: 3, nonce: 7 };
-        assert!(boots.add(folder(1, 10), known, |_, _| true));
+        assert!(boots.add(directory(1, 10), known, |_, _| true));
         assert_eq!(judge(&boots, 3, 7), Verdict::Known);
         assert_eq!(judge(&boots, 4, 7), Verdict::New);
         assert_eq!(judge(&boots, 2, 7), Verdict::Outdated { known });
         assert_eq!(judge(&boots, 3, 8), Verdict::Outdated { known });
-        let (node, other) = folder(1, 11);
+        let (node, other) = directory(1, 11);
         assert_eq!(boots.judge(node, other, Boot { number: 1, nonce: 1 }), Verdict::New);
     }
 
@@ -168,15 +168,15 @@ mod tests {
         let mut boots = KnownBoots::default();
         let start = Boot { number: 1, nonce: 1 };
         for incarnation in 0..BOOTS_MAX as u64 {
-            assert!(boots.add(folder(1, incarnation), start, |_, _| true));
+            assert!(boots.add(directory(1, incarnation), start, |_, _| true));
         }
-        assert!(!boots.add(folder(2, 0), start, |_, _| true));
+        assert!(!boots.add(directory(2, 0), start, |_, _| true));
         assert!(
-            boots.add(folder(1, 5), Boot { number: 2, nonce: 1 }, |_, _| true),
+            boots.add(directory(1, 5), Boot { number: 2, nonce: 1 }, |_, _| true),
             "one of those that are there"
         );
-        assert!(boots.add(folder(2, 0), start, |_, incarnation| incarnation.0 != 9));
-        let (node, gone) = folder(1, 9);
+        assert!(boots.add(directory(2, 0), start, |_, incarnation| incarnation.0 != 9));
+        let (node, gone) = directory(1, 9);
         assert_eq!((boots.len(), boots.get(node, gone)), (BOOTS_MAX, None));
     }
 
@@ -186,7 +186,7 @@ mod tests {
         assert_eq!(KnownBoots::load(&disk).unwrap(), KnownBoots::default());
         let mut boots = KnownBoots::default();
         for (node, number) in [(3, 9), (1, 2)] {
-            assert!(boots.add(folder(node, 0xaabb), Boot { number, nonce: 0xccdd }, |_, _| true));
+            assert!(boots.add(directory(node, 0xaabb), Boot { number, nonce: 0xccdd }, |_, _| true));
         }
         boots.store(&disk).unwrap();
         assert_eq!(KnownBoots::load(&disk).unwrap(), boots);

@@ -18,7 +18,7 @@
 //! | [`restore`], [`force_recover`], [`reinit`] | replacing the content of a data directory |
 //! | `origin`, `prefixed_disk` | the backup from which a directory was restored, and the staging of replacement files |
 //! | [`verify`] | checks every byte of a stopped server's directory |
-//! | [`Folder`] | opens everything in the correct order |
+//! | [`DataDirectory`] | opens everything in the correct order |
 //! | `sim_disk`, `sim_file`, `sabotage` | the simulated disk, and deliberate bugs |
 //!
 //! # Why each fsync is needed
@@ -44,10 +44,10 @@
 #[macro_use(sabotage)]
 extern crate quorate_raft;
 
+mod directory;
 pub mod disk;
 pub mod entry_bytes;
 mod fields;
-mod folder;
 pub mod force_recover;
 pub mod identity;
 pub mod known_boots;
@@ -75,8 +75,8 @@ mod usage;
 pub mod verify;
 mod wal;
 
-pub use disk::{Disk, DiskError, DiskFile, DiskOperation, FolderLock};
-pub use folder::{Folder, FolderConfig, FolderError};
+pub use directory::{DataDirectory, DirectoryConfig, DirectoryError};
+pub use disk::{DirectoryLock, Disk, DiskError, DiskFile, DiskOperation};
 pub use identity::{ClusterId, Founder, Identity, Incarnation};
 pub use known_boots::{Boot, KnownBoots};
 pub use log_reader::{LogReader, ReadError};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskError, DiskFile, FolderLock};
+use crate::disk::{DirectoryLock, Disk, DiskError, DiskFile};
 
 /// The files of a directory whose names begin with `prefix`. The caller must hold the lock of the real
 /// directory.
@@ -24,7 +24,7 @@ impl PrefixedDisk {
 
 struct HeldByCaller;
 
-impl FolderLock for HeldByCaller {}
+impl DirectoryLock for HeldByCaller {}
 
 impl Disk for PrefixedDisk {
     fn create(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError> {
@@ -56,11 +56,11 @@ impl Disk for PrefixedDisk {
         self.disk.rename(&self.full_name(from), &self.full_name(to))
     }
 
-    fn sync_folder(&self) -> Result<(), DiskError> {
-        self.disk.sync_folder()
+    fn sync_directory(&self) -> Result<(), DiskError> {
+        self.disk.sync_directory()
     }
 
-    fn lock(&self) -> Result<Box<dyn FolderLock>, DiskError> {
+    fn lock(&self) -> Result<Box<dyn DirectoryLock>, DiskError> {
         Ok(Box::new(HeldByCaller))
     }
 

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use crate::directory::DirectoryError;
 use crate::disk::{Disk, DiskError};
-use crate::folder::FolderError;
 use crate::force_recover::{self, NEW_PREFIX};
 use crate::identity::{self, Identity};
 use crate::known_boots::KnownBoots;
@@ -29,13 +29,13 @@ pub fn request(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
 
 /// Reinitializes the directory, if `request` has asked for that. Call this before anything of the directory
 /// is read.
-pub(crate) fn execute(disk: &Arc<dyn Disk>) -> Result<(), FolderError> {
+pub(crate) fn execute(disk: &Arc<dyn Disk>) -> Result<(), DirectoryError> {
     let Some(new) = FILE.load(&**disk, identity::decode)? else { return Ok(()) };
-    let old = identity::load(&**disk)?.ok_or(FolderError::IdentityMissing)?;
+    let old = identity::load(&**disk)?.ok_or(DirectoryError::IdentityMissing)?;
     force_recover::clean(&**disk)?;
-    let new_folder: Arc<dyn Disk> = Arc::new(PrefixedDisk::new(Arc::clone(disk), NEW_PREFIX));
-    KnownBoots::load(&**disk)?.store(&*new_folder)?;
-    identity::store(&*new_folder, &new)?;
+    let new_directory: Arc<dyn Disk> = Arc::new(PrefixedDisk::new(Arc::clone(disk), NEW_PREFIX));
+    KnownBoots::load(&**disk)?.store(&*new_directory)?;
+    identity::store(&*new_directory, &new)?;
     force_recover::replace_files(&**disk, old.incarnation)?;
     Ok(())
 }

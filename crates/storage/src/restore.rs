@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_raft::NodeId;
 
-use crate::disk::{Disk, DiskError, FolderLock, LOCK_FILE};
+use crate::disk::{DirectoryLock, Disk, DiskError, LOCK_FILE};
 use crate::identity::{self, Identity, Incarnation};
 use crate::origin::Origin;
 use crate::snapshot::{SnapshotError, SnapshotFile, SnapshotWriter};
@@ -17,7 +17,7 @@ pub const RESTORING_FILE: &str = "restoring";
 
 /// Why a backup could not be restored.
 #[derive(Debug, thiserror::Error)]
-pub enum RestoreFolderError {
+pub enum RestoreDirectoryError {
     /// Another process uses the directory.
     #[error("the data directory is in use by another process")]
     InUse,
@@ -38,7 +38,7 @@ pub enum RestoreFolderError {
     Disk(#[from] DiskError),
 }
 
-impl From<SnapshotError> for RestoreFolderError {
+impl From<SnapshotError> for RestoreDirectoryError {
     fn from(error: SnapshotError) -> Self {
         match error {
             SnapshotError::Disk(error) => Self::Disk(error),
@@ -54,13 +54,13 @@ impl From<SnapshotError> for RestoreFolderError {
 ///
 /// # Errors
 /// If the directory contains other files, or cannot be read.
-pub fn check(disk: &dyn Disk) -> Result<(), RestoreFolderError> {
+pub fn check(disk: &dyn Disk) -> Result<(), RestoreDirectoryError> {
     if disk.exists(RESTORING_FILE)? {
         return Ok(());
     }
     match disk.list()?.into_iter().filter(|name| name != LOCK_FILE).min() {
         None => Ok(()),
-        Some(file) => Err(RestoreFolderError::NotEmpty { file }),
+        Some(file) => Err(RestoreDirectoryError::NotEmpty { file }),
     }
 }
 
@@ -75,13 +75,13 @@ pub fn restore(
     backup: &SnapshotFile,
     (node, incarnation): (NodeId, Incarnation),
     progress: &mut dyn FnMut(u64, u64),
-) -> Result<(Origin, Box<dyn FolderLock>), RestoreFolderError> {
+) -> Result<(Origin, Box<dyn DirectoryLock>), RestoreDirectoryError> {
     // The check runs before locking, because locking creates a file. It runs again afterwards, when no other
     // process can write.
     check(&**disk)?;
     let lock = disk.lock().map_err(|error| match error.is_in_use() {
-        true => RestoreFolderError::InUse,
-        false => RestoreFolderError::Disk(error),
+        true => RestoreDirectoryError::InUse,
+        false => RestoreDirectoryError::Disk(error),
     })?;
     check(&**disk)?;
     if !disk.exists(RESTORING_FILE)? {
@@ -89,7 +89,7 @@ pub fn restore(
     }
     // The marker must be durable before any other file exists. An earlier process may have crashed before
     // this sync.
-    disk.sync_folder()?;
+    disk.sync_directory()?;
     for name in disk.list()? {
         if name != LOCK_FILE && name != RESTORING_FILE {
             disk.remove(&name)?;
@@ -100,7 +100,7 @@ pub fn restore(
     let identity = Identity { origin: Some(origin), ..Identity::new(node, incarnation) };
     identity::store(&**disk, &identity)?;
     disk.remove(RESTORING_FILE)?;
-    disk.sync_folder()?;
+    disk.sync_directory()?;
     Ok((origin, lock))
 }
 
@@ -109,7 +109,7 @@ fn copy(
     disk: &Arc<dyn Disk>,
     backup: &SnapshotFile,
     progress: &mut dyn FnMut(u64, u64),
-) -> Result<u64, RestoreFolderError> {
+) -> Result<u64, RestoreDirectoryError> {
     let mut reader = backup.reader();
     let mut writer = SnapshotWriter::create(Arc::clone(disk), backup.cluster(), backup.position())?;
     while let Some(block) = reader.block()? {

@@ -34,7 +34,7 @@ impl NextSegment {
             Err(error) => return Err(failed(error)),
         };
         // Otherwise a power failure could remove the file together with records that are synced in it.
-        disk.sync_folder().map_err(failed)?;
+        disk.sync_directory().map_err(failed)?;
         Ok(Self { file, size, filled: 0 })
     }
 

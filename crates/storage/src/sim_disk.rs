@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::disk::{Disk, DiskError, DiskFile, DiskOperation, FolderLock};
+use crate::disk::{DirectoryLock, Disk, DiskError, DiskFile, DiskOperation};
 use crate::sim_file::{Draw, SimFile, Survival};
 
 /// Free space of a disk without a limit.
@@ -240,7 +240,7 @@ impl Disk for SimDisk {
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
         let state = self.state();
-        state.check_alive().map_err(|source| DiskError::folder(DiskOperation::List, source))?;
+        state.check_alive().map_err(|source| DiskError::directory(DiskOperation::List, source))?;
         Ok(state.names.keys().cloned().collect())
     }
 
@@ -268,9 +268,9 @@ impl Disk for SimDisk {
         fate.result().map_err(error)
     }
 
-    fn sync_folder(&self) -> Result<(), DiskError> {
+    fn sync_directory(&self) -> Result<(), DiskError> {
         let mut state = self.state();
-        let error = |source: io::Error| DiskError::folder(DiskOperation::SyncFolder, source);
+        let error = |source: io::Error| DiskError::directory(DiskOperation::SyncDirectory, source);
         let fate = state.next_fate().map_err(error)?;
         if matches!(fate, Fate::Done) && !state.has(DiskBug::SkipsFolderSyncs) {
             state.sync_names();
@@ -278,9 +278,9 @@ impl Disk for SimDisk {
         fate.result().map_err(error)
     }
 
-    fn lock(&self) -> Result<Box<dyn FolderLock>, DiskError> {
+    fn lock(&self) -> Result<Box<dyn DirectoryLock>, DiskError> {
         let mut state = self.state();
-        let error = |source: io::Error| DiskError::folder(DiskOperation::Lock, source);
+        let error = |source: io::Error| DiskError::directory(DiskOperation::Lock, source);
         state.check_alive().map_err(error)?;
         if state.locked {
             return Err(error(io::ErrorKind::WouldBlock.into()));
@@ -291,7 +291,7 @@ impl Disk for SimDisk {
 
     fn free_bytes(&self) -> Result<u64, DiskError> {
         let state = self.state();
-        state.check_alive().map_err(|source| DiskError::folder(DiskOperation::FreeBytes, source))?;
+        state.check_alive().map_err(|source| DiskError::directory(DiskOperation::FreeBytes, source))?;
         Ok(state.free_bytes())
     }
 }
@@ -301,7 +301,7 @@ struct SimLock {
     life: u64,
 }
 
-impl FolderLock for SimLock {}
+impl DirectoryLock for SimLock {}
 
 impl Drop for SimLock {
     fn drop(&mut self) {

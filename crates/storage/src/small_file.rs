@@ -71,7 +71,7 @@ impl SmallFile {
     /// content exists.
     pub(crate) fn store(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), DiskError> {
         self.rename_new(disk, content)?;
-        disk.sync_folder()
+        disk.sync_directory()
     }
 
     /// Replaces the file, but a power failure may restore the old file.

@@ -353,7 +353,7 @@ fn complete(
 /// failure must not take back the name.
 fn sync_name(disk: &dyn Disk) -> Result<(), DiskError> {
     sabotage!(sync_name());
-    disk.sync_folder()
+    disk.sync_directory()
 }
 
 /// Deletes all but the newest snapshot. This is not synced: a snapshot that comes back after a power

@@ -13,7 +13,7 @@ pub(crate) fn release(disk: &dyn Disk) -> Result<bool, DiskError> {
     let exists = disk.exists(FILE)?;
     if exists {
         disk.remove(FILE)?;
-        disk.sync_folder()?;
+        disk.sync_directory()?;
     }
     Ok(exists)
 }

@@ -3,8 +3,8 @@
 use quorate_raft::Position;
 
 use crate::LogOffset;
+use crate::directory::{DirectoryError, check_origin, check_restored};
 use crate::disk::{Disk, DiskError};
-use crate::folder::{FolderError, check_origin, check_restored};
 use crate::force_recover::RECOVERING_FILE;
 use crate::identity::{self, Identity};
 use crate::known_boots::KnownBoots;
@@ -31,20 +31,23 @@ pub struct Verified {
 ///
 /// # Errors
 /// If a server is using the directory or would refuse it, or if any snapshot is damaged.
-pub fn folder(disk: &dyn Disk, progress: &mut dyn FnMut(u64, u64)) -> Result<Option<Verified>, FolderError> {
+pub fn directory(
+    disk: &dyn Disk,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Option<Verified>, DirectoryError> {
     let _lock = disk.lock().map_err(|error| match error.is_in_use() {
-        true => FolderError::InUse,
-        false => FolderError::Disk(error),
+        true => DirectoryError::InUse,
+        false => DirectoryError::Disk(error),
     })?;
     check_restored(disk)?;
     if disk.exists(RECOVERING_FILE)? {
-        return Err(FolderError::RecoveryUnfinished);
+        return Err(DirectoryError::RecoveryUnfinished);
     }
     let positions = snapshot::list(disk)?;
     let numbers = segments(disk)?;
     let Some(identity) = identity::load(disk)? else {
         let is_empty = positions.is_empty() && numbers.is_empty();
-        return if is_empty { Ok(None) } else { Err(FolderError::IdentityMissing) };
+        return if is_empty { Ok(None) } else { Err(DirectoryError::IdentityMissing) };
     };
     let (total, mut done) = (bytes_to_read(disk, &positions, &numbers)?, 0);
     KnownBoots::load(disk)?;
@@ -79,7 +82,7 @@ fn verify_log(
     identity: Identity,
     snapshots: Vec<(Position, u64)>,
     progress: &mut dyn FnMut(u64),
-) -> Result<Verified, FolderError> {
+) -> Result<Verified, DirectoryError> {
     let config = WalConfig {
         owner: identity.incarnation,
         segment_bytes: SEGMENT_BYTES_DEFAULT,

@@ -268,7 +268,7 @@ impl Wal {
             None => None,
         };
         // The names of files may also exist only in the cache.
-        disk.sync_folder()?;
+        disk.sync_directory()?;
         for number in &recovered.left_over {
             disk.remove(&LogOffset::new(*number, 0).file())?;
         }

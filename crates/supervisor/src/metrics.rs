@@ -18,9 +18,9 @@ use crate::supervisor::Supervisor;
 pub(crate) async fn page(supervisor: &Supervisor) -> String {
     let mut questions = JoinSet::new();
     for (group, _) in supervisor.slots.iter().filter(|(_, slot)| slot.borrow().report().is_some()) {
-        let folder = supervisor.store.folder(*group);
+        let directory = supervisor.store.directory(*group);
         questions.spawn_local(async move {
-            let reply = Owner::connect(&folder).await.ok()?.call(&["GROUP", "METRICS"]).await.ok()?;
+            let reply = Owner::connect(&directory).await.ok()?.call(&["GROUP", "METRICS"]).await.ok()?;
             Some(String::from_utf8_lossy(reply.as_text()?).into_owned())
         });
     }

@@ -120,7 +120,7 @@ fn admit(supervisor: &Supervisor, group: u8, bytes: u64) -> Result<(), Reply> {
             "its disk has {} free, and group {group} needs {}. Delete files, such as those in {}",
             Bytes(free),
             Bytes(needed),
-            supervisor.store.set_aside_folder().display()
+            supervisor.store.set_aside_directory().display()
         )));
     }
     promise(supervisor, |state| _ = state.admitted.insert(group))?;
@@ -207,7 +207,7 @@ fn pause(supervisor: &Supervisor, group: u8, is_paused: bool) -> Result<(), Repl
 /// another command came first, so every error is worth a new plan.
 pub(crate) async fn members(supervisor: &Supervisor, group: u8, words: &[String]) -> Result<(), Reply> {
     let command: Vec<&str> = ["MEMBERS"].into_iter().chain(words.iter().map(String::as_str)).collect();
-    let ask = async { Owner::connect(&supervisor.store.folder(group)).await?.call(&command).await };
+    let ask = async { Owner::connect(&supervisor.store.directory(group)).await?.call(&command).await };
     match ask.await {
         Ok(Frame::Error(text)) => Err(Reply::NotYet(String::from_utf8_lossy(&text).into_owned())),
         Ok(_) => Ok(()),

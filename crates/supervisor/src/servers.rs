@@ -30,9 +30,9 @@ pub(crate) async fn ask(supervisor: &Rc<Supervisor>) {
     for (group, slot) in &supervisor.slots {
         let mut slot = slot.borrow_mut();
         let Some(running) = &mut slot.running else { continue };
-        let (group, folder, owner) = (*group, supervisor.store.folder(*group), running.owner.take());
+        let (group, directory, owner) = (*group, supervisor.store.directory(*group), running.owner.take());
         questions.spawn_local(async move {
-            (group, owner::ask(owner, &folder, groups_here, is_proxy_down).await)
+            (group, owner::ask(owner, &directory, groups_here, is_proxy_down).await)
         });
     }
     let mut maps = Vec::new();

@@ -123,7 +123,7 @@ async fn wait_for_directories(supervisor: &Supervisor) -> anyhow::Result<()> {
             bail!(
                 "another process uses {}. If it is a server that was started with --group, such as quorate@{group}, \
                  stop all such servers and the proxy on this machine first",
-                supervisor.store.folder(group).display()
+                supervisor.store.directory(group).display()
             );
         }
         sleep(STARTING_LOOK_EVERY).await;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use quorate::MachineSettings;
 use quorate_basis::file_disk::FileDisk;
-use quorate_basis::groups::folder_of;
+use quorate_basis::groups::directory_of;
 use quorate_basis::owner_path;
 use quorate_layout::map::Map;
 use quorate_storage::Identity;
@@ -27,9 +27,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::Founders;
 
-const OWN_FOLDER: &str = "machine";
+const OWN_DIRECTORY: &str = "machine";
 const STATE_FILE: &str = "state.json";
-const SET_ASIDE_FOLDER: &str = "set-aside";
+const SET_ASIDE_DIRECTORY: &str = "set-aside";
 /// The files of a server that waits to join, besides its log. Any other file may be data, or belong to the
 /// operator.
 const FILES_WITHOUT_DATA: [&str; 6] =
@@ -79,20 +79,20 @@ impl Store {
         Self { data: settings.data.clone(), groups: settings.groups }
     }
 
-    pub(crate) fn own_folder(&self) -> PathBuf {
-        self.data.join(OWN_FOLDER)
+    pub(crate) fn own_directory(&self) -> PathBuf {
+        self.data.join(OWN_DIRECTORY)
     }
 
-    pub(crate) fn folder(&self, group: u8) -> PathBuf {
-        if self.groups > 1 { self.data.join(folder_of(group)) } else { self.data.clone() }
+    pub(crate) fn directory(&self, group: u8) -> PathBuf {
+        if self.groups > 1 { self.data.join(directory_of(group)) } else { self.data.clone() }
     }
 
-    pub(crate) fn set_aside_folder(&self) -> PathBuf {
-        self.data.join(SET_ASIDE_FOLDER)
+    pub(crate) fn set_aside_directory(&self) -> PathBuf {
+        self.data.join(SET_ASIDE_DIRECTORY)
     }
 
     pub(crate) fn load(&self) -> anyhow::Result<State> {
-        let path = self.own_folder().join(STATE_FILE);
+        let path = self.own_directory().join(STATE_FILE);
         let state = match fs::read(&path) {
             Ok(json) => serde_json::from_slice(&json).map_err(anyhow::Error::from),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(State::default()),
@@ -105,39 +105,39 @@ impl Store {
 
     /// Replaces the file, durably and all at once.
     pub(crate) fn save(&self, state: &State) -> anyhow::Result<()> {
-        let folder = self.own_folder();
-        let (draft, path) = (folder.join(format!("{STATE_FILE}.new")), folder.join(STATE_FILE));
+        let directory = self.own_directory();
+        let (draft, path) = (directory.join(format!("{STATE_FILE}.new")), directory.join(STATE_FILE));
         let write = || {
-            create(&folder)?;
+            create(&directory)?;
             let mut file = File::create(&draft)?;
             file.write_all(&serde_json::to_vec_pretty(state)?)?;
             file.sync_all()?;
             fs::rename(&draft, &path)?;
-            sync(&folder).and_then(|()| sync(&self.data))
+            sync(&directory).and_then(|()| sync(&self.data))
         };
         write().with_context(|| format!("{} cannot be written", path.display()))
     }
 
     /// The owner of a group's directory; `None` if there is no such directory.
     pub(crate) fn identity(&self, group: u8) -> anyhow::Result<Option<Identity>> {
-        let folder = self.folder(group);
-        if !folder.join(IDENTITY_FILE).try_exists()? {
+        let directory = self.directory(group);
+        if !directory.join(IDENTITY_FILE).try_exists()? {
             return Ok(None);
         }
-        Ok(identity::load(&FileDisk::open_existing(&folder)?)?)
+        Ok(identity::load(&FileDisk::open_existing(&directory)?)?)
     }
 
     /// Locks a group's directory. Fails if a server or a tool is using the directory.
     pub(crate) fn lock(&self, group: u8) -> Result<Option<File>, TryLockError> {
-        let Ok(file) = File::open(self.folder(group).join(LOCK_FILE)) else { return Ok(None) };
+        let Ok(file) = File::open(self.directory(group).join(LOCK_FILE)) else { return Ok(None) };
         file.try_lock().map(|()| Some(file))
     }
 
     /// Moves the files of a group out of the way, and returns their new place. A directory that has never had
     /// data is deleted instead. Can be repeated after a crash.
     pub(crate) fn set_aside(&self, group: u8, time_ms: u64) -> io::Result<Option<PathBuf>> {
-        let folder = self.folder(group);
-        let Ok(entries) = fs::read_dir(&folder) else { return Ok(None) };
+        let directory = self.directory(group);
+        let Ok(entries) = fs::read_dir(&directory) else { return Ok(None) };
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry?;
@@ -152,27 +152,27 @@ impl Store {
         };
         let is_empty = self.identity(group).ok().flatten().is_some_and(is_new)
             && names.iter().all(|name| is_own(&name.to_string_lossy()));
-        let target = self.set_aside_folder().join(format!("{}-{time_ms}", folder_of(group)));
+        let target = self.set_aside_directory().join(format!("{}-{time_ms}", directory_of(group)));
         let target = Some(target).filter(|_| !is_empty && !names.is_empty());
         target.as_deref().map(create).transpose()?;
         for name in names {
             match &target {
-                Some(target) => fs::rename(folder.join(&name), target.join(&name))?,
-                None => fs::remove_file(folder.join(&name))?,
+                Some(target) => fs::rename(directory.join(&name), target.join(&name))?,
+                None => fs::remove_file(directory.join(&name))?,
             }
         }
         target.as_deref().map(sync).transpose()?;
-        sync(&folder)?;
+        sync(&directory)?;
         if self.groups > 1 {
             // This fails if the operator keeps something of their own there, which does no harm.
-            let _ = fs::remove_dir(&folder);
+            let _ = fs::remove_dir(&directory);
         }
         Ok(target)
     }
 
     /// The number of directories that were set aside, and that the operator has not deleted yet.
     pub(crate) fn count_set_aside(&self) -> usize {
-        fs::read_dir(self.set_aside_folder()).map_or(0, Iterator::count)
+        fs::read_dir(self.set_aside_directory()).map_or(0, Iterator::count)
     }
 
     /// The free bytes on the disk; `None` if they are unknown.
@@ -181,12 +181,12 @@ impl Store {
     }
 }
 
-pub(crate) fn create(folder: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)
+pub(crate) fn create(directory: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]

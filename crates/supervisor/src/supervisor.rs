@@ -126,7 +126,7 @@ impl Supervisor {
     pub(crate) fn report(&self) -> MachineReport {
         let (Own { id, name, settings }, state) = (&self.own, self.state());
         let servers = self.slots.iter().filter_map(|(group, slot)| Some((*group, slot.borrow().describe()?)));
-        let set_aside = (self.store.count_set_aside() > 0).then(|| self.store.set_aside_folder());
+        let set_aside = (self.store.count_set_aside() > 0).then(|| self.store.set_aside_directory());
         MachineReport {
             id: *id,
             name: name.clone(),
@@ -150,7 +150,7 @@ impl Supervisor {
             proxy_serves: self.proxy.borrow().serving(),
             servers: servers.collect(),
             founders: state.founders.clone(),
-            set_aside: set_aside.map(|folder| folder.display().to_string()),
+            set_aside: set_aside.map(|directory| directory.display().to_string()),
             map: state.map.clone(),
             neighbours: self.neighbours.each(|report| report.address.clone()),
         }

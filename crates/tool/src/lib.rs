@@ -270,8 +270,10 @@ impl Access {
 
     /// The files from which [`Self::tls`] reads.
     pub fn certificate_files(&self) -> Vec<PathBuf> {
-        let identity =
-            self.cert.iter().flat_map(|folder| [folder.join(CERTIFICATE_FILE), folder.join(KEY_FILE)]);
+        let identity = self
+            .cert
+            .iter()
+            .flat_map(|directory| [directory.join(CERTIFICATE_FILE), directory.join(KEY_FILE)]);
         self.ca.iter().cloned().chain(identity).collect()
     }
 }
@@ -281,7 +283,7 @@ impl Access {
 pub fn read_tls(authorities: &[u8], identity: Option<&Path>) -> anyhow::Result<Tls> {
     let read = |path: PathBuf| text_file::read_bytes(&path).with_context(|| path.display().to_string());
     let identity = match identity {
-        Some(folder) => Some((read(folder.join(CERTIFICATE_FILE))?, read(folder.join(KEY_FILE))?)),
+        Some(directory) => Some((read(directory.join(CERTIFICATE_FILE))?, read(directory.join(KEY_FILE))?)),
         None => None,
     };
     let identity = identity.as_ref().map(|(certificate, key)| (&**certificate, &**key));

@@ -192,9 +192,9 @@ impl Archiver<'_> {
             reader.inform_next();
         }
         if self.spool.bytes().map_err(Stop::Ends)? > self.spool_bytes_max {
-            let (folder, bytes) = (self.spool.folder.display(), self.spool_bytes_max);
+            let (directory, bytes) = (self.spool.directory.display(), self.spool_bytes_max);
             let why = format!(
-                "{folder} has more than {bytes} bytes (--spool-max): the log is not read until some of its \
+                "{directory} has more than {bytes} bytes (--spool-max): the log is not read until some of its \
                  files are stored in the archive"
             );
             return Err(Stop::Waits(why, RETRY_AFTER));
@@ -318,7 +318,7 @@ impl Archiver<'_> {
     fn take_snapshot(&self) {
         let mut reporter = Reporter::default();
         let mut pause = RETRY_AFTER;
-        let path = self.spool.folder.join(SNAPSHOT);
+        let path = self.spool.directory.join(SNAPSHOT);
         while !self.is_over.load(Ordering::Relaxed) {
             match self.download_snapshot(&path) {
                 Ok(name) => {
@@ -342,7 +342,7 @@ impl Archiver<'_> {
         backup::back_up(&target, path)?;
         let index: Index = backup_file::open(path)?.position().index;
         if let Some(encrypt) = &self.encrypt {
-            let encrypted = self.spool.folder.join(ENCRYPTED);
+            let encrypted = self.spool.directory.join(ENCRYPTED);
             encrypt.run_on_file(path, &encrypted)?;
             fs::rename(encrypted, path)?;
         }
@@ -378,7 +378,7 @@ impl Archiver<'_> {
     /// Stores a file in the archive. Fails if the disk of the archive is not mounted, because mounting it
     /// later would hide a file that was written into the empty directory.
     fn put(&self, name: &str, source: impl Read, bytes: u64) -> anyhow::Result<()> {
-        let mark = self.spool.folder.join(STORED);
+        let mark = self.spool.directory.join(STORED);
         if mark.exists() && has_lost_all(&self.place)? {
             let (place, mark) = (&self.place, mark.display());
             bail!(
@@ -415,9 +415,9 @@ impl Archiver<'_> {
                     wait(LOOK_EVERY);
                 }
                 Err(error) => {
-                    let (place, folder) = (&self.place, self.spool.folder.display());
+                    let (place, directory) = (&self.place, self.spool.directory.display());
                     reporter.say(format!(
-                        "{place} cannot be written: {error:#}; files are kept in {folder} meanwhile"
+                        "{place} cannot be written: {error:#}; files are kept in {directory} meanwhile"
                     ));
                     pruned = None;
                     wait(RETRY_AFTER);
@@ -428,7 +428,7 @@ impl Archiver<'_> {
 
     fn deliver_all(&self) -> anyhow::Result<()> {
         for name in self.spool.names()? {
-            let path = self.spool.folder.join(&name);
+            let path = self.spool.directory.join(&name);
             let until_ms = Part::head(&fs::read(&path)?)?.until_ms;
             self.store(&name, &path)?;
             self.stored_ms.fetch_max(until_ms, Ordering::Relaxed);

@@ -384,8 +384,8 @@ pub(crate) fn open(place: &Archive, snapshot: &SnapshotName) -> anyhow::Result<S
     let path = place.place.path(&snapshot.name);
     let opened = match &place.decrypt {
         None => backup_file::open(&path),
-        Some(decrypt) => backup_file::temporary(|folder| {
-            let (encrypted, decrypted) = (folder.join("encrypted"), folder.join("decrypted"));
+        Some(decrypt) => backup_file::temporary(|directory| {
+            let (encrypted, decrypted) = (directory.join("encrypted"), directory.join("decrypted"));
             std::fs::write(&encrypted, place.place.read(&snapshot.name)?)?;
             decrypt.run_on_file(&encrypted, &decrypted)?;
             backup_file::open(&decrypted)

@@ -26,7 +26,7 @@ pub(super) const SNAPSHOT: &str = "snapshot";
 pub(super) const ENCRYPTED: &str = "encrypted";
 
 pub(super) struct Spool {
-    pub(super) folder: PathBuf,
+    pub(super) directory: PathBuf,
     /// The lock file, which keeps a second archiver out for as long as it is open.
     _lock: File,
 }
@@ -39,29 +39,32 @@ impl Spool {
             true => archive.to_owned(),
             false => path::absolute(archive)?.display().to_string(),
         };
-        let folder = parent.join(format!("quorate-archive-{:08x}", crc32c::crc32c(archive.as_bytes())));
-        let context = || folder.display().to_string();
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder).with_context(context)?;
-        let lock = File::create(folder.join(LOCK)).with_context(context)?;
+        let directory = parent.join(format!("quorate-archive-{:08x}", crc32c::crc32c(archive.as_bytes())));
+        let context = || directory.display().to_string();
+        DirBuilder::new().recursive(true).mode(0o700).create(&directory).with_context(context)?;
+        let lock = File::create(directory.join(LOCK)).with_context(context)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                bail!("{}: another `quorate backup --continuous --to {archive}` is running", folder.display())
+                bail!(
+                    "{}: another `quorate backup --continuous --to {archive}` is running",
+                    directory.display()
+                )
             }
             Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Unsupported => {}
             Err(TryLockError::Error(error)) => return Err(error).with_context(context),
         }
         // Delete the temporary files of an earlier process, because they take up room.
         for name in [PART, SNAPSHOT, "snapshot.part", ENCRYPTED] {
-            remove(&folder.join(name))?;
+            remove(&directory.join(name))?;
         }
-        Ok(Self { folder, _lock: lock })
+        Ok(Self { directory, _lock: lock })
     }
 
     /// The names of the complete parts, the oldest first.
     pub(super) fn names(&self) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
-        for name in names_in(&self.folder).with_context(|| self.folder.display().to_string())? {
+        for name in names_in(&self.directory).with_context(|| self.directory.display().to_string())? {
             let name = name?;
             if LogName::parse(&name).is_some() {
                 names.push(name);
@@ -72,13 +75,13 @@ impl Spool {
     }
 
     pub(super) fn bytes(&self) -> anyhow::Result<u64> {
-        let bytes = |name: &String| fs::metadata(self.folder.join(name)).map_or(0, |found| found.len());
+        let bytes = |name: &String| fs::metadata(self.directory.join(name)).map_or(0, |found| found.len());
         Ok(self.names()?.iter().map(bytes).sum())
     }
 
     /// Writes a file, which is durable when this returns.
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
-        store_in(&self.folder, name, PART, bytes)
+        store_in(&self.directory, name, PART, bytes)
     }
 
     pub(super) fn remember(&self, latest: &[u8]) -> anyhow::Result<()> {
@@ -87,19 +90,19 @@ impl Spool {
 
     /// Records that the archive may be empty, because it was deleted on purpose.
     pub(super) fn begin_again(&self) -> anyhow::Result<()> {
-        remove(&self.folder.join(STORED))
+        remove(&self.directory.join(STORED))
     }
 
     /// Deletes the record of the last entry. The newest part then says which entry was the last.
     pub(super) fn forget(&self) -> anyhow::Result<()> {
-        remove(&self.folder.join(LATEST))
+        remove(&self.directory.join(LATEST))
     }
 
     /// A part that ends with the last archived entry, if the spool knows that entry.
     pub(super) fn latest(&self) -> anyhow::Result<Option<Vec<u8>>> {
-        let path = self.folder.join(LATEST);
+        let path = self.directory.join(LATEST);
         let path = match self.names()?.pop() {
-            Some(newest) if !path.exists() => self.folder.join(newest),
+            Some(newest) if !path.exists() => self.directory.join(newest),
             _ => path,
         };
         match fs::read(&path) {

@@ -63,7 +63,7 @@ pub(super) enum Output {
     /// `--out FILE`
     File(BackupFile),
     /// `--to DIR`
-    Series { file: BackupFile, folder: PathBuf, keep: Option<NonZeroUsize> },
+    Series { file: BackupFile, directory: PathBuf, keep: Option<NonZeroUsize> },
     /// `--to s3://…`
     Object { upload: Box<Upload>, keep: Option<NonZeroUsize> },
     /// `--out -`
@@ -98,19 +98,19 @@ impl Output {
         keep: Option<NonZeroUsize>,
         mut wanted: Option<&str>,
     ) -> Result<Self, Failed> {
-        let folder = match Place::open(place)? {
-            Place::Folder(folder) => folder,
+        let directory = match Place::open(place)? {
+            Place::Directory(directory) => directory,
             Place::Bucket(location) => {
                 return Ok(Self::Object { upload: Box::new(upload::begin(&location, wanted)?), keep });
             }
         };
         loop {
-            let path = folder.join(wanted.take().map_or_else(series::new_name, str::to_owned));
+            let path = directory.join(wanted.take().map_or_else(series::new_name, str::to_owned));
             // Another backup may have begun in the same second.
             if !path.exists()
                 && let Some(file) = BackupFile::open(&path)?
             {
-                return Ok(Self::Series { file, folder, keep });
+                return Ok(Self::Series { file, directory, keep });
             }
             super::super::pause();
         }
@@ -160,12 +160,12 @@ impl Output {
                 let path = file.finish(received)?;
                 let _ = print(format!("{}: {description}\n", path.display()));
             }
-            Self::Series { file, folder, keep } => {
+            Self::Series { file, directory, keep } => {
                 let path = file.finish(received)?;
                 let _ = print(format!("{}\n", path.display()));
                 complain(&description);
                 if let Some(keep) = keep {
-                    file::prune(&folder, keep.get(), &path).map_err(|error| not_pruned(&error.into()))?;
+                    file::prune(&directory, keep.get(), &path).map_err(|error| not_pruned(&error.into()))?;
                 }
             }
             Self::Object { mut upload, keep } => {

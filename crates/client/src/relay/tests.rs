@@ -9,8 +9,8 @@ use quorate_resp::{CommandDecoder, CommandLimits, Encoder, Frame, Incoming, Prot
 use super::*;
 
 fn scripts() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients/rules");
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients/rules");
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let mut scripts: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "txt")).collect();
     scripts.sort();
     scripts

@@ -465,10 +465,10 @@ fn time(seconds: u64) -> String {
 
 /// Checks the free space in the spool directory, which holds the snapshot of the source until it is loaded.
 fn space(it: &mut Examination<'_>) -> anyhow::Result<String> {
-    let folder = &it.live.spool;
-    let disk = rustix::fs::statvfs(folder).with_context(|| format!("--spool {}", folder.display()))?;
+    let directory = &it.live.spool;
+    let disk = rustix::fs::statvfs(directory).with_context(|| format!("--spool {}", directory.display()))?;
     let (free, needed) = (disk.f_bavail * disk.f_frsize, it.data_bytes);
-    let text = format!("{} are free in {}", Bytes(free), folder.display());
+    let text = format!("{} are free in {}", Bytes(free), directory.display());
     if free < needed {
         bail!("{text}, and the snapshot can need {}: choose another directory with --spool", Bytes(needed));
     }

@@ -74,26 +74,26 @@ struct Counts {
 
 impl Events {
     /// Subscribes. Every later change appears in the stream of the returned [`ReplicationSpool`].
-    pub(crate) fn begin(source: &Source, folder: &Path) -> anyhow::Result<(Self, Arc<ReplicationSpool>)> {
+    pub(crate) fn begin(source: &Source, directory: &Path) -> anyhow::Result<(Self, Arc<ReplicationSpool>)> {
         let mut questions = Questions::open(source)?;
         if questions.is_quorate {
             let position = feed::end(questions.ask(&feed::question_for_end())?)?;
-            return Self::receiving(folder, move |state, inflow| {
+            return Self::receiving(directory, move |state, inflow| {
                 state.follow(inflow, questions, position).map_err(io::Error::other)
             });
         }
         let mut link = ReplicationConnection::open(source)?;
         link.send(&["PSUBSCRIBE", CHANNELS])?;
-        let (events, inflow) = Self::receiving(folder, move |state, inflow| state.receive(inflow, link))?;
+        let (events, inflow) = Self::receiving(directory, move |state, inflow| state.receive(inflow, link))?;
         events.check(source)?;
         Ok((events, inflow))
     }
 
     fn receiving(
-        folder: &Path,
+        directory: &Path,
         receive: impl FnOnce(&State, &Arc<ReplicationSpool>) -> io::Result<()> + Send + 'static,
     ) -> anyhow::Result<(Self, Arc<ReplicationSpool>)> {
-        let inflow = ReplicationSpool::at(0, true, folder)?;
+        let inflow = ReplicationSpool::at(0, true, directory)?;
         let events = Self { inflow: Arc::clone(&inflow), state: Arc::default() };
         let state = Arc::clone(&events.state);
         inflow.receive_with(move |inflow| {

@@ -78,7 +78,7 @@ impl ReplicationSpool {
     pub(crate) fn begin(
         source: &Source,
         after: Option<(&str, u64)>,
-        folder: &Path,
+        directory: &Path,
     ) -> anyhow::Result<(Arc<Self>, Begins)> {
         let mut link = ReplicationConnection::open(source)?;
         // An error is ignored here, because the next replies explain it.
@@ -121,7 +121,7 @@ impl ReplicationSpool {
                 answer.trim_start_matches('-')
             ),
         };
-        let inflow = Self::at(stream, matches!(ends, Ends::HasEnded), folder)?;
+        let inflow = Self::at(stream, matches!(ends, Ends::HasEnded), directory)?;
         let source = source.clone();
         inflow.receive_with(move |inflow| {
             inflow.receive(link, ends, hides_version).map_err(|error| explained(&source, error, inflow.end()))
@@ -130,9 +130,9 @@ impl ReplicationSpool {
     }
 
     /// An empty spool whose stream begins at `position`.
-    pub(crate) fn at(position: u64, has_snapshot: bool, folder: &Path) -> anyhow::Result<Arc<Self>> {
+    pub(crate) fn at(position: u64, has_snapshot: bool, directory: &Path) -> anyhow::Result<Arc<Self>> {
         let received = Received { has_snapshot, stream: position, first: position, ..Received::default() };
-        let (snapshot, stream) = (file(folder)?, file(folder)?);
+        let (snapshot, stream) = (file(directory)?, file(directory)?);
         Ok(Arc::new(Self { received: Mutex::new(received), changed: Condvar::new(), snapshot, stream }))
     }
 
@@ -351,8 +351,9 @@ fn cause(source: &Source, position: u64) -> anyhow::Result<Option<String>> {
 }
 
 /// Creates a file without a name, which is gone when this process ends.
-fn file(folder: &Path) -> anyhow::Result<File> {
-    let path = folder.join(format!("quorate-import-{:016x}", getrandom::u64().context("no random numbers")?));
+fn file(directory: &Path) -> anyhow::Result<File> {
+    let path =
+        directory.join(format!("quorate-import-{:016x}", getrandom::u64().context("no random numbers")?));
     let open = || OpenOptions::new().read(true).write(true).create_new(true).open(&path);
     let file = open().with_context(|| format!("--spool: {}", path.display()))?;
     fs::remove_file(&path)?;

@@ -97,8 +97,8 @@ pub(crate) fn certs(args: &CertsArgs) -> Result<(), Failed> {
         Action::Issue(IssueArgs { node, certificate: to, names, peer_name }) => {
             let issue = |key: &ClusterKey, valid_for| key.issue(*node, peer_name, names.clone(), valid_for);
             write_certificate(to, issue)?;
-            let (folder, node) = (shell_word(&to.out), node.get());
-            format!("Copy {folder} to server {node}, and start it with `--peer-certs {folder}`.\n")
+            let (directory, node) = (shell_word(&to.out), node.get());
+            format!("Copy {directory} to server {node}, and start it with `--peer-certs {directory}`.\n")
         }
         Action::Client(ClientArgs { name, certificate: to }) => {
             write_certificate(to, |key, valid_for| key.issue_for_client(name, valid_for))?;

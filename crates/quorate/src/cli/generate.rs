@@ -18,8 +18,8 @@ pub(crate) struct CompletionsArgs {
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
     /// The directory in which to write the manual pages
-    #[arg(value_name = "DIR")]
-    folder: PathBuf,
+    #[arg(id = "folder", value_name = "DIR")]
+    directory: PathBuf,
 }
 
 pub(crate) fn completions(args: &CompletionsArgs, mut program: Command) -> Result<(), Failed> {
@@ -29,8 +29,8 @@ pub(crate) fn completions(args: &CompletionsArgs, mut program: Command) -> Resul
 }
 
 pub(crate) fn man(args: &ManArgs, program: Command) -> Result<(), Failed> {
-    std::fs::create_dir_all(&args.folder)
-        .and_then(|()| clap_mangen::generate_to(program, &args.folder))
-        .with_context(|| args.folder.display().to_string())?;
+    std::fs::create_dir_all(&args.directory)
+        .and_then(|()| clap_mangen::generate_to(program, &args.directory))
+        .with_context(|| args.directory.display().to_string())?;
     Ok(())
 }

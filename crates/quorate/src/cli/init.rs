@@ -15,7 +15,7 @@ use quorate_basis::wording::shell_word;
 use serde_json::json;
 
 use super::certs::{authorities, create};
-use super::installation::{FOLDER, SETTINGS_FILE};
+use super::installation::{DIRECTORY, SETTINGS_FILE};
 use super::{Failed, groups, print};
 
 const KEY_FILE: &str = "cluster.key";
@@ -32,7 +32,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "N", value_parser = groups::parser(), default_value = "1")]
     groups: u8,
     /// The directory for the files. It must have the same path on all machines
-    #[arg(long, value_name = "DIR", default_value = FOLDER)]
+    #[arg(long, value_name = "DIR", default_value = DIRECTORY)]
     out: PathBuf,
     /// The data directory of each machine
     #[arg(long, value_name = "DIR", default_value = "/var/lib/quorate/data")]
@@ -56,12 +56,12 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failed> {
         return Err(Failed::not_executed(format!("{host} is named twice")));
     }
     let replaced = write(args, &out, &data)?;
-    let (folder, settings) = (shell_word(&out), shell_word(&out.join(SETTINGS_FILE)));
-    let config = if out == Path::new(FOLDER) { String::new() } else { format!(" --config {settings}") };
+    let (directory, settings) = (shell_word(&out), shell_word(&out.join(SETTINGS_FILE)));
+    let config = if out == Path::new(DIRECTORY) { String::new() } else { format!(" --config {settings}") };
     Ok(print(format!(
-        "{folder} now has the settings, the cluster key, {AUTHORITIES_FILE} for clients, and the password of the user \
+        "{directory} now has the settings, the cluster key, {AUTHORITIES_FILE} for clients, and the password of the user \
          admin.{replaced}\n\
-         1. Copy the directory to the other machines, and keep the owners of its files: rsync -a {folder}/ HOST:{folder}/\n\
+         1. Copy the directory to the other machines, and keep the owners of its files: rsync -a {directory}/ HOST:{directory}/\n\
          2. Start the service on each machine: systemctl enable --now quorate\n\
          3. Create the cluster, on one machine: `quorate machines bootstrap{config}`\n"
     ))?)
@@ -83,7 +83,10 @@ fn write(args: &InitArgs, out: &Path, data: &Path) -> anyhow::Result<String> {
     let password =
         random_password(PASSWORD_BITS).context("the operating system gives no random numbers")? + "\n";
     // The package has created the directory above the data for the user of the service.
-    let service = data.parent().and_then(|folder| folder.metadata().ok()).filter(|folder| folder.uid() != 0);
+    let service = data
+        .parent()
+        .and_then(|directory| directory.metadata().ok())
+        .filter(|directory| directory.uid() != 0);
     for (name, secret) in [(KEY_FILE, &key), (PASSWORD_FILE, &password)] {
         create(&out.join(name), secret)?;
         // Only root may give a file away. Any other user keeps the file, and runs the service as that user.

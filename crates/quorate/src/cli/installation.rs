@@ -18,7 +18,7 @@ use quorate_tool::discovery::machines_in;
 use crate::Command;
 
 /// The directory in which the service looks for its settings.
-pub(super) const FOLDER: &str = "/etc/quorate";
+pub(super) const DIRECTORY: &str = "/etc/quorate";
 pub(super) const SETTINGS_FILE: &str = "quorate.toml";
 pub(super) const SETTINGS_PATH: &str = "/etc/quorate/quorate.toml";
 

@@ -211,7 +211,7 @@ pub(super) fn transfer(leader: &mut Leader, patience: Duration) -> Result<(), Fa
 fn change(leader: &mut Leader, request: &[String], goal: &Goal, patience: Duration) -> Result<(), Failed> {
     let before = leader.report()?;
     if let Goal::Rebuilt(id) = goal {
-        wait::await_new_folder(leader, *id, patience)?;
+        wait::await_new_directory(leader, *id, patience)?;
     }
     let begun = send(leader, request, goal, &before)?;
     // The change goes on even if the output cannot be written.

@@ -140,7 +140,7 @@ pub(crate) fn proxy(args: ProxyArgs, notes: &Notes) -> Result<(), Failed> {
 }
 
 fn serve(args: ProxyArgs) -> Result<(), Failed> {
-    let own = args.tls_certs.iter().flat_map(|folder| [folder.join(CERTIFICATE_FILE), folder.join(KEY_FILE)]);
+    let own = args.tls_certs.iter().flat_map(|path| [path.join(CERTIFICATE_FILE), path.join(KEY_FILE)]);
     let files: Vec<PathBuf> = args.access.certificate_files().into_iter().chain(own).collect();
     let mut certificates = read_all(&files);
     args.access.read_secrets()?;
@@ -263,17 +263,17 @@ fn is_loopback(address: &Address) -> bool {
 }
 
 /// Reads the directory of `--tls-certs`.
-fn for_clients(folder: &Path) -> anyhow::Result<Arc<ServerConfig>> {
+fn for_clients(directory: &Path) -> anyhow::Result<Arc<ServerConfig>> {
     let read = || {
         let key =
-            certificates::private_key(&text_file::read_bytes(&folder.join(KEY_FILE)).context(KEY_FILE)?)
+            certificates::private_key(&text_file::read_bytes(&directory.join(KEY_FILE)).context(KEY_FILE)?)
                 .context(KEY_FILE)?;
-        let chain = certificates::read_certificates(&folder.join(CERTIFICATE_FILE))?;
+        let chain = certificates::read_certificates(&directory.join(CERTIFICATE_FILE))?;
         let builder = ServerConfig::builder_with_provider(certificates::provider().into())
             .with_safe_default_protocol_versions()?;
         anyhow::Ok(Arc::new(builder.with_no_client_auth().with_single_cert(chain, key)?))
     };
-    read().with_context(|| format!("--tls-certs {}", folder.display()))
+    read().with_context(|| format!("--tls-certs {}", directory.display()))
 }
 
 /// The contents of these files; `None` for a file that cannot be read.

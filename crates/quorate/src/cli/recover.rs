@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use quorate::machine_start;
 use quorate_basis::file_disk::FileDisk;
-use quorate_basis::groups::folder_of;
+use quorate_basis::groups::directory_of;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{servers, shell_word, utc};
 use quorate_keyspace::slots::GROUPS_MAX;
@@ -51,49 +51,49 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
-    let folder = || format!("the data directory {}", args.data.display());
+    let directory = || format!("the data directory {}", args.data.display());
     if !args.data.is_dir() {
-        return Err(anyhow!("no such directory").context(folder()).into());
+        return Err(anyhow!("no such directory").context(directory()).into());
     }
-    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_existing(&args.data).with_context(folder)?);
+    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_existing(&args.data).with_context(directory)?);
     let mut progress = Progress::new(format!("reading {}", args.data.display()), &complain);
     let found = force_recover::open(&disk, machine_start(), &mut |done, all| progress.at(done, all));
     drop(progress);
-    let survivor = match found.with_context(folder)? {
+    let survivor = match found.with_context(directory)? {
         Found::Survivor(survivor) => survivor,
         Found::Unfinished(_) if args.show => {
             let error = anyhow!("a recovery was confirmed but not finished: run this again without --show");
-            return Err(error.context(folder()).into());
+            return Err(error.context(directory()).into());
         }
         Found::Unfinished(unfinished) => {
             complain("a recovery of this data directory was confirmed earlier: finishing it");
-            return print_recovered(args, &unfinished.finish().with_context(folder)?);
+            return print_recovered(args, &unfinished.finish().with_context(directory)?);
         }
     };
-    print(if args.json { in_json(&survivor) } else { in_words(args, &survivor) }).with_context(folder)?;
+    print(if args.json { in_json(&survivor) } else { in_words(args, &survivor) }).with_context(directory)?;
     if args.show {
         return Ok(());
     }
-    confirm(args, &survivor).with_context(folder)?;
+    confirm(args, &survivor).with_context(directory)?;
     match survivor.found_again(Incarnation(random()?), &mut |_| {}) {
         Ok(recovered) => print_recovered(args, &recovered),
         // The file that marks a confirmed recovery may exist, so the recovery may have begun. A second run
         // finishes it.
         Err(error) if !matches!(disk.exists(RECOVERING_FILE), Ok(false)) => {
-            Err(Failed::unknown(format!("{}: not finished, run this again: {error}", folder())))
+            Err(Failed::unknown(format!("{}: not finished, run this again: {error}", directory())))
         }
-        Err(error) => Err(anyhow::Error::from(error).context(folder()).into()),
+        Err(error) => Err(anyhow::Error::from(error).context(directory()).into()),
     }
 }
 
 /// Describes what the data directory contains, and the risks of continuing with it.
 fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
-    let (folder, machine) = (survivor.folder(), survivor.machine());
-    let snapshot = match folder.snapshot.index.0 {
+    let (directory, machine) = (survivor.directory(), survivor.machine());
+    let snapshot = match directory.snapshot.index.0 {
         0 => "no snapshot".to_owned(),
-        _ => format!("a snapshot at {}", folder.snapshot),
+        _ => format!("a snapshot at {}", directory.snapshot),
     };
-    let torn = match folder.outcome {
+    let torn = match directory.outcome {
         Outcome::Clean => String::new(),
         Outcome::Torn(cut) => {
             format!(
@@ -111,12 +111,12 @@ fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
         "{}: server {} of cluster {}, founded by {}\nterm {}, last entry {}, {snapshot}, {} entries after it\n{}\n\
          time of the last entry {}\n{torn}{left_out}\n{WARNING}\n\n",
         args.data.display(),
-        folder.identity.node.get(),
+        directory.identity.node.get(),
         machine.cluster(),
-        servers(folder.identity.founding.iter().map(|founder| founder.id.get())),
-        folder.hard_state.term.0,
-        folder.last(),
-        folder.entry_count(),
+        servers(directory.identity.founding.iter().map(|founder| founder.id.get())),
+        directory.hard_state.term.0,
+        directory.last(),
+        directory.entry_count(),
         backup_file::describe(machine),
         utc(machine.now_ms()),
     )
@@ -124,21 +124,21 @@ fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
 
 /// Describes the data directory as JSON. No value needs to be escaped.
 fn in_json(survivor: &Survivor) -> String {
-    let (folder, machine) = (survivor.folder(), survivor.machine());
-    let (last, snapshot) = (folder.last(), folder.snapshot);
+    let (directory, machine) = (survivor.directory(), survivor.machine());
+    let (last, snapshot) = (directory.last(), directory.snapshot);
     format!(
         "{{\"node\":{},\"cluster\":\"{}\",\"term\":{},\"last_term\":{},\"last_index\":{},\"snapshot_term\":{},\
          \"snapshot_index\":{},\"entries\":{},\"torn\":{},\"keys\":{},\"digest\":\"{:016x}\",\"data_digest\":\"{:016x}\",\
          \"time_ms\":{},\"time\":\"{}\",\"left_out\":{}}}\n",
-        folder.identity.node.get(),
+        directory.identity.node.get(),
         machine.cluster(),
-        folder.hard_state.term.0,
+        directory.hard_state.term.0,
         last.term.0,
         last.index.0,
         snapshot.term.0,
         snapshot.index.0,
-        folder.entry_count(),
-        folder.outcome != Outcome::Clean,
+        directory.entry_count(),
+        directory.outcome != Outcome::Clean,
         machine.keyspace().keys(),
         machine.digest(),
         machine.keyspace().data_digest(),
@@ -174,7 +174,7 @@ fn print_recovered(args: &RecoverArgs, recovered: &Recovered) -> Result<(), Fail
     let (data, node) = (shell_word(&args.data), recovered.identity.node.get());
     let cluster = recovered.identity.cluster().expect("a recovered directory belongs to a cluster");
     let old = &recovered.old_files;
-    let group = (1..=GROUPS_MAX).find(|group| args.data.ends_with(folder_of(*group))).unwrap_or(1);
+    let group = (1..=GROUPS_MAX).find(|group| args.data.ends_with(directory_of(*group))).unwrap_or(1);
     print(if args.json {
         format!(
             "{{\"node\":{node},\"cluster\":\"{cluster}\",\"recovered\":true,\"old_files\":\"{old}*\"}}\n"

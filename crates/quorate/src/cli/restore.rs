@@ -10,12 +10,12 @@ use jiff::Timestamp;
 use quorate_backup::groups;
 use quorate_basis::address::parse_id;
 use quorate_basis::file_disk::FileDisk;
-use quorate_basis::groups::{file_of, folder_of};
+use quorate_basis::groups::{directory_of, file_of};
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_raft::NodeId;
 use quorate_replica::Machine;
-use quorate_storage::restore::{self as storage, RestoreFolderError};
+use quorate_storage::restore::{self as storage, RestoreDirectoryError};
 use quorate_storage::{Disk, Incarnation, WritePlace};
 
 use super::archive::replay::{PointInTime, Replay};
@@ -128,9 +128,9 @@ impl Part<'_> {
         match (&args.data, args.id, &args.out, &args.only) {
             (Some(data), Some(id), _, _) => match group {
                 Some(group) if !args.from.is_dir() => {
-                    create(self, &file_of(group, &args.from), &data.join(folder_of(group)), id)
+                    create(self, &file_of(group, &args.from), &data.join(directory_of(group)), id)
                 }
-                Some(group) => create(self, &args.from.join(folder_of(group)), data, id),
+                Some(group) => create(self, &args.from.join(directory_of(group)), data, id),
                 None => create(self, &args.from, data, id),
             },
             (_, _, Some(out), _) => {
@@ -187,10 +187,11 @@ fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
 
 /// Writes a state to a backup file. `is_all` means that the cluster is not sharded.
 fn write(machine: &Machine, out: &Path, is_all: bool) -> Result<(), Failed> {
-    let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let directory =
+        out.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let context = || format!("{}; nothing was written", out.display());
-    let file = backup_file::write(machine, folder).with_context(context)?;
-    std::fs::rename(folder.join(file.name()), out).with_context(context)?;
+    let file = backup_file::write(machine, directory).with_context(context)?;
+    std::fs::rename(directory.join(file.name()), out).with_context(context)?;
     let out = out.display();
     if !is_all {
         return Ok(print(format!("{out} is a backup\n"))?);
@@ -203,7 +204,7 @@ fn write(machine: &Machine, out: &Path, is_all: bool) -> Result<(), Failed> {
 
 fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), Failed> {
     let backup = || from.display().to_string();
-    let folder = || format!("the data directory {}", data.display());
+    let directory = || format!("the data directory {}", data.display());
     let archive = part.args.from.display();
     if archive::is_archive(&backup()) {
         return Err(Failed::not_executed(format!(
@@ -215,7 +216,7 @@ fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), F
     // Check the data directory first, because reading the backup can take long.
     if data.exists() {
         let found = FileDisk::open_existing(data).map_err(Into::into);
-        found.and_then(|disk| storage::check(&disk).map_err(anyhow::Error::from)).with_context(folder)?;
+        found.and_then(|disk| storage::check(&disk).map_err(anyhow::Error::from)).with_context(directory)?;
     }
     // The whole backup is verified before anything is written.
     let mut progress = Progress::new(format!("verifying {}", backup()), &complain);
@@ -225,15 +226,15 @@ fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), F
     let state = backup_file::describe(&machine);
     drop(machine);
     let incarnation = Incarnation(getrandom::u64().context("the operating system gives no random numbers")?);
-    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(data).with_context(folder)?);
+    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(data).with_context(directory)?);
     let mut progress = Progress::new(format!("writing {}", data.display()), &complain);
     let restored = storage::restore(&disk, &file, (id, incarnation), &mut |done, all| progress.at(done, all));
     drop(progress);
     let (origin, _lock) = restored.map_err(|error| {
         // The data directory is complete if only the last sync failed.
-        let is_complete = matches!(storage::check(&*disk), Err(RestoreFolderError::NotEmpty { .. }));
+        let is_complete = matches!(storage::check(&*disk), Err(RestoreDirectoryError::NotEmpty { .. }));
         let code = if is_complete { EXIT_UNKNOWN } else { EXIT_NOT_EXECUTED };
-        Failed { text: format!("{}: {error}", folder()), code }
+        Failed { text: format!("{}: {error}", directory()), code }
     })?;
     let (data, id) = (data.display(), id.get());
     print(format!(

@@ -25,8 +25,8 @@ fn sample(placeholder: &str) -> &'static str {
 }
 
 /// All source files except those of tests and of tools for developers.
-fn sources(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn sources(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let is_skipped = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
         ["tests", "tests.rs", "suggestions.rs", "sim", "bench", "target"].contains(&name)

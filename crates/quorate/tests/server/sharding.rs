@@ -299,7 +299,7 @@ fn a_proxy_keeps_to_the_cluster_that_it_knows() {
     let proxy = machines.proxy(&["--wait", "1s"]);
     answers(&mut proxy.client(), &[("set a 1", "+OK")]);
     machines.kill_group(2);
-    std::fs::rename(machines.plans[0].data.join("group-2"), machines.folder.path().join("old")).unwrap();
+    std::fs::rename(machines.plans[0].data.join("group-2"), machines.directory.path().join("old")).unwrap();
     machines.start_group(2);
     let mut client = proxy.client();
     wait_for("the reason", || {

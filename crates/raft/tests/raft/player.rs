@@ -518,10 +518,13 @@ impl Player {
 }
 
 /// Runs each script in this directory of `tests/scripts`.
-pub(crate) fn play_all(folder: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(folder);
-    let mut paths: Vec<_> =
-        folder.read_dir().expect("the folder of scripts").map(|file| file.expect("a file").path()).collect();
+pub(crate) fn play_all(directory: &str) {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(directory);
+    let mut paths: Vec<_> = directory
+        .read_dir()
+        .expect("the folder of scripts")
+        .map(|file| file.expect("a file").path())
+        .collect();
     paths.sort();
     assert!(!paths.is_empty());
     for path in paths {

@@ -17,7 +17,7 @@ use crate::transfer::snapshot_worker;
 pub enum RecoverError {
     /// The storage layer cannot read or rewrite the data directory.
     #[error(transparent)]
-    Folder(#[from] ForceRecoverError),
+    Directory(#[from] ForceRecoverError),
     /// The disk failed after the log was verified.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -40,7 +40,7 @@ pub enum Found {
 
 /// The directory of a member, locked and unchanged, and the state after its last log entry.
 pub struct Survivor {
-    folder: force_recover::MemberFolder,
+    directory: force_recover::MemberDirectory,
     machine: Machine,
     left_out: Vec<String>,
 }
@@ -66,11 +66,11 @@ pub fn open(
         },
         progress,
     )?;
-    let folder = match found {
-        force_recover::Found::Member(folder) => *folder,
+    let directory = match found {
+        force_recover::Found::Member(directory) => *directory,
         force_recover::Found::Unfinished(unfinished) => return Ok(Found::Unfinished(unfinished)),
     };
-    let cluster = folder.identity.cluster().expect("a survivor belongs to a cluster");
+    let cluster = directory.identity.cluster().expect("a survivor belongs to a cluster");
     let mut machine = match loaded {
         // A restored cluster begins with the snapshot of the original cluster, until it writes its own.
         Some(machine) if machine.cluster() != cluster => machine.into_new_cluster(cluster),
@@ -78,9 +78,9 @@ pub fn open(
         None => Machine::new(cluster),
     };
     let (skipped, mut marks) =
-        left_out(&**disk, &folder.identity, machine_start).map_err(ForceRecoverError::from)?;
+        left_out(&**disk, &directory.identity, machine_start).map_err(ForceRecoverError::from)?;
     let mut left_out = Vec::new();
-    for entry in folder.entries() {
+    for entry in directory.entries() {
         let entry = entry?;
         let amended = amended(&entry, &skipped);
         machine.apply(amended.as_ref().unwrap_or(&entry), &mut marks).map_err(RecoverError::Entry)?;
@@ -89,13 +89,13 @@ pub fn open(
         left_out.extend(places.map(|place| describe_write(Some(&entry), *place)));
     }
     marks.finish(&**disk).map_err(ForceRecoverError::from)?;
-    Ok(Found::Survivor(Box::new(Survivor { folder, machine, left_out })))
+    Ok(Found::Survivor(Box::new(Survivor { directory, machine, left_out })))
 }
 
 impl Survivor {
     /// The content of the directory.
-    pub fn folder(&self) -> &force_recover::MemberFolder {
-        &self.folder
+    pub fn directory(&self) -> &force_recover::MemberDirectory {
+        &self.directory
     }
 
     /// The writes in the log that were skipped, because they have crashed servers.
@@ -132,6 +132,6 @@ impl Survivor {
             }
             writer.finish(digest)
         };
-        Ok(self.folder.found_new_cluster(incarnation, &mut write)?)
+        Ok(self.directory.found_new_cluster(incarnation, &mut write)?)
     }
 }

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_without_this_folder_is_not_adopted() {
+    fn a_list_without_this_directory_is_not_adopted() {
         let founding = founding();
         assert_eq!(founding.adopt(&[member(1, 11), member(2, 20), member(3, 30)]), None);
         assert_eq!(founding.adopt(&[member(1, 10), member(2, 20)]), None);

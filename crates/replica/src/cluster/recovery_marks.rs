@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use quorate_raft::NodeId;
 use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{
-    Disk, DiskError, DiskFile, FolderError, Identity, ProcessRecord, QuarantinedWrites, WritePlace,
+    DirectoryError, Disk, DiskError, DiskFile, Identity, ProcessRecord, QuarantinedWrites, WritePlace,
 };
 
 use crate::command::{Reply, Seq, SessionKey};
@@ -30,7 +30,7 @@ pub(super) fn left_out(
     disk: &dyn Disk,
     identity: &Identity,
     machine_start: u128,
-) -> Result<(BTreeSet<WritePlace>, RecoveryMarks), FolderError> {
+) -> Result<(BTreeSet<WritePlace>, RecoveryMarks), DirectoryError> {
     let QuarantinedWrites { promised, mut skipped } = QuarantinedWrites::load(disk)?;
     skipped.extend(promised.into_keys());
     let number = identity.boot_number;

@@ -57,7 +57,7 @@ pub(super) struct Quarantine {
     /// The servers that have stopped at a write which has run here, and when each asked last.
     stopped: BTreeMap<NodeId, u64>,
     /// The data directory, for the operator.
-    folder: Box<str>,
+    directory: Box<str>,
 }
 
 impl Quarantine {
@@ -74,7 +74,7 @@ impl Quarantine {
             answers: BTreeMap::new(),
             asked_ms: None,
             stopped: BTreeMap::new(),
-            folder: config.folder.clone(),
+            directory: config.directory.clone(),
         };
         held.writes.promised.retain(|place, _| place.index > applied);
         if !config.past.is_recorded {
@@ -354,7 +354,7 @@ impl Group {
         } else {
             format!("all servers skip it as soon as these have promised not to run it: {}", names(others))
         };
-        let data = &self.held.folder;
+        let data = &self.held.directory;
         Some(format!(
             "{write} has crashed or blocked servers, so this server does not run it. Now {next}. If that is \
              not possible, decide with `quorate skip --data {data}`"

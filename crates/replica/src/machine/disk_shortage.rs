@@ -10,12 +10,12 @@ use quorate_raft::NodeId;
 use crate::bytes_read::{Malformed, Reader};
 
 /// The most bytes of a directory name in an error. Longer names are cut at the front.
-pub const FOLDER_BYTES_MAX: usize = 64;
+pub const DIRECTORY_BYTES_MAX: usize = 64;
 /// The text that replaces the beginning of a name that was cut.
 const CUT: &str = "…";
 
 /// The most bytes of an encoded `DiskShortage`.
-pub(crate) const SHORTAGE_BYTES_MAX: usize = 3 * 8 + 4 + FOLDER_BYTES_MAX;
+pub(crate) const SHORTAGE_BYTES_MAX: usize = 3 * 8 + 4 + DIRECTORY_BYTES_MAX;
 
 /// The full disk of the leader, or of a server that is needed for a majority.
 ///
@@ -29,55 +29,56 @@ pub struct DiskShortage {
     pub free: u64,
     /// `--disk-reserve` of that server, in bytes.
     pub reserve: u64,
-    /// The server's data directory, shortened by [`folder_name`].
-    pub folder: Box<str>,
+    /// The server's data directory, shortened by [`directory_name`].
+    pub directory: Box<str>,
 }
 
-/// Cuts the name of a directory to [`FOLDER_BYTES_MAX`].
-pub fn folder_name(folder: &str) -> Box<str> {
-    if folder.len() <= FOLDER_BYTES_MAX {
-        return folder.into();
+/// Cuts the name of a directory to [`DIRECTORY_BYTES_MAX`].
+pub fn directory_name(directory: &str) -> Box<str> {
+    if directory.len() <= DIRECTORY_BYTES_MAX {
+        return directory.into();
     }
-    let least = folder.len() + CUT.len() - FOLDER_BYTES_MAX;
-    let from = (least..=folder.len()).find(|at| folder.is_char_boundary(*at)).unwrap_or(folder.len());
-    format!("{CUT}{}", &folder[from..]).into()
+    let least = directory.len() + CUT.len() - DIRECTORY_BYTES_MAX;
+    let from =
+        (least..=directory.len()).find(|at| directory.is_char_boundary(*at)).unwrap_or(directory.len());
+    format!("{CUT}{}", &directory[from..]).into()
 }
 
 impl DiskShortage {
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u64_le(self.server.get());
-        put_room(out, self.free, self.reserve, &self.folder);
+        put_room(out, self.free, self.reserve, &self.directory);
     }
 
     pub(crate) fn parse(reader: &mut Reader) -> Result<Self, Malformed> {
         let server = NodeId::new(reader.u64()?).ok_or(Malformed("the disk of node 0"))?;
-        let (free, reserve, folder) = parse_room(reader)?;
-        Ok(Self { server, free, reserve, folder })
+        let (free, reserve, directory) = parse_room(reader)?;
+        Ok(Self { server, free, reserve, directory })
     }
 }
 
-pub(crate) fn put_room(out: &mut BytesMut, free: u64, reserve: u64, folder: &str) {
+pub(crate) fn put_room(out: &mut BytesMut, free: u64, reserve: u64, directory: &str) {
     out.put_u64_le(free);
     out.put_u64_le(reserve);
-    out.put_u32_le(u32::try_from(folder.len()).expect("a folder's name is cut"));
-    out.put_slice(folder.as_bytes());
+    out.put_u32_le(u32::try_from(directory.len()).expect("a folder's name is cut"));
+    out.put_slice(directory.as_bytes());
 }
 
 pub(crate) fn parse_room(reader: &mut Reader) -> Result<(u64, u64, Box<str>), Malformed> {
-    let (free, reserve, folder) = (reader.u64()?, reader.u64()?, reader.bytes()?);
-    if folder.len() > FOLDER_BYTES_MAX {
+    let (free, reserve, directory) = (reader.u64()?, reader.u64()?, reader.bytes()?);
+    if directory.len() > DIRECTORY_BYTES_MAX {
         return Err(Malformed("a directory's name is too long"));
     }
-    let folder = str::from_utf8(&folder).map_err(|_| Malformed("a directory's name is not text"))?;
-    Ok((free, reserve, folder.into()))
+    let directory = str::from_utf8(&directory).map_err(|_| Malformed("a directory's name is not text"))?;
+    Ok((free, reserve, directory.into()))
 }
 
 impl fmt::Display for DiskShortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { server, free, reserve, folder } = self;
+        let Self { server, free, reserve, directory } = self;
         write!(
             f,
-            "OOM disk full: {free} bytes are free for the folder {folder} of server {server}, but \
+            "OOM disk full: {free} bytes are free for the folder {directory} of server {server}, but \
              --disk-reserve is {reserve} bytes; not executed, free some space there or delete some data",
             server = server.get()
         )
@@ -91,8 +92,8 @@ mod tests {
     #[test]
     fn a_refusal_survives_a_round_trip() {
         let server = NodeId::new(3).unwrap();
-        let folder = folder_name(&"ä".repeat(100));
-        let shortage = DiskShortage { server, free: 1, reserve: u64::MAX, folder };
+        let directory = directory_name(&"ä".repeat(100));
+        let shortage = DiskShortage { server, free: 1, reserve: u64::MAX, directory };
         let mut out = BytesMut::new();
         shortage.encode(&mut out);
         assert!(out.len() <= SHORTAGE_BYTES_MAX);
@@ -101,10 +102,10 @@ mod tests {
 
     #[test]
     fn a_long_name_is_cut_at_the_front() {
-        assert_eq!(&*folder_name("/var/lib/quorate"), "/var/lib/quorate");
+        assert_eq!(&*directory_name("/var/lib/quorate"), "/var/lib/quorate");
         for length in 60..80 {
-            let name = folder_name(&format!("{}end", "ä".repeat(length)));
-            assert!(name.len() <= FOLDER_BYTES_MAX && name.len() > FOLDER_BYTES_MAX - 3, "{name}");
+            let name = directory_name(&format!("{}end", "ä".repeat(length)));
+            assert!(name.len() <= DIRECTORY_BYTES_MAX && name.len() > DIRECTORY_BYTES_MAX - 3, "{name}");
             assert!(name.starts_with(CUT) && name.ends_with("äend"), "{name}");
         }
     }

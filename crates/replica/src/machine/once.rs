@@ -281,9 +281,9 @@ mod tests {
         }
         assert_eq!(counted(&mut log, session, 1, &add), Reply::integer(1));
         assert_eq!(counted(&mut log, session, 4, &add), Reply::integer(2));
-        let folder = "/data".into();
+        let directory = "/data".into();
         let shortage =
-            DiskShortage { server: quorate_raft::NodeId::new(1).unwrap(), free: 0, reserve: 1, folder };
+            DiskShortage { server: quorate_raft::NodeId::new(1).unwrap(), free: 0, reserve: 1, directory };
         let next = LoggedWrite::Once {
             session,
             seq: Seq(5),

@@ -8,7 +8,7 @@ use quorate_raft::{Membership, NodeId};
 use super::Member;
 use crate::command::{Reply, ReplyError};
 use crate::event::{DiskSpace, Outbox};
-use crate::machine::disk_shortage::{DiskShortage, folder_name};
+use crate::machine::disk_shortage::{DiskShortage, directory_name};
 use crate::machine::entry::LoggedWrite;
 use crate::wire::{DiskRoom, ServiceMessage};
 
@@ -51,9 +51,13 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    pub(super) fn new(reserve_bytes: u64, folder: &str) -> Self {
-        let own =
-            DiskRoom { is_short: false, free_bytes: u64::MAX, reserve_bytes, folder: folder_name(folder) };
+    pub(super) fn new(reserve_bytes: u64, directory: &str) -> Self {
+        let own = DiskRoom {
+            is_short: false,
+            free_bytes: u64::MAX,
+            reserve_bytes,
+            directory: directory_name(directory),
+        };
         Self { own, is_held: false, held_bytes: 0, told_ms: None, others: BTreeMap::new() }
     }
 
@@ -64,7 +68,7 @@ impl Disks {
             ReplyError::NotServing(format!(
                 "the disk of the directory {} is full, so this server falls behind: free some space there, \
                  or ask another server; not executed",
-                self.own.folder
+                self.own.directory
             ))
         })
     }
@@ -94,8 +98,13 @@ impl Disks {
             None if has_majority() => return None,
             None => membership.voters().iter().find_map(|node| Some((*node, of(*node)?)))?,
         };
-        let DiskRoom { is_short: _, free_bytes, reserve_bytes, folder } = room;
-        Some(DiskShortage { server, free: *free_bytes, reserve: *reserve_bytes, folder: folder.clone() })
+        let DiskRoom { is_short: _, free_bytes, reserve_bytes, directory } = room;
+        Some(DiskShortage {
+            server,
+            free: *free_bytes,
+            reserve: *reserve_bytes,
+            directory: directory.clone(),
+        })
     }
 }
 
@@ -137,14 +146,14 @@ impl Member {
         let was_short = own.is_short;
         own.free_bytes = free_bytes;
         own.is_short = is_held || free_bytes < own.reserve_bytes;
-        let DiskRoom { is_short, free_bytes, reserve_bytes, folder } = own;
+        let DiskRoom { is_short, free_bytes, reserve_bytes, directory } = own;
         if *is_short && !was_short {
             out.warn(format!(
-                "{free_bytes} bytes are free for {folder}, but --disk-reserve is {reserve_bytes} bytes: writes that add data \
+                "{free_bytes} bytes are free for {directory}, but --disk-reserve is {reserve_bytes} bytes: writes that add data \
                  are refused while this server leads or is needed for a majority. Free some space"
             ));
         } else if was_short && !*is_short {
-            out.inform(format!("{free_bytes} bytes are free for {folder} again: all writes are accepted"));
+            out.inform(format!("{free_bytes} bytes are free for {directory} again: all writes are accepted"));
         }
         self.group.note_free_space(space.free_bytes);
         self.group.note_disk(self.disks.own.is_short);

@@ -242,9 +242,9 @@ impl Member {
                 return out.inform(format!("server {} takes over, because it is in --leader-zone", to.get()));
             }
             Advantage::Disk => {
-                let DiskRoom { free_bytes, folder, .. } = &self.disks.own;
+                let DiskRoom { free_bytes, directory, .. } = &self.disks.own;
                 format!(
-                    "because of the disk of {folder}: {free_bytes} bytes are free, and {} bytes wait to be written",
+                    "because of the disk of {directory}: {free_bytes} bytes are free, and {} bytes wait to be written",
                     self.disk_behind_bytes()
                 )
             }

@@ -28,7 +28,7 @@ pub enum Cause {
     /// The cluster has no member with this id.
     NotAdded,
     /// The cluster knows this id with another data directory.
-    OtherFolder {
+    OtherDirectory {
         /// The incarnation of that directory.
         known: Incarnation,
         /// The incarnation of this server's data directory.
@@ -65,7 +65,7 @@ impl fmt::Display for Exclusion {
                 "server {id} is not a member of the cluster: run `{command}`, and it joins automatically. If it takes the \
                  place of a dead server, use `members replace` instead"
             ),
-            Cause::OtherFolder { known, own } => write!(
+            Cause::OtherDirectory { known, own } => write!(
                 f,
                 "the cluster knows server {id} with another data directory (incarnation {known}; this new \
                  directory has {own}). With the new directory, the server has forgotten its votes, so it \
@@ -104,7 +104,7 @@ impl Replica {
         let (id, servers) = (node.get(), servers_flag(&self.member_to_ask()));
         let command = match cause {
             Cause::NotAdded | Cause::Removed => Some(format!("quorate members add {id} {address}{servers}")),
-            Cause::OtherFolder { .. } | Cause::OldCopy { .. } => {
+            Cause::OtherDirectory { .. } | Cause::OldCopy { .. } => {
                 Some(format!("quorate members rebuild {id}{servers}"))
             }
             Cause::NoAnswer | Cause::Accepted | Cause::Restored { .. } => None,

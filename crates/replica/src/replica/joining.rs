@@ -223,7 +223,7 @@ impl Replica {
     /// cluster ignores the message.
     pub(super) fn on_refused(&mut self, refused: Incarnation, known: Incarnation) {
         if refused == self.identity.incarnation && self.identity.cluster().is_none() {
-            self.join(Cause::OtherFolder { known, own: refused });
+            self.join(Cause::OtherDirectory { known, own: refused });
         }
     }
 

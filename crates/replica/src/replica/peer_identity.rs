@@ -263,8 +263,8 @@ impl Replica {
         }
         let before = std::mem::replace(&mut self.neighbours, neighbours);
         let now = &self.neighbours;
-        let gone = before.iter().filter(|(id, folder)| now.get(id) != Some(folder));
-        let new = now.iter().filter(|(id, folder)| before.get(id) != Some(folder));
+        let gone = before.iter().filter(|(id, directory)| now.get(id) != Some(directory));
+        let new = now.iter().filter(|(id, directory)| before.get(id) != Some(directory));
         let boot = self.outbox.boot.number;
         let heard = gone.map(|(id, _)| Heard::Disconnected(*id));
         self.outbox.actions.heard.extend(heard.chain(new.map(|(id, _)| Heard::Connected(*id, boot))));

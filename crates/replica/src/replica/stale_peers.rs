@@ -99,7 +99,7 @@ impl PeerBoots {
     ) -> Screening {
         sabotage!(screen(self, &envelope));
         let (node, incarnation, boot) = (envelope.from, envelope.incarnation, envelope.boot);
-        let folder = (node, incarnation);
+        let directory = (node, incarnation);
         let latest = self.latest();
         if let Verdict::Outdated { known } = latest.judge(node, incarnation, boot) {
             return Screening::Outdated { known };
@@ -110,16 +110,16 @@ impl PeerBoots {
         let known = latest.get(node, incarnation);
         if known != Some(boot) {
             let PeerMessage::Identity(IdentityMessage::Introduction { earlier }) = &envelope.message else {
-                return Screening::Ask { is_suspicious: self.is_suspicious(folder, boot, tick) };
+                return Screening::Ask { is_suspicious: self.is_suspicious(directory, boot, tick) };
             };
             // A higher number alone proves nothing: a copy also gets a higher number if it is restarted often
             // enough.
-            let continues = latest.continues(folder, boot, earlier).unwrap_or(true);
+            let continues = latest.continues(directory, boot, earlier).unwrap_or(true);
             if let (false, Some(known)) = (continues, known) {
                 return Screening::Outdated { known };
             }
         }
-        self.unproven.remove(&folder);
+        self.unproven.remove(&directory);
         let bytes = fields_bytes(&envelope.message);
         let has_room = self.waiting.is_empty()
             || self.waiting.len() < WAITING_MESSAGES_MAX && self.waiting_bytes + bytes <= WAITING_BYTES_MAX;
@@ -129,7 +129,7 @@ impl PeerBoots {
         let mut to_store = None;
         if self.storing.is_none() {
             let mut next = self.stored.clone();
-            if !next.add(folder, boot, is_needed) {
+            if !next.add(directory, boot, is_needed) {
                 return Screening::Drop;
             }
             self.storing = Some(next.clone());
@@ -142,11 +142,11 @@ impl PeerBoots {
 
     /// Whether this boot has sent messages for a long time, but does not answer at its member's address. True
     /// only once.
-    fn is_suspicious(&mut self, folder: (NodeId, Incarnation), boot: Boot, tick: u64) -> bool {
-        if self.unproven.len() >= UNPROVEN_MAX && !self.unproven.contains_key(&folder) {
+    fn is_suspicious(&mut self, directory: (NodeId, Incarnation), boot: Boot, tick: u64) -> bool {
+        if self.unproven.len() >= UNPROVEN_MAX && !self.unproven.contains_key(&directory) {
             return false;
         }
-        let (unproven, first_tick) = self.unproven.entry(folder).or_insert((boot, tick));
+        let (unproven, first_tick) = self.unproven.entry(directory).or_insert((boot, tick));
         if *unproven != boot {
             (*unproven, *first_tick) = (boot, tick);
         }

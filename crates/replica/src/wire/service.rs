@@ -173,8 +173,8 @@ pub struct DiskRoom {
     pub free_bytes: u64,
     /// Bytes that should be free.
     pub reserve_bytes: u64,
-    /// The data directory, shortened by [`crate::machine::disk_shortage::folder_name`].
-    pub folder: Box<str>,
+    /// The data directory, shortened by [`crate::machine::disk_shortage::directory_name`].
+    pub directory: Box<str>,
 }
 
 /// The most reads that a follower reports in one message.
@@ -232,10 +232,10 @@ impl ServiceMessage {
                 }
             }
             Self::InTransit => out.put_u8(IN_TRANSIT),
-            Self::DiskRoom(DiskRoom { is_short, free_bytes, reserve_bytes, folder }) => {
+            Self::DiskRoom(DiskRoom { is_short, free_bytes, reserve_bytes, directory }) => {
                 out.put_u8(DISK_ROOM);
                 out.put_u8(u8::from(*is_short));
-                put_room(out, *free_bytes, *reserve_bytes, folder);
+                put_room(out, *free_bytes, *reserve_bytes, directory);
             }
             Self::KeysRead { hashes } => {
                 out.put_u8(KEYS_READ);
@@ -259,7 +259,7 @@ impl ServiceMessage {
             | Self::ServerReport { json: bytes }
             | Self::SnapshotChunk { bytes, .. }
             | Self::Clients { message: bytes } => bytes.len(),
-            Self::DiskRoom(room) => room.folder.len(),
+            Self::DiskRoom(room) => room.directory.len(),
             Self::KeysRead { hashes } => hashes.len() * 8,
             Self::ReadIndex { .. }
             | Self::ReadIndexReply { .. }
@@ -298,8 +298,8 @@ impl ServiceMessage {
             IN_TRANSIT => Self::InTransit,
             DISK_ROOM => {
                 let is_short = parse_flag(reader)?;
-                let (free_bytes, reserve_bytes, folder) = parse_room(reader)?;
-                Self::DiskRoom(DiskRoom { is_short, free_bytes, reserve_bytes, folder })
+                let (free_bytes, reserve_bytes, directory) = parse_room(reader)?;
+                Self::DiskRoom(DiskRoom { is_short, free_bytes, reserve_bytes, directory })
             }
             KEYS_READ => {
                 let count = reader.rest() / 8;

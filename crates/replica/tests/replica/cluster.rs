@@ -431,7 +431,7 @@ mod joining;
 mod limits;
 mod log_memory;
 mod notices;
-mod older_folders;
+mod older_directories;
 mod replay;
 mod slow_links;
 mod snapshots;

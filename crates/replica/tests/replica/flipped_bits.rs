@@ -13,8 +13,9 @@ use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWri
 use quorate_replica::transfer::snapshot_worker;
 use quorate_storage::snapshot::file_name;
 use quorate_storage::{
-    Boot, ClusterId, Disk, Folder, FolderConfig, FolderError, Founder, Identity, Incarnation, KnownBoots,
-    Outcome, SimDisk, SnapshotFile, SnapshotReader, SnapshotReceiver, SnapshotWriter, identity, verify,
+    Boot, ClusterId, DataDirectory, DirectoryConfig, DirectoryError, Disk, Founder, Identity, Incarnation,
+    KnownBoots, Outcome, SimDisk, SnapshotFile, SnapshotReader, SnapshotReceiver, SnapshotWriter, identity,
+    verify,
 };
 
 /// Flipped bits for each kind of file.
@@ -98,7 +99,8 @@ struct Original {
 fn original(is_marked: bool) -> Original {
     let disk = SimDisk::new();
     identity::store(&disk, &Identity::new(node(), Incarnation(101))).unwrap();
-    let Folder { identity, mut wal, .. } = Folder::open(Arc::new(disk.clone()), &config()).unwrap();
+    let DataDirectory { identity, mut wal, .. } =
+        DataDirectory::open(Arc::new(disk.clone()), &config()).unwrap();
     identity::store(&disk, &identity.founded(&members())).unwrap();
     let mut starts = KnownBoots::default();
     for Founder { id, incarnation } in members() {
@@ -150,7 +152,7 @@ fn receive_partly(disk: &SimDisk, machine: &mut Machine) -> Bytes {
     let mut receiver = SnapshotReceiver::open(Arc::new(disk.clone()), cluster(), RECEIVED).unwrap();
     receiver.chunk(0, &sent[..sent.len() * 2 / 3]).unwrap();
     disk.open(&part_name()).unwrap().sync_data().unwrap();
-    disk.sync_folder().unwrap();
+    disk.sync_directory().unwrap();
     sent
 }
 
@@ -158,8 +160,8 @@ fn part_name() -> String {
     format!("{}.part.tmp", file_name(RECEIVED).trim_end_matches(".snap"))
 }
 
-fn config() -> FolderConfig {
-    FolderConfig {
+fn config() -> DirectoryConfig {
+    DirectoryConfig {
         node: node(),
         fresh_incarnation: Incarnation(101),
         segment_bytes: SEGMENT_BYTES,
@@ -169,14 +171,16 @@ fn config() -> FolderConfig {
 
 /// Starts on the directory, applies the whole log, and finishes receiving the snapshot. Also returns how many
 /// bytes of it were there before.
-fn recover(disk: &SimDisk, sent: &Bytes) -> Result<(Recovered, u64), FolderError> {
+fn recover(disk: &SimDisk, sent: &Bytes) -> Result<(Recovered, u64), DirectoryError> {
     let mut machine = None;
     let mut load = |reader: &mut SnapshotReader<'_>| {
         machine = Some(snapshot_worker::restore(reader)?);
         Ok(())
     };
-    let folder = Folder::open_loading(Arc::new(disk.clone()), &config(), &mut load, &mut |_, _| {})?;
-    let Folder { identity, boots: starts, restored: Restored { hard_state, entries, .. }, .. } = folder;
+    let directory =
+        DataDirectory::open_loading(Arc::new(disk.clone()), &config(), &mut load, &mut |_, _| {})?;
+    let DataDirectory { identity, boots: starts, restored: Restored { hard_state, entries, .. }, .. } =
+        directory;
     let identity = Identity { boot_number: 0, nonces: Vec::new(), ..identity };
     let mut machine = machine.expect("there is a snapshot");
     for entry in entries.iter().filter(|entry| entry.position.index > NEWEST.index) {
@@ -225,7 +229,7 @@ struct Kind<'a> {
 
 /// Starts on the damaged directory and runs `verify`. Both must agree.
 fn start(original: &Original, flipped: &SimDisk, what: &str) -> Effect {
-    let verified = verify::folder(&flipped.fork(), &mut |_, _| {});
+    let verified = verify::directory(&flipped.fork(), &mut |_, _| {});
     let disk = flipped.fork();
     match recover(&disk, &original.sent) {
         Err(error) => {

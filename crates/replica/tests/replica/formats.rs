@@ -12,7 +12,7 @@ use quorate_raft::{
     Body, ClockReading, Entry, Index, LogSlice, Membership, Message, NodeId, Payload, Position, Round, Term,
 };
 use quorate_replica::command::{Seq, SessionKey};
-use quorate_replica::machine::disk_shortage::{DiskShortage, folder_name};
+use quorate_replica::machine::disk_shortage::{DiskShortage, directory_name};
 use quorate_replica::machine::entry::{
     self, EntryPayload, FoundingEntry, Item, LoggedWrite, OnceName, StateLimits, UserWrite,
 };
@@ -182,7 +182,7 @@ fn a_full_disk_on_the_wire() {
             is_short: true,
             free_bytes,
             reserve_bytes,
-            folder: "/d".into(),
+            directory: "/d".into(),
         })),
         &expect![[r#"
             0000  53 24 3a ea 77 66 55 44 33 22 11 00 ef cd ab 89  S$:.wfUD3"......
@@ -219,7 +219,7 @@ fn every_write() -> Vec<UserWrite> {
     let transaction = Transaction { watched: vec![watched], commands };
     let session = SessionKey { index: 9, ordinal: 1 };
     let name = OnceName { session, seq: Seq(6), acknowledged: Seq(5), is_counted: false, checksum: 0xabcd };
-    let disk = DiskShortage { server: id(2), free: 4, reserve: 5, folder: folder_name("/d") };
+    let disk = DiskShortage { server: id(2), free: 4, reserve: 5, directory: directory_name("/d") };
     let rules = vec![bytes("on"), bytes("$hash")];
     let set_user = UserChange::Set { name: bytes("bob"), rules, is_first: true };
     let writes = vec![
@@ -405,7 +405,7 @@ fn some_frames() -> Vec<Bytes> {
             is_short: false,
             free_bytes: 1,
             reserve_bytes: u64::MAX,
-            folder: folder_name("/data"),
+            directory: directory_name("/data"),
         })),
         PeerMessage::Identity(IdentityMessage::Founded {
             members: vec![(id(1), Incarnation(2)), (id(2), Incarnation(3))],

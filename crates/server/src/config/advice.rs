@@ -32,10 +32,10 @@ impl ServeConfig {
     /// Writes all warnings about the settings to the log output.
     pub(crate) fn log_warnings(&self) {
         self.notes.warnings().for_each(|warning| warn!(name: "setting", "{warning}"));
-        if let Ok(folder) = std::path::absolute(&self.data)
+        if let Ok(directory) = std::path::absolute(&self.data)
             && self.data.is_relative()
         {
-            info!("--data is a relative path: the data folder is {}", folder.display());
+            info!("--data is a relative path: the data folder is {}", directory.display());
         }
         // The start must not wait for a name server that does not answer.
         let config = self.clone();

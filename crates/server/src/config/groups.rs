@@ -3,15 +3,15 @@
 
 use std::path::Path;
 
-use quorate_basis::groups::folder_of;
+use quorate_basis::groups::directory_of;
 use quorate_keyspace::Placement;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_storage::identity::IDENTITY_FILE;
 
 use super::ServeConfig;
 
-fn has_data(folder: &Path) -> bool {
-    folder.join(IDENTITY_FILE).exists()
+fn has_data(directory: &Path) -> bool {
+    directory.join(IDENTITY_FILE).exists()
 }
 
 impl ServeConfig {
@@ -34,7 +34,7 @@ impl ServeConfig {
         // Refuse the data of a sharded cluster without `--groups`, and the reverse. In both cases, the server
         // would ignore the existing data.
         if groups == 1 {
-            let found = (1..=GROUPS_MAX).find(|group| has_data(&self.data.join(folder_of(*group))));
+            let found = (1..=GROUPS_MAX).find(|group| has_data(&self.data.join(directory_of(*group))));
             return found.filter(|_| !has_data(&self.data)).map_or(Ok(()), |group| {
                 Err(format!(
                     "--data {data} has the data of group {group}: set --group and --groups as before"
@@ -45,7 +45,7 @@ impl ServeConfig {
             return Err(format!(
                 "--data {data} is the data directory of one server. With --groups, --data contains a \
                  directory for each group, such as {}: name another directory",
-                folder_of(group)
+                directory_of(group)
             ));
         }
         if self.cluster_listen.is_some() {
@@ -57,7 +57,7 @@ impl ServeConfig {
         // Only group 1 has the Sentinel port. The port gets no offset, so that existing clients of Redis
         // Sentinel can keep their port number.
         self.sentinel_listen.take_if(|_| group > 1);
-        self.data.push(folder_of(group));
+        self.data.push(directory_of(group));
         let optional = [
             &mut self.peer_listen,
             &mut self.peer_advertise,

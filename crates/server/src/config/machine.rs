@@ -103,7 +103,7 @@ impl ServeConfig {
         let is_shared = self.memory_max.is_none();
         let bytes = if is_shared { memory::Defaults::of(memory_bytes).data } else { Self::memory_room().0 };
         let beside_key = || self.cluster_key.as_deref()?.parent();
-        let folder = self.client_certs.as_deref().or(self.peer_certs.as_deref()).or_else(beside_key);
+        let directory = self.client_certs.as_deref().or(self.peer_certs.as_deref()).or_else(beside_key);
         MachineSettings {
             id: self.given_id.map(NodeId::get),
             data: self.data.clone(),
@@ -121,7 +121,7 @@ impl ServeConfig {
             metrics_listen: self.metrics_listen.clone(),
             tls_names: self.tls_names.clone(),
             config: self.config.clone(),
-            authority: folder.map(|folder| folder.join(AUTHORITIES_FILE)),
+            authority: directory.map(|directory| directory.join(AUTHORITIES_FILE)),
             admin_password_file: self.admin_password_file.clone(),
             requires_tls: self.requires_tls(),
             plain_clients: self.plain_clients,

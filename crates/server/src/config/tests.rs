@@ -36,8 +36,8 @@ fn serve_without_key(flags: &[&str]) -> Result<ServeConfig, String> {
 
 /// The settings of `serve` with this configuration file and these flags.
 fn with_file(file: &str, flags: &[&str]) -> Result<ServeConfig, String> {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("quorate.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("quorate.toml");
     std::fs::write(&path, file).unwrap();
     serve(&[&[&*format!("--config={}", path.display())], flags].concat())
 }

@@ -89,7 +89,7 @@ impl DiskThread {
         let (report, done) = unbounded_channel();
         let queue = DiskQueue::default();
         let mut writer = Writer {
-            folder: server.config.data.clone(),
+            directory: server.config.data.clone(),
             disk,
             wal,
             watch: Arc::clone(&server.figures.disk),
@@ -125,7 +125,7 @@ impl DiskThread {
 }
 
 struct Writer {
-    folder: PathBuf,
+    directory: PathBuf,
     disk: Arc<dyn Disk>,
     wal: Wal,
     watch: Arc<DiskWatch>,
@@ -159,7 +159,7 @@ enum DiskFailure {
 impl Writer {
     fn run(&mut self) {
         if let Err(failure) = self.serve() {
-            let text = format!("the data directory {}: {failure}", self.folder.display());
+            let text = format!("the data directory {}: {failure}", self.directory.display());
             // If the main loop is gone, the process is ending.
             let _ = self.report.send(Done::Failed(text));
         }
@@ -275,7 +275,7 @@ impl Writer {
         // must look up the path.
         if self.told.is_none() || self.counted_files.elapsed() >= LOOK_EVERY {
             self.counted_files = Instant::now();
-            self.watch.note_files_left(files_left(&self.folder));
+            self.watch.note_files_left(files_left(&self.directory));
         }
         // If the file system cannot tell, a write will show whether there is room.
         let Ok(free_bytes) = self.disk.free_bytes() else { return };

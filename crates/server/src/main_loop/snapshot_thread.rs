@@ -48,7 +48,7 @@ pub(crate) struct SnapshotThread {
 impl SnapshotThread {
     /// Starts the thread. It stores in `written` how many bytes of the current snapshot are written.
     pub(crate) fn start(server: &Server, disk: Arc<dyn Disk>, log: LogReader) -> std::io::Result<Self> {
-        let (folder, written) = (server.config.data.clone(), Arc::clone(&server.replica.snapshot_written));
+        let (directory, written) = (server.config.data.clone(), Arc::clone(&server.replica.snapshot_written));
         // A server that joins has no old state, so a restart would gain nothing.
         let at_start = server.process.resident_at_start;
         let worker = SnapshotWorker::new(disk, log).with_room(move |bytes| {
@@ -61,7 +61,7 @@ impl SnapshotThread {
         let work = move || {
             yield_to_others();
             if let Err(error) = serve(worker, &queue, &report, &written) {
-                let text = format!("the data directory {}: {error}", folder.display());
+                let text = format!("the data directory {}: {error}", directory.display());
                 // If the main loop is gone, the process is ending.
                 let _ = report.send(Err(Stop::DiskFailed(text)));
             }

@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn the_connections_of_one_node_id_are_limited() {
         let (one, mut callers) = (NodeId::new(1).unwrap(), Callers::default());
-        let mut calls: Vec<Call> = (0..10).map(|folder| callers.add(one, purpose(folder, true))).collect();
+        let mut calls: Vec<Call> =
+            (0..10).map(|directory| callers.add(one, purpose(directory, true))).collect();
         let open = calls.iter_mut().filter_map(|call| (!is_over(call)).then_some(call.serial));
         assert_eq!(open.collect::<Vec<_>>(), [7, 8, 9, 10]);
     }

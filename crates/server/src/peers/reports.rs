@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_data_folder_does_not_speak_for_the_member() {
+    fn a_copy_of_a_data_directory_does_not_speak_for_the_member() {
         let reports = Reports::default();
         reports.note(id(2), br#"{"is_member":true,"term":7}"#);
         reports.note(id(2), br#"{"is_member":false}"#);

@@ -10,7 +10,9 @@ use quorate_basis::file_disk::FileDisk;
 use quorate_basis::progress::Progress;
 use quorate_replica::Machine;
 use quorate_replica::config::LOG_MEMORY_BYTES;
-use quorate_storage::{Folder, FolderConfig, Incarnation, Outcome, SEGMENT_BYTES_DEFAULT, SnapshotReader};
+use quorate_storage::{
+    DataDirectory, DirectoryConfig, Incarnation, Outcome, SEGMENT_BYTES_DEFAULT, SnapshotReader,
+};
 use tokio::sync::oneshot;
 use tracing::info;
 
@@ -73,7 +75,7 @@ impl LoadProgress {
 /// A data directory, and the state that was read from it.
 pub(crate) struct Loaded {
     pub(crate) disk: Arc<FileDisk>,
-    pub(crate) folder: Folder,
+    pub(crate) directory: DataDirectory,
     /// The state from its snapshot, if there is one.
     pub(crate) machine: Option<Box<Machine>>,
 }
@@ -97,7 +99,7 @@ pub(crate) async fn load(config: &ServeConfig, at: Arc<LoadProgress>) -> anyhow:
 fn read(config: &ServeConfig, at: &LoadProgress) -> anyhow::Result<Box<Loaded>> {
     let name = || format!("the data directory {}", config.data.display());
     let disk = Arc::new(FileDisk::open(&config.data).with_context(name)?);
-    let folder_config = FolderConfig {
+    let directory_config = DirectoryConfig {
         node: config.id,
         fresh_incarnation: Incarnation(getrandom::u64().context("no random numbers")?),
         segment_bytes: segment_bytes(config.log_max()),
@@ -109,14 +111,15 @@ fn read(config: &ServeConfig, at: &LoadProgress) -> anyhow::Result<Box<Loaded>> 
         machine = Some(load_workers::load(reader)?);
         Ok(())
     };
-    let folder = Folder::open_loading(disk.clone(), &folder_config, &mut load, &mut |done, total| {
-        at.at(done, total);
-        progress.at(done, total);
-    })
-    .with_context(name)?;
+    let directory =
+        DataDirectory::open_loading(disk.clone(), &directory_config, &mut load, &mut |done, total| {
+            at.at(done, total);
+            progress.at(done, total);
+        })
+        .with_context(name)?;
     drop(progress);
-    describe(&folder, &config.data);
-    Ok(Box::new(Loaded { disk, folder, machine }))
+    describe(&directory, &config.data);
+    Ok(Box::new(Loaded { disk, directory, machine }))
 }
 
 /// The size of a segment. Segments are deleted whole, and one segment is always prepared in advance, so a
@@ -126,21 +129,21 @@ fn segment_bytes(log_bytes_max: u64) -> u64 {
 }
 
 /// Logs what was found.
-fn describe(folder: &Folder, data: &Path) {
-    match folder.wal.outcome() {
+fn describe(directory: &DataDirectory, data: &Path) {
+    match directory.wal.outcome() {
         Outcome::Clean => {}
         Outcome::Torn(cut) => info!(
             "the log ended in an unfinished write at {}, which was never acknowledged; removed it from index {} on",
             cut.at, cut.index
         ),
     }
-    let (snapshot, last) = (folder.restored.snapshot, folder.wal.last());
+    let (snapshot, last) = (directory.restored.snapshot, directory.wal.last());
     let behind = last.index.distance_from(snapshot.index);
     info!(
         "the data folder {}: {}, {} entries, {behind} of them after it, last {}",
         data.display(),
         if snapshot.index.0 == 0 { "no snapshot".to_owned() } else { format!("a snapshot at {snapshot}") },
-        last.index.distance_from(folder.restored.start().index),
+        last.index.distance_from(directory.restored.start().index),
         last
     );
 }

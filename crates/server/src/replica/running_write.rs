@@ -124,7 +124,7 @@ impl RunningWrite {
         file.write_at(0, &record.encode())?;
         file.sync_data()?;
         if is_new {
-            disk.sync_folder()?;
+            disk.sync_directory()?;
         }
         let running = Arc::new(Self {
             term: AtomicU64::new(0),
@@ -362,8 +362,8 @@ mod tests {
 
     #[test]
     fn a_write_is_stuck_after_seconds_of_processor_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = FileDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
         let (running, _) = RunningWrite::begin(&disk, &member(1)).unwrap();
         running.settle(Index(4), true);
         let mut watchdog = Watchdog::default();
@@ -383,8 +383,8 @@ mod tests {
     /// restart, and never become suspicious.
     #[test]
     fn a_write_has_no_more_time_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = FileDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
         for boot_number in 1..=2 {
             let (running, past) = RunningWrite::begin(&disk, &member(boot_number)).unwrap();
             assert_eq!(past.suspicious, None);
@@ -411,12 +411,12 @@ mod tests {
     /// startup four times slower.
     #[test]
     fn after_a_crash_each_entry_is_noted_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = FileDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
         RunningWrite::begin(&disk, &member(1)).unwrap();
         let (running, past) = RunningWrite::begin(&disk, &member(2)).unwrap();
         assert!(past.is_careful);
-        let written = || std::fs::read(folder.path().join(PROCESS_FILE)).unwrap();
+        let written = || std::fs::read(directory.path().join(PROCESS_FILE)).unwrap();
         let writes = |index: u64, ordinals: std::ops::RangeInclusive<u32>| {
             let mut contents = ordinals.map(|ordinal| {
                 running.runs(WritePlace { index: Index(index), ordinal });
@@ -438,8 +438,8 @@ mod tests {
 
     #[test]
     fn a_slow_write_is_noted_until_its_effects_can_be_seen() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = FileDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
         let begin = |boot_number| RunningWrite::begin(&disk, &member(boot_number)).unwrap();
         let (running, past) = begin(1);
         assert_eq!(past, Past::default());

@@ -36,7 +36,7 @@ pub(crate) enum CertificateSource {
     /// The server issues its own certificate with this key file.
     ClusterKey(PathBuf),
     /// An external authority issues the certificate, which is stored in this directory.
-    Folder(PathBuf),
+    Directory(PathBuf),
 }
 
 /// A certificate with its private key, and the authorities that sign the certificates of the other servers.
@@ -56,11 +56,11 @@ impl CertificateSource {
                 let chain = vec![certificate.der().clone()];
                 Ok(Certificates { chain, key: key.into(), authorities: cluster_key.authorities })
             }
-            Self::Folder(folder) => {
-                let key_file = folder.join(KEY_FILE);
-                let authorities = folder.join(AUTHORITIES_FILE);
+            Self::Directory(directory) => {
+                let key_file = directory.join(KEY_FILE);
+                let authorities = directory.join(AUTHORITIES_FILE);
                 Ok(Certificates {
-                    chain: read_certificates(&folder.join(CERTIFICATE_FILE))?,
+                    chain: read_certificates(&directory.join(CERTIFICATE_FILE))?,
                     key: read_key(&key_file)?,
                     authorities: if authorities.exists() {
                         read_certificates(&authorities)?
@@ -90,8 +90,8 @@ impl CertificateSource {
     pub(super) fn modified(&self) -> Vec<Option<SystemTime>> {
         match self {
             Self::ClusterKey(path) => vec![modified(path)],
-            Self::Folder(folder) => [CERTIFICATE_FILE, KEY_FILE, AUTHORITIES_FILE]
-                .map(|name| modified(&folder.join(name)))
+            Self::Directory(directory) => [CERTIFICATE_FILE, KEY_FILE, AUTHORITIES_FILE]
+                .map(|name| modified(&directory.join(name)))
                 .to_vec(),
         }
     }

@@ -14,11 +14,11 @@ const FILE: &str = "loopback.key";
 
 /// The path of the key file. Creates the file if it does not exist.
 pub(super) fn path() -> anyhow::Result<PathBuf> {
-    let folder = state_folder()
+    let directory = state_directory()
         .context("there is no place for the key that the servers on this machine share: set HOME, or use --cluster-key")?;
-    let path = folder.join(FILE);
+    let path = directory.join(FILE);
     if !path.exists() {
-        create(&folder, &path).with_context(|| {
+        create(&directory, &path).with_context(|| {
             format!("cannot create {}, which the servers on this machine share; to use another file, set --cluster-key", path.display())
         })?;
     }
@@ -30,16 +30,16 @@ pub(super) fn path() -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-fn state_folder() -> Option<PathBuf> {
+fn state_directory() -> Option<PathBuf> {
     let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
     Some(state.join("quorate"))
 }
 
 /// Creates the key file. If several servers start at once, the first complete key wins.
-fn create(folder: &Path, path: &Path) -> anyhow::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let draft = folder.join(format!("{FILE}.{}", std::process::id()));
+fn create(directory: &Path, path: &Path) -> anyhow::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let draft = directory.join(format!("{FILE}.{}", std::process::id()));
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
     file.write_all(ClusterKey::create()?.as_bytes())?;
     file.sync_all()?;

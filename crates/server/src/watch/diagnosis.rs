@@ -275,14 +275,14 @@ fn servers_missing(server: &Server, status: &Status) -> Option<Problem> {
 
 fn disk_full(server: &Server, status: &Status) -> Option<Problem> {
     let disk = status.disk.as_ref().filter(|disk| disk.is_short)?;
-    let (free, folder, reserve) = (Bytes(disk.free_bytes), &disk.folder, Bytes(disk.reserve_bytes));
+    let (free, directory, reserve) = (Bytes(disk.free_bytes), &disk.directory, Bytes(disk.reserve_bytes));
     let text = match disk.free_bytes < disk.reserve_bytes {
-        true => format!("disk full: {free} are free for {folder}, and --disk-reserve is {reserve}"),
+        true => format!("disk full: {free} are free for {directory}, and --disk-reserve is {reserve}"),
         false if server.figures.disk.files_left() == Some(0) => format!(
-            "disk full: {free} are free for {folder}, but its file system cannot have more files (`df -i`). Delete unneeded files"
+            "disk full: {free} are free for {directory}, but its file system cannot have more files (`df -i`). Delete unneeded files"
         ),
         false => format!(
-            "disk full: {free} are free for {folder}, but writing fails for lack of space. Look for a quota"
+            "disk full: {free} are free for {directory}, but writing fails for lack of space. Look for a quota"
         ),
     };
     Some(Problem { kind: Kind::DiskFull, text })
@@ -294,7 +294,7 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
     if let Some(files) = server.figures.disk.files_left().filter(|files| *files < FILES_NEEDED) {
         let text = format!(
             "the disk will soon be full: the file system of {} can have only {files} more files (`df -i`). Delete unneeded files",
-            disk.folder
+            disk.directory
         );
         return Some(Problem { kind: Kind::DiskLow, text });
     }
@@ -309,7 +309,7 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
         "the disk will soon be full: {} are free for {}, and the next snapshot and the log need up to {}. Make room, or lower \
          --log-max",
         Bytes(disk.free_bytes),
-        disk.folder,
+        disk.directory,
         Bytes(needed_bytes)
     );
     (disk.free_bytes < needed_bytes).then_some(Problem { kind: Kind::DiskLow, text })

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use quorate_raft::{Entry, HardState, Index, Node, NodeId, Payload, Position, Restored, Term};
 use quorate_replica::replica::Config;
 use quorate_storage::{
-    Folder, FolderConfig, FolderError, Founder, Identity, Incarnation, LogOffset, Outcome, SEGMENT_BYTES_MIN,
-    SimDisk, Wal, identity,
+    DataDirectory, DirectoryConfig, DirectoryError, Founder, Identity, Incarnation, LogOffset, Outcome,
+    SEGMENT_BYTES_MIN, SimDisk, Wal, identity,
 };
 
 use super::input::Input;
@@ -42,19 +42,19 @@ fn new_identity() -> Identity {
     Identity::new(node_id(1), founding()[0].incarnation)
 }
 
-fn open(disk: &SimDisk) -> Result<Folder, FolderError> {
-    let config = FolderConfig {
+fn open(disk: &SimDisk) -> Result<DataDirectory, DirectoryError> {
+    let config = DirectoryConfig {
         node: node_id(1),
         fresh_incarnation: founding()[0].incarnation,
         segment_bytes: SEGMENT_BYTES_MIN,
         memory_bytes: u64::MAX,
     };
-    Folder::open(Arc::new(disk.clone()), &config)
+    DataDirectory::open(Arc::new(disk.clone()), &config)
 }
 
 /// A recovered log must be usable: the node accepts it, and later writes can be read again.
-fn go_on(disk: &SimDisk, folder: Folder) {
-    let Folder { mut wal, restored, lock, .. } = folder;
+fn go_on(disk: &SimDisk, directory: DataDirectory) {
+    let DataDirectory { mut wal, restored, lock, .. } = directory;
     let voters = founding().iter().map(|member| member.id).collect();
     let limits = Config::default_limits();
     let config = quorate_raft::Config {
@@ -76,7 +76,7 @@ fn go_on(disk: &SimDisk, folder: Folder) {
     wal.sync().expect("a healthy disk");
     drop((wal, lock));
     disk.crash_process();
-    let again = open(disk).map(|folder| folder.restored).expect("what was written is readable");
+    let again = open(disk).map(|directory| directory.restored).expect("what was written is readable");
     assert_eq!(again.hard_state, hard_state);
     let entries: Vec<Entry> = restored.entries.into_iter().chain([entry]).collect();
     assert_eq!(again.entries, entries);
@@ -115,8 +115,8 @@ fn arbitrary(input: &mut Input<'_>) {
         }
         disk.plant(&LogOffset { segment, offset: 0 }.file(), Some(bytes));
     }
-    if let Ok(folder) = open(&disk) {
-        go_on(&disk, folder);
+    if let Ok(directory) = open(&disk) {
+        go_on(&disk, directory);
     }
 }
 
@@ -129,8 +129,8 @@ fn forged(input: &mut Input<'_>) {
         repair(&mut bytes);
         written.disk.plant(name, Some(bytes));
     }
-    if let Ok(folder) = open(&written.disk) {
-        go_on(&written.disk, folder);
+    if let Ok(directory) = open(&written.disk) {
+        go_on(&written.disk, directory);
     }
 }
 
@@ -143,18 +143,18 @@ fn changed(input: &mut Input<'_>) {
     let synced_min = written.proven(&after);
     let found = open(&written.disk);
     if before == after {
-        let folder = found.expect("nothing was changed");
-        assert!(matches!(folder.wal.outcome(), Outcome::Clean) || written.is_cut);
-        written.check(&folder.restored, written.synced);
-        return go_on(&written.disk, folder);
+        let directory = found.expect("nothing was changed");
+        assert!(matches!(directory.wal.outcome(), Outcome::Clean) || written.is_cut);
+        written.check(&directory.restored, written.synced);
+        return go_on(&written.disk, directory);
     }
-    let Ok(folder) = found else { return };
+    let Ok(directory) = found else { return };
     if after.get(IDENTITY_FILE) != before.get(IDENTITY_FILE) {
         assert!(after.keys().all(|name| !name.starts_with("log-")), "a log without its identity was opened");
         return;
     }
-    written.check(&folder.restored, synced_min);
-    go_on(&written.disk, folder);
+    written.check(&directory.restored, synced_min);
+    go_on(&written.disk, directory);
 }
 
 fn contents(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
@@ -240,11 +240,11 @@ impl Written {
     /// Writes the log of a member, in steps that the input decides.
     fn by(input: &mut Input<'_>) -> Self {
         let disk = SimDisk::new();
-        let folder = open(&disk).expect("an empty folder");
+        let directory = open(&disk).expect("an empty folder");
         identity::store(&disk, &new_identity().founded(&founding())).expect("a healthy disk");
         let states = vec![Content::default()];
         let mut written = Self { disk, states, synced: 0, claims: Vec::new(), is_cut: false };
-        let Folder { wal, lock, .. } = folder;
+        let DataDirectory { wal, lock, .. } = directory;
         let mut running = Some((wal, lock));
         for _ in 0..input.byte() % STEPS_MAX {
             let Some((wal, _)) = &mut running else { break };
@@ -253,9 +253,9 @@ impl Written {
                 drop(running.take());
                 written.disk.crash_process();
                 match open(&written.disk) {
-                    Ok(folder) => {
-                        written.restart(&folder.restored);
-                        running = Some((folder.wal, folder.lock));
+                    Ok(directory) => {
+                        written.restart(&directory.restored);
+                        running = Some((directory.wal, directory.lock));
                     }
                     Err(error) => assert!(written.disk.is_crashed(), "nothing was changed: {error}"),
                 }

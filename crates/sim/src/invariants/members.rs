@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_id_with_another_folder_is_another_voter() {
+    fn the_same_id_with_another_directory_is_another_voter() {
         let info = |incarnation| {
             let incarnation = Incarnation(incarnation);
             MemberInfo { incarnation, address: "".into() }.to_bytes()

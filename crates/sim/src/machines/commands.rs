@@ -132,7 +132,7 @@ impl World {
             Ok(Next::Done) => {
                 let emptied =
                     self.machines.iter().filter(|(id, machine)| wish.empties(**id) && !machine.is_down);
-                if emptied.clone().any(|(_, machine)| !machine.folders.is_empty()) {
+                if emptied.clone().any(|(_, machine)| !machine.directories.is_empty()) {
                     return true;
                 }
                 self.removed.extend(emptied.map(|(id, _)| *id));
@@ -170,8 +170,10 @@ impl World {
             let cluster = &self.clusters[&number];
             let member = |(id, (incarnation, vote)): (&u64, &(u64, _))| {
                 let machine = &self.machines[id];
-                let is_there =
-                    machine.folders.get(&number).is_some_and(|folder| folder.incarnation == *incarnation);
+                let is_there = machine
+                    .directories
+                    .get(&number)
+                    .is_some_and(|directory| directory.incarnation == *incarnation);
                 let health = match self.is_up(number, (*id, *incarnation)) {
                     true => Health::Up,
                     false if machine.is_down || is_there => Health::Missing,
@@ -205,7 +207,7 @@ impl World {
         }
         let machine = new.map(|new| &self.machines[&new]).filter(|machine| !machine.is_down);
         let waiting = machine
-            .and_then(|it| it.folders.get(&group))
+            .and_then(|it| it.directories.get(&group))
             .filter(|it| it.cluster.is_none())
             .map(|it| it.incarnation);
         let cluster = &self.clusters[&group];

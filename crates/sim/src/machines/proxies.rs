@@ -49,7 +49,7 @@ impl World {
                 (address, false) => address.parse().expect("a node id"),
             };
             reaches_first |= id == 1;
-            let is_stranger = at > 0 && !self.machines[&id].folders.contains_key(&GROUP);
+            let is_stranger = at > 0 && !self.machines[&id].directories.contains_key(&GROUP);
             if is_stranger && !proxy.addresses.needs_proof(at) {
                 return Err(format!(
                     "a proxy sends its password to the stranger at the address of machine {id}"

@@ -25,7 +25,7 @@ const TRACE_LINES: usize = 40;
 
 /// The data directory of one group on one machine.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Folder {
+pub(super) struct DataDirectory {
     pub(super) incarnation: u64,
     pub(super) cluster: Option<String>,
     pub(super) has_caught_up: bool,
@@ -40,7 +40,7 @@ pub(super) struct Machine {
     pub(super) is_leaving: bool,
     pub(super) room: Room,
     pub(super) map: Map,
-    pub(super) folders: BTreeMap<u8, Folder>,
+    pub(super) directories: BTreeMap<u8, DataDirectory>,
 }
 
 pub(super) struct World {
@@ -89,11 +89,14 @@ impl World {
                 format!("cluster-{group}"),
                 founders.iter().map(|id| (*id, (0, Vote::Voter))).collect(),
             );
-            let folder =
-                Folder { cluster: Some(cluster.id.clone()), has_caught_up: true, ..Folder::default() };
+            let directory = DataDirectory {
+                cluster: Some(cluster.id.clone()),
+                has_caught_up: true,
+                ..DataDirectory::default()
+            };
             for (id, machine) in &mut machines {
                 machine.map.merge_group(group, &cluster.map());
-                machine.folders.extend(founders.contains(id).then(|| (group, folder.clone())));
+                machine.directories.extend(founders.contains(id).then(|| (group, directory.clone())));
             }
             clusters.insert(group, cluster);
         }
@@ -157,7 +160,10 @@ impl World {
     pub(super) fn is_up(&self, group: u8, (id, incarnation): (u64, u64)) -> bool {
         let machine = &self.machines[&id];
         !machine.is_down
-            && machine.folders.get(&group).is_some_and(|it| it.incarnation == incarnation && it.has_caught_up)
+            && machine
+                .directories
+                .get(&group)
+                .is_some_and(|it| it.incarnation == incarnation && it.has_caught_up)
     }
 
     pub(super) fn count_up(&self, group: u8, members: &Members) -> usize {
@@ -181,12 +187,14 @@ impl World {
             }
         } else if let Some((id, replaces)) = cluster.joiner() {
             let machine = self.machines.get_mut(&id).filter(|machine| !machine.is_down);
-            let folder = machine.and_then(|machine| machine.folders.get_mut(&group));
-            match folder.filter(|folder| folder.incarnation == cluster.members[&id].0) {
-                Some(folder) if folder.cluster.is_none() => {
-                    (folder.cluster, folder.admitted) = (Some(cluster.id.clone()), Some(self.now));
+            let directory = machine.and_then(|machine| machine.directories.get_mut(&group));
+            match directory.filter(|directory| directory.incarnation == cluster.members[&id].0) {
+                Some(directory) if directory.cluster.is_none() => {
+                    (directory.cluster, directory.admitted) = (Some(cluster.id.clone()), Some(self.now));
                 }
-                Some(folder) if !folder.has_caught_up => folder.has_caught_up = self.prng.chance(self.speed),
+                Some(directory) if !directory.has_caught_up => {
+                    directory.has_caught_up = self.prng.chance(self.speed);
+                }
                 Some(_) => cluster.promote(id, replaces),
                 None => {}
             }
@@ -214,36 +222,42 @@ impl World {
     fn supervise(&mut self, id: u64) -> Result<(), String> {
         let mut machine = self.machines[&id].clone();
         for (group, cluster) in self.clusters.clone().into_iter().filter(|_| !machine.is_down) {
-            let is_named =
-                |folder: &Folder| cluster.members.get(&id).is_some_and(|it| it.0 == folder.incarnation);
+            let is_named = |directory: &DataDirectory| {
+                cluster.members.get(&id).is_some_and(|it| it.0 == directory.incarnation)
+            };
             // A server does not always answer, and reports no members while it is catching up.
-            let is_current =
-                machine.folders.get(&group).is_some_and(|folder| is_named(folder) && folder.has_caught_up);
+            let is_current = machine
+                .directories
+                .get(&group)
+                .is_some_and(|directory| is_named(directory) && directory.has_caught_up);
             if is_current && self.prng.chance(0.3) {
                 machine.map.merge_group(group, &cluster.map());
             }
             let known = machine.map.groups.get(&group);
             if known.is_some_and(|known| known.members.contains_key(&id)) {
-                machine.folders.entry(group).or_insert(Folder { incarnation: self.now, ..Folder::default() });
+                machine
+                    .directories
+                    .entry(group)
+                    .or_insert(DataDirectory { incarnation: self.now, ..DataDirectory::default() });
             }
-            let Some(folder) = machine.folders.get_mut(&group) else { continue };
-            let named = known.filter(|known| known.place_of(id, folder.incarnation).is_some());
-            folder.named_at = folder.named_at.or(named.map(|known| known.index));
-            let directory = Directory {
+            let Some(directory) = machine.directories.get_mut(&group) else { continue };
+            let named = known.filter(|known| known.place_of(id, directory.incarnation).is_some());
+            directory.named_at = directory.named_at.or(named.map(|known| known.index));
+            let holding = Directory {
                 id,
-                cluster: folder.cluster.clone(),
-                named_at: folder.named_at,
-                is_removed: folder.has_caught_up && !is_named(folder),
-                is_overdue: !folder.has_caught_up && folder.is_overdue(self.now, machine.is_leaving),
+                cluster: directory.cluster.clone(),
+                named_at: directory.named_at,
+                is_removed: directory.has_caught_up && !is_named(directory),
+                is_overdue: !directory.has_caught_up && directory.is_overdue(self.now, machine.is_leaving),
             };
-            if directory.must_release(&machine.map, group) {
-                self.note(format_args!("machine {id} releases group {group}: {directory:?}"));
-                if cluster.voters().any(|voter| voter == (id, folder.incarnation)) {
+            if holding.must_release(&machine.map, group) {
+                self.note(format_args!("machine {id} releases group {group}: {holding:?}"));
+                if cluster.voters().any(|voter| voter == (id, directory.incarnation)) {
                     return Err(format!(
                         "machine {id} sets the data of group {group} aside, although it votes there"
                     ));
                 }
-                machine.folders.remove(&group);
+                machine.directories.remove(&group);
             }
         }
         self.machines.insert(id, machine);
@@ -255,24 +269,28 @@ impl World {
         let (now, machine) = (self.now, self.machines.get_mut(&id).expect("a machine"));
         let mut holdings =
             Holdings { is_leaving: machine.is_leaving, room: machine.room, ..Holdings::default() };
-        for (other, folder) in machine.folders.iter().filter(|(other, _)| **other != group) {
+        for (other, directory) in machine.directories.iter().filter(|(other, _)| **other != group) {
             let place =
-                machine.map.groups.get(other).and_then(|known| known.place_of(id, folder.incarnation));
-            let is_awaited = place.is_none() && folder.admitted.is_some() && !folder.is_overdue(now, false);
-            if is_awaited || place.is_some() && !folder.has_caught_up {
+                machine.map.groups.get(other).and_then(|known| known.place_of(id, directory.incarnation));
+            let is_awaited =
+                place.is_none() && directory.admitted.is_some() && !directory.is_overdue(now, false);
+            if is_awaited || place.is_some() && !directory.has_caught_up {
                 holdings.incoming = Some(*other);
             }
-            holdings.sizes.insert(*other, if folder.has_caught_up { GROUP_BYTES } else { 0 });
+            holdings.sizes.insert(*other, if directory.has_caught_up { GROUP_BYTES } else { 0 });
         }
         let held = machine.map.groups_of(id).filter(|other| *other != group);
         holdings.sizes.extend(held.map(|other| (other, GROUP_BYTES)));
-        let has_data = machine.folders.get(&group).is_some_and(|folder| folder.cluster.is_some());
+        let has_data = machine.directories.get(&group).is_some_and(|directory| directory.cluster.is_some());
         let is_known = machine.map.groups.contains_key(&group);
         if machine.is_down || has_data || !is_known || holdings.admit(group, GROUP_BYTES).is_err() {
             return false;
         }
-        machine.folders.entry(group).or_insert(Folder { incarnation: now, ..Folder::default() }).admitted =
-            Some(now);
+        machine
+            .directories
+            .entry(group)
+            .or_insert(DataDirectory { incarnation: now, ..DataDirectory::default() })
+            .admitted = Some(now);
         true
     }
 
@@ -320,7 +338,7 @@ impl World {
     }
 }
 
-impl Folder {
+impl DataDirectory {
     fn is_overdue(&self, now: u64, is_leaving: bool) -> bool {
         let is_empty = self.cluster.is_none();
         self.admitted

@@ -232,13 +232,13 @@ pub(super) fn failing_syncs(options: &mut Options, prng: &mut Prng) {
 }
 
 /// A minority of the servers lose their data directories.
-pub(super) fn wiped_folders(options: &mut Options, prng: &mut Prng) {
+pub(super) fn wiped_directories(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.faults.wipe = Some(prng.between(500, 2_000) * MS);
 }
 
 /// A minority of the servers start on older copies of their data directories.
-pub(super) fn older_folders(options: &mut Options, prng: &mut Prng) {
+pub(super) fn older_directories(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.faults.put_back = Some(prng.between(500, 2_000) * MS);
 }

@@ -11,7 +11,7 @@ use quorate_replica::disk_queue::DiskQueue;
 use quorate_replica::replica::{DiskWrite, Event, Now, Replica, Request};
 use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
 use quorate_replica::wire::{PROTOCOL_VERSION, VERSION_WITH_HELD_WRITES};
-use quorate_storage::{FolderLock, Identity, Incarnation, KnownBoots, ProcessRecord, SimDisk, Wal};
+use quorate_storage::{DirectoryLock, Identity, Incarnation, KnownBoots, ProcessRecord, SimDisk, Wal};
 
 use crate::checks::ledger::HostLedger;
 use crate::world::client_side::ClientSide;
@@ -74,7 +74,7 @@ pub struct Accepted {
 pub struct Process {
     pub replica: Replica,
     pub wal: Wal,
-    pub lock: Box<dyn FolderLock>,
+    pub lock: Box<dyn DirectoryLock>,
     /// Events that the replica has not processed.
     pub inbox: Vec<Event>,
     /// Requests that the replica has not processed, perhaps because it has no room.
@@ -116,7 +116,7 @@ pub struct Process {
 }
 
 /// A copy of a directory from just before the current process recorded its boot.
-pub struct FolderCopy {
+pub struct DirectoryCopy {
     pub disk: SimDisk,
     pub ledger: HostLedger,
     pub incarnation: Incarnation,
@@ -172,7 +172,7 @@ pub struct Host {
     pub is_rotten: bool,
     /// The run corrupted the server's state, so the state may differ from the log.
     pub is_corrupted: bool,
-    pub copy: Option<FolderCopy>,
+    pub copy: Option<DirectoryCopy>,
     /// Set if the server has lost data.
     pub amnesia: Option<Amnesia>,
     /// The incarnation of the current data directory.

@@ -5,7 +5,7 @@ use quorate_raft::{Index, Restored, Role};
 use quorate_replica::Standing;
 use quorate_replica::cluster::member_info::MemberInfo;
 use quorate_replica::replica::DiskWrite;
-use quorate_storage::Folder;
+use quorate_storage::DataDirectory;
 
 use crate::checks::effects::Effects;
 use crate::invariants::{View, Violation, amnesia, false_alarm};
@@ -64,8 +64,12 @@ impl World {
     }
 
     /// Checks the log that a server has found at startup, including the entries that stay on disk.
-    pub(super) fn check_recovery(&mut self, host: HostIndex, folder: &Folder) -> Result<(), Violation> {
-        let (restored, reader) = (&folder.restored, folder.wal.reader());
+    pub(super) fn check_recovery(
+        &mut self,
+        host: HostIndex,
+        directory: &DataDirectory,
+    ) -> Result<(), Violation> {
+        let (restored, reader) = (&directory.restored, directory.wal.reader());
         let on_disk = reader.entries(restored.start().index, restored.base.index);
         let read =
             correctly(|| on_disk.chain(restored.entries.iter().cloned().map(Ok)).collect::<Result<_, _>>());

@@ -11,7 +11,7 @@ use quorate_replica::Event;
 use quorate_replica::machine::entry;
 use quorate_replica::replica::{Actions, Config};
 use quorate_replica::write_marks::WriteMarks;
-use quorate_storage::{Folder, Past, ProcessRecord, QuarantinedWrites, WritePlace};
+use quorate_storage::{DataDirectory, Past, ProcessRecord, QuarantinedWrites, WritePlace};
 use serde::{Deserialize, Serialize};
 
 use crate::invariants::Violation;
@@ -122,13 +122,18 @@ impl Life {
 
 impl World {
     /// Begins the record of a process.
-    pub(crate) fn begin_life(&mut self, host: HostIndex, config: &mut Config, folder: &Folder) -> Life {
+    pub(crate) fn begin_life(
+        &mut self,
+        host: HostIndex,
+        config: &mut Config,
+        directory: &DataDirectory,
+    ) -> Life {
         let spares_from = |poison: &Poison| host as u64 + 1 < poison.spares_from;
         let poison = self.options.faults.flags.poison.filter(spares_from);
         let is_old = self.options.faults.flags.poison.is_some_and(|poison| {
             poison.old_program_on == Some(host as u64 + 1) && self.phase == Phase::Faulty
         });
-        let (host, identity) = (&mut self.hosts[host], &folder.identity);
+        let (host, identity) = (&mut self.hosts[host], &directory.identity);
         host.asleep_until = 0;
         if std::mem::replace(&mut host.has_old_program, is_old) {
             // The previous process ran the older version, which leaves no record.
@@ -144,7 +149,7 @@ impl World {
         }
         host.record = Some(record);
         let marks = Arc::new(Marks { poison, ..Marks::default() });
-        (config.held, config.past, config.marks) = (folder.held.clone(), past, Arc::clone(&marks) as _);
+        (config.held, config.past, config.marks) = (directory.held.clone(), past, Arc::clone(&marks) as _);
         Life { marks, past, is_current: false, is_blocked: false, storing_held: None, finished: None }
     }
 

@@ -5,7 +5,7 @@ use quorate_raft::Index;
 use quorate_replica::EvictionPolicy;
 use quorate_replica::config::QUICK_READ_WORK_MAX;
 use quorate_replica::replica::Config;
-use quorate_storage::{FolderConfig, Incarnation};
+use quorate_storage::{DirectoryConfig, Incarnation};
 
 use crate::checks::degraded_servers::Degradation;
 use crate::run::options::HostOptions;
@@ -46,7 +46,7 @@ impl World {
         // The reserved disk space differs from boot to boot.
         config.disk_reserve_bytes =
             self.options.host.segment_bytes * [0, 1, 2, 4][(self.starts % 4) as usize];
-        config.folder = format!("n{}", host + 1).into();
+        config.directory = format!("n{}", host + 1).into();
         // On some servers, most reads count as long, and so run outside the replica's step.
         let most_are_long = self.options.host.read_unit > 0 || self.starts % 2 == 1;
         config.quick_read_work_max = if most_are_long { 1 } else { QUICK_READ_WORK_MAX };
@@ -96,12 +96,12 @@ impl World {
         self.hosts[host].memory_bytes_max = config.memory_bytes_max;
     }
 
-    pub(super) fn folder_config(&mut self, host: HostIndex) -> FolderConfig {
+    pub(super) fn directory_config(&mut self, host: HostIndex) -> DirectoryConfig {
         let draw = self.random.hosts.draw();
         if let Some(amnesia) = &mut self.hosts[host].amnesia {
             amnesia.nonces.insert(draw);
         }
-        FolderConfig {
+        DirectoryConfig {
             node: node_id(host),
             fresh_incarnation: Incarnation(draw),
             segment_bytes: self.options.host.segment_bytes,

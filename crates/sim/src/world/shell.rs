@@ -15,14 +15,14 @@ use quorate_replica::sabotage::{take_read_work, take_scripts};
 use quorate_replica::transfer::snapshot_worker;
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage, ServiceMessage};
 use quorate_storage::identity::IDENTITY_FILE;
-use quorate_storage::{Folder, Identity, Incarnation, KnownBoots, QuarantinedWrites, SnapshotReader};
+use quorate_storage::{DataDirectory, Identity, Incarnation, KnownBoots, QuarantinedWrites, SnapshotReader};
 
 use crate::invariants::{Invariants, Violation, answered};
 use crate::report::timeline::Kind;
 use crate::report::trace_format::PeerText;
 use crate::run::options::SLOW_WAKE_MAX;
 use crate::world::client_links::Received;
-use crate::world::host::{FolderCopy, Host, Process, host_of, node_id};
+use crate::world::host::{DirectoryCopy, Host, Process, host_of, node_id};
 use crate::world::network::{Flight, HostIndex};
 use crate::world::schedule::{MS, Micros};
 use crate::world::slow_links::LARGE_WRITER;
@@ -51,7 +51,7 @@ impl World {
             return Ok(());
         }
         self.draw_crash_at_an_operation(host);
-        let config = self.folder_config(host);
+        let config = self.directory_config(host);
         let mut machine = None;
         let mut load = |reader: &mut SnapshotReader<'_>| {
             machine = Some(snapshot_worker::restore(reader)?);
@@ -59,28 +59,28 @@ impl World {
         };
         let disk = Arc::new(self.hosts[host].disk.clone());
         let identity_before = self.hosts[host].disk.content(IDENTITY_FILE);
-        let folder = match Folder::open_loading(disk, &config, &mut load, &mut |_, _| {}) {
-            Ok(folder) => folder,
+        let directory = match DataDirectory::open_loading(disk, &config, &mut load, &mut |_, _| {}) {
+            Ok(directory) => directory,
             Err(error) if self.hosts[host].is_rotten && error.is_refusal() => {
                 self.stays_away(host, &error);
                 return Ok(());
             }
             Err(error) => return self.disk_failed(host, &error),
         };
-        self.opened(host, folder.identity.incarnation);
-        self.check_recovery(host, &folder)?;
+        self.opened(host, directory.identity.incarnation);
+        self.check_recovery(host, &directory)?;
         self.line(format_args!(
             "n{} starts  last={} term={} ({:?})",
             host + 1,
-            folder.wal.last(),
-            folder.restored.hard_state.term,
-            folder.wal.outcome(),
+            directory.wal.last(),
+            directory.restored.hard_state.term,
+            directory.wal.outcome(),
         ));
         let now = self.hosts[host].clock.read(self.now());
         let mut config = self.config(host);
-        let lives = self.begin_life(host, &mut config, &folder);
-        self.keep_copy(host, &folder.identity, identity_before);
-        let Folder { identity, boots: starts, held: _, wal, restored, snapshot: _, lock } = folder;
+        let lives = self.begin_life(host, &mut config, &directory);
+        self.keep_copy(host, &directory.identity, identity_before);
+        let DataDirectory { identity, boots: starts, held: _, wal, restored, snapshot: _, lock } = directory;
         let snapshots = self.snapshot_worker(host, wal.reader());
         let (replica, actions) = Replica::new(config, identity, starts, restored, machine, now);
         let process = Process {
@@ -136,7 +136,7 @@ impl World {
         image.plant(IDENTITY_FILE, before);
         let ledger = self.invariants.ledger.host(host).clone();
         let (incarnation, boot_number) = (identity.incarnation, identity.boot_number);
-        *copy = Some(FolderCopy { disk: image, ledger, incarnation, boot_number });
+        *copy = Some(DirectoryCopy { disk: image, ledger, incarnation, boot_number });
     }
 
     /// Schedules an event in the current process of a server.

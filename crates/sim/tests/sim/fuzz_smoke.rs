@@ -21,13 +21,13 @@ fn fuzz_directory() -> PathBuf {
 
 /// The inputs of a target, sorted by file name.
 fn corpus(target: &str) -> Vec<Vec<u8>> {
-    let folder = fuzz_directory().join("corpus").join(target);
-    let files = std::fs::read_dir(&folder).expect("a corpus");
+    let directory = fuzz_directory().join("corpus").join(target);
+    let files = std::fs::read_dir(&directory).expect("a corpus");
     let mut paths: Vec<_> = files.map(|file| file.expect("a file").path()).collect();
     paths.sort();
     let corpus: Vec<Vec<u8>> =
         paths.iter().map(|path| std::fs::read(path).expect("a readable file")).collect();
-    assert!(!corpus.is_empty(), "{} is empty", folder.display());
+    assert!(!corpus.is_empty(), "{} is empty", directory.display());
     corpus
 }
 

@@ -114,7 +114,7 @@ fn a_refused_copy_of_a_write_is_not_the_write_itself() {
 /// leader is right to commit the entry, but the durability check once counted only the remaining disks. (Seed
 /// 20.)
 #[test]
-fn a_folder_lost_after_its_acknowledgement_is_no_violation() {
+fn a_directory_lost_after_its_acknowledgement_is_no_violation() {
     passes_with(1..=12, |options| {
         options.nodes = 3;
         options.faults_last = 4 * SECOND;

@@ -313,7 +313,7 @@ fn an_empty_log_of_a_server_in_a_cluster_is_refused() {
 }
 
 #[test]
-fn a_segment_of_another_folder_is_refused() {
+fn a_segment_of_another_directory_is_refused() {
     let (disk, _) = small_log(true);
     let other = SimDisk::new();
     let owner = Incarnation(7);
@@ -330,7 +330,7 @@ fn a_segment_of_another_folder_is_refused() {
 }
 
 #[test]
-fn a_segment_of_an_older_copy_of_the_folder_is_refused() {
+fn a_segment_of_an_older_copy_of_the_directory_is_refused() {
     let (disk, _) = small_log(true);
     let (other, mut wal) = new_log();
     for index in 1..=3 {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use expect_test::{Expect, expect};
 use quorate_raft::{Index, NodeId, Position, Term};
 use quorate_storage::force_recover::{
-    self, ForceRecoverError, Found, MemberFolder, RECOVERING_FILE, Recovered,
+    self, ForceRecoverError, Found, MemberDirectory, RECOVERING_FILE, Recovered,
 };
 use quorate_storage::{
-    ClusterId, Disk, Folder, FolderError, Founder, Incarnation, SimDisk, SnapshotError, SnapshotFile,
-    SnapshotReader, SnapshotWriter, StateError, identity, restore, verify,
+    ClusterId, DataDirectory, DirectoryError, Disk, Founder, Incarnation, SimDisk, SnapshotError,
+    SnapshotFile, SnapshotReader, SnapshotWriter, StateError, identity, restore, verify,
 };
 
 use crate::support::{self, entry, node, segment, sentence, vote};
@@ -32,8 +32,8 @@ fn new_cluster() -> ClusterId {
     ClusterId::of(&[Founder { id: node(1), incarnation: NEW }])
 }
 
-fn open_folder(disk: &SimDisk) -> Result<Folder, FolderError> {
-    support::open_folder(disk, 1, OLD.0)
+fn open_directory(disk: &SimDisk) -> Result<DataDirectory, DirectoryError> {
+    support::open_directory(disk, 1, OLD.0)
 }
 
 fn write(
@@ -49,15 +49,15 @@ fn write(
 /// The directory of one of three members, with a snapshot and two later entries.
 fn founded() -> SimDisk {
     let disk = SimDisk::new();
-    let mut folder = open_folder(&disk).unwrap();
-    identity::store(&disk, &folder.identity.founded(&old_members())).unwrap();
+    let mut directory = open_directory(&disk).unwrap();
+    identity::store(&disk, &directory.identity.founded(&old_members())).unwrap();
     let entries = [entry(1, 1, "one"), entry(2, 1, "two"), entry(3, 1, "three")];
-    folder.wal.append(Some(vote(1, 1)), &entries).unwrap();
-    folder.wal.append(Some(vote(3, 2)), &[entry(4, 3, "four")]).unwrap();
-    folder.wal.sync().unwrap();
+    directory.wal.append(Some(vote(1, 1)), &entries).unwrap();
+    directory.wal.append(Some(vote(3, 2)), &[entry(4, 3, "four")]).unwrap();
+    directory.wal.sync().unwrap();
     let cluster = ClusterId::of(&old_members());
     write(&(Arc::new(disk.clone()) as Arc<dyn Disk>), (cluster, SNAPSHOT), OLD_STATE).unwrap();
-    drop(folder);
+    drop(directory);
     disk.crash_power(0);
     disk
 }
@@ -74,7 +74,7 @@ fn open(disk: &SimDisk) -> Result<Found, ForceRecoverError> {
     force_recover::open(Arc::new(disk.clone()), &mut |reader| read(reader, &mut state), &mut |_, _| {})
 }
 
-fn opened(disk: &SimDisk) -> MemberFolder {
+fn opened(disk: &SimDisk) -> MemberDirectory {
     match open(disk).unwrap() {
         Found::Member(survivor) => *survivor,
         Found::Unfinished(_) => panic!("nothing was decided"),
@@ -94,23 +94,23 @@ fn recover(disk: &SimDisk) -> Result<Recovered, ForceRecoverError> {
 /// Starts a server on the directory, which must be completely the old or the new one. Returns whether it is
 /// the new one.
 fn check_old_or_new(disk: &SimDisk, what: &str) -> bool {
-    let folder = open_folder(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
-    let snapshot = folder.snapshot.expect("a snapshot");
+    let directory = open_directory(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+    let snapshot = directory.snapshot.expect("a snapshot");
     let mut state = Vec::new();
     read(&mut snapshot.reader(), &mut state).unwrap();
-    let (term, vote_) = (folder.restored.hard_state.term.0, folder.restored.hard_state.vote);
-    if folder.identity.incarnation == OLD {
-        assert_eq!(folder.identity.founding, old_members(), "{what}");
+    let (term, vote_) = (directory.restored.hard_state.term.0, directory.restored.hard_state.vote);
+    if directory.identity.incarnation == OLD {
+        assert_eq!(directory.identity.founding, old_members(), "{what}");
         assert_eq!((snapshot.position(), &state[..]), (SNAPSHOT, OLD_STATE), "{what}");
-        assert_eq!(folder.restored.entries.last(), Some(&entry(4, 3, "four")), "{what}");
+        assert_eq!(directory.restored.entries.last(), Some(&entry(4, 3, "four")), "{what}");
         assert_eq!((term, vote_), (3, NodeId::new(2)), "{what}");
         return false;
     }
-    assert_eq!(folder.identity.incarnation, NEW, "{what}");
-    assert_eq!(folder.identity.cluster(), Some(new_cluster()), "{what}");
+    assert_eq!(directory.identity.incarnation, NEW, "{what}");
+    assert_eq!(directory.identity.cluster(), Some(new_cluster()), "{what}");
     assert_eq!((snapshot.position(), &state[..]), (LAST, NEW_STATE), "{what}");
     assert_eq!(snapshot.cluster(), new_cluster(), "{what}");
-    assert_eq!((folder.restored.base, folder.restored.entries.len()), (LAST, 0), "{what}");
+    assert_eq!((directory.restored.base, directory.restored.entries.len()), (LAST, 0), "{what}");
     assert_eq!((term, vote_), (3, None), "{what}");
     true
 }
@@ -148,7 +148,7 @@ fn a_member_becomes_a_new_cluster_and_keeps_its_old_files() {
     for (name, content) in before {
         assert!(content == disk.content(&format!("before-0000000000000011-{name}")), "{name}");
     }
-    assert!(verify::folder(&disk, &mut |_, _| {}).unwrap().is_some());
+    assert!(verify::directory(&disk, &mut |_, _| {}).unwrap().is_some());
     assert!(check_old_or_new(&disk, "done"));
     // The old files are not needed.
     for name in disk.names().iter().filter(|name| name.starts_with("before-")) {
@@ -164,7 +164,7 @@ fn a_member_becomes_a_new_cluster_and_keeps_its_old_files() {
 
 /// Crashes at each operation, and then at each operation that finishes the recovery.
 #[test]
-fn a_crash_at_any_operation_leaves_the_old_folder_or_the_new_one() {
+fn a_crash_at_any_operation_leaves_the_old_directory_or_the_new_one() {
     let whole = founded();
     let from = whole.operations();
     drop(recover(&whole).unwrap());
@@ -180,8 +180,8 @@ fn a_crash_at_any_operation_leaves_the_old_folder_or_the_new_one() {
             let what = format!("operation {operation}, seed {seed}");
             let is_decided = disk.exists(RECOVERING_FILE).unwrap();
             if is_decided {
-                let verified = verify::folder(&disk.fork(), &mut |_, _| {});
-                assert!(matches!(verified, Err(FolderError::RecoveryUnfinished)), "{what}");
+                let verified = verify::directory(&disk.fork(), &mut |_, _| {});
+                assert!(matches!(verified, Err(DirectoryError::RecoveryUnfinished)), "{what}");
                 decided += 1;
                 check_finishing(&disk, seed, &what);
             }
@@ -205,12 +205,12 @@ fn a_crash_at_any_operation_leaves_the_old_folder_or_the_new_one() {
 fn check_finishing(disk: &SimDisk, seed: u64, what: &str) {
     let begun = disk.operations();
     let whole = disk.fork();
-    drop(open_folder(&whole).unwrap());
+    drop(open_directory(&whole).unwrap());
     for operation in begun + 1..=whole.operations() {
         for by_start in [true, false] {
             let disk = disk.fork();
             disk.crash_at(operation, seed + 3);
-            let is_cut = if by_start { open_folder(&disk).is_err() } else { recover(&disk).is_err() };
+            let is_cut = if by_start { open_directory(&disk).is_err() } else { recover(&disk).is_err() };
             if !is_cut {
                 // The command has fewer operations than a start.
                 continue;
@@ -228,7 +228,7 @@ fn crash(disk: &SimDisk, seed: u64) {
 }
 
 #[test]
-fn a_failure_at_any_operation_leaves_the_old_folder_or_the_new_one() {
+fn a_failure_at_any_operation_leaves_the_old_directory_or_the_new_one() {
     let whole = founded();
     let from = whole.operations();
     drop(recover(&whole).unwrap());
@@ -243,7 +243,7 @@ fn a_failure_at_any_operation_leaves_the_old_folder_or_the_new_one() {
 }
 
 #[test]
-fn a_full_disk_leaves_only_the_old_folder() {
+fn a_full_disk_leaves_only_the_old_directory() {
     let disk = founded();
     let names = disk.names();
     for room in [0, 100, 1 << 10, 1 << 20] {
@@ -265,7 +265,7 @@ fn refusal(disk: &SimDisk, expected: &Expect) {
 }
 
 #[test]
-fn unsuitable_folders_cannot_be_recovered() {
+fn unsuitable_directories_cannot_be_recovered() {
     refusal(
         &SimDisk::new(),
         &expect![[r#"
@@ -273,12 +273,12 @@ fn unsuitable_folders_cannot_be_recovered() {
     "#]],
     );
     let disk = founded();
-    let folder = open_folder(&disk).unwrap();
-    assert!(matches!(open(&disk), Err(ForceRecoverError::Folder(FolderError::InUse))));
-    drop(folder);
+    let directory = open_directory(&disk).unwrap();
+    assert!(matches!(open(&disk), Err(ForceRecoverError::Directory(DirectoryError::InUse))));
+    drop(directory);
 
     let disk = SimDisk::new();
-    drop(open_folder(&disk).unwrap());
+    drop(open_directory(&disk).unwrap());
     refusal(
         &disk,
         &expect![[r#"
@@ -299,12 +299,12 @@ fn unsuitable_folders_cannot_be_recovered() {
 
     let disk = founded();
     disk.plant(restore::RESTORING_FILE, Some(Vec::new()));
-    assert!(matches!(open(&disk), Err(ForceRecoverError::Folder(FolderError::RestoreUnfinished))));
+    assert!(matches!(open(&disk), Err(ForceRecoverError::Directory(DirectoryError::RestoreUnfinished))));
 }
 
 /// The message is the same as that of `verify`.
 #[test]
-fn a_damaged_folder_is_refused() {
+fn a_damaged_directory_is_refused() {
     let disk = founded();
     let cut = disk.content(&segment(1)).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64;
     let mut refused = 0;
@@ -313,7 +313,7 @@ fn a_damaged_folder_is_refused() {
         for offset in (0..bytes.min(cut - 200)).step_by(3) {
             let disk = disk.fork();
             disk.flip_bit(name, offset, (offset % 8) as u8);
-            let verified = verify::folder(&disk, &mut |_, _| {}).map_err(|error| error.to_string()).err();
+            let verified = verify::directory(&disk, &mut |_, _| {}).map_err(|error| error.to_string()).err();
             let found = open(&disk).map_err(|error| error.to_string()).err();
             assert_eq!(found, verified, "{name} at {offset}");
             refused += u64::from(found.is_some());

@@ -6,7 +6,7 @@ use quorate_storage::{
     Boot, ClusterId, Disk, Founder, Identity, Incarnation, KnownBoots, Origin, SimDisk, identity,
 };
 
-use crate::support::{entry, hexdump, new_log, node, noop, open_folder, record_offsets, segment, vote};
+use crate::support::{entry, hexdump, new_log, node, noop, open_directory, record_offsets, segment, vote};
 
 fn check(bytes: &[u8], expected: &Expect) {
     expected.assert_eq(&hexdump(bytes));
@@ -49,7 +49,7 @@ fn an_identity_before_and_after_founding() {
 }
 
 #[test]
-fn an_identity_of_a_restored_folder() {
+fn an_identity_of_a_restored_directory() {
     let disk = SimDisk::new();
     let cluster = ClusterId::new(0x0f0e_0d0c_0b0a_0908_0706_0504_0302_0100).unwrap();
     let origin = Origin { cluster, position: Position::new(Term(7), Index(1234)), digest: 0xd1d1 };
@@ -122,9 +122,9 @@ fn the_known_boots() {
 fn each_boot_is_counted_in_the_identity() {
     let disk = SimDisk::new();
     for number in 1..=3 {
-        let folder = open_folder(&disk, 2, 0xaaaa).unwrap();
-        assert_eq!(folder.identity.boot_number, number);
-        drop(folder);
+        let directory = open_directory(&disk, 2, 0xaaaa).unwrap();
+        assert_eq!(directory.identity.boot_number, number);
+        drop(directory);
         disk.crash_power(0);
     }
     let file = disk.open("identity").unwrap();

@@ -8,11 +8,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use quorate_raft::{Entry, HardState, Index, Payload, Position, Restored};
 use quorate_storage::{
-    ClusterId, Disk, DiskBug, Folder, FolderError, FolderLock, Founder, Identity, Incarnation, SimDisk,
-    SnapshotError, SnapshotFile, SnapshotReceiver, SnapshotWriter, Wal, identity,
+    ClusterId, DataDirectory, DirectoryError, DirectoryLock, Disk, DiskBug, Founder, Identity, Incarnation,
+    SimDisk, SnapshotError, SnapshotFile, SnapshotReceiver, SnapshotWriter, Wal, identity,
 };
 
-use crate::support::{Content, Dice, entry, node, open_folder, vote};
+use crate::support::{Content, Dice, entry, node, open_directory, vote};
 
 fn members() -> Vec<Founder> {
     let member = |id| Founder { id: node(id), incarnation: Incarnation(id * 11) };
@@ -23,8 +23,8 @@ fn cluster() -> ClusterId {
     ClusterId::of(&members())
 }
 
-fn open(disk: &SimDisk) -> Result<Folder, FolderError> {
-    open_folder(disk, 1, 99)
+fn open(disk: &SimDisk) -> Result<DataDirectory, DirectoryError> {
+    open_directory(disk, 1, 99)
 }
 
 /// The directory of a server in a cluster, with an empty log.
@@ -213,7 +213,7 @@ struct Life {
     receiving: Option<Snapshot>,
 }
 
-type Running = (Wal, Box<dyn FolderLock>);
+type Running = (Wal, Box<dyn DirectoryLock>);
 
 impl Life {
     fn new(content: Content, snapshot: Snapshot) -> Self {
@@ -222,8 +222,8 @@ impl Life {
 
     /// Runs until the disk crashes or fails. Returns whether the end was reached.
     fn run(&mut self, disk: &SimDisk, deeds: &[Deed]) -> bool {
-        let Ok(folder) = open(disk) else { return false };
-        let mut running = Some((folder.wal, folder.lock));
+        let Ok(directory) = open(disk) else { return false };
+        let mut running = Some((directory.wal, directory.lock));
         deeds.iter().all(|deed| self.deed(disk, &mut running, deed).is_some())
     }
 
@@ -255,10 +255,10 @@ impl Life {
                 wal.sync().ok()?;
                 self.synced = self.written();
                 *running = None;
-                let folder = open(disk).ok()?;
-                let found = whole(&self.snapshot, &folder.restored, "reopened");
+                let directory = open(disk).ok()?;
+                let found = whole(&self.snapshot, &directory.restored, "reopened");
                 assert_eq!(found, self.snapshot.under(self.last()));
-                *running = Some((folder.wal, folder.lock));
+                *running = Some((directory.wal, directory.lock));
             }
         }
         Some(())
@@ -311,19 +311,19 @@ impl Life {
 
     /// Opens the directory and checks its content; `None` if the disk crashed meanwhile.
     fn recover(&self, disk: &SimDisk, what: &str) -> Option<(Running, Content, Snapshot)> {
-        let folder = match open(disk) {
-            Ok(folder) => folder,
+        let directory = match open(disk) {
+            Ok(directory) => directory,
             Err(_) if disk.is_crashed() => return None,
             Err(error) => panic!("{what}: {error}"),
         };
-        let snapshot = folder.snapshot.as_ref().map(Snapshot::read).unwrap_or_default();
+        let snapshot = directory.snapshot.as_ref().map(Snapshot::read).unwrap_or_default();
         let may_be = self.coming.as_ref().is_some_and(|coming| *coming == snapshot);
         assert!(snapshot == self.snapshot || may_be, "{what}: another snapshot: {snapshot:?}");
-        let content = whole(&snapshot, &folder.restored, what);
+        let content = whole(&snapshot, &directory.restored, what);
         let legal = &self.contents[self.synced..];
         let is_legal = legal.iter().any(|written| snapshot.under(written) == content);
         assert!(is_legal, "{what}: {content:?} behind {:?} is none of {legal:?}", snapshot.position());
-        Some(((folder.wal, folder.lock), content, snapshot))
+        Some(((directory.wal, directory.lock), content, snapshot))
     }
 }
 
@@ -426,7 +426,7 @@ pub(crate) fn two_lives(seed: u64, bug: Option<DiskBug>) {
     let newest = disk.names().into_iter().rfind(|name| name.ends_with(".snap")).expect("one was taken");
     assert!(disk.flip_bit(&newest, seed % 120, 0));
     disk.crash_process();
-    let is_refused = matches!(open(&disk), Err(FolderError::Snapshot(SnapshotError::Damaged { .. })));
+    let is_refused = matches!(open(&disk), Err(DirectoryError::Snapshot(SnapshotError::Damaged { .. })));
     assert!(is_refused, "{what}: rot in {newest} went unnoticed");
 }
 
@@ -437,8 +437,8 @@ fn the_generated_operations_cover_everything() {
     for seed in 0..8 {
         let disk = founded();
         let mut life = Life::new(Content::default(), Snapshot::default());
-        let folder = open(&disk).unwrap();
-        let mut running = Some((folder.wal, folder.lock));
+        let directory = open(&disk).unwrap();
+        let mut running = Some((directory.wal, directory.lock));
         for deed in Plan::of(seed, 60) {
             let before = (disk.names(), life.contents.len());
             life.deed(&disk, &mut running, &deed).unwrap();
@@ -486,7 +486,7 @@ fn a_power_cut_loses_nothing() {
 
 /// Opening the directory crashes at each of its operations, and then the power fails.
 #[test]
-fn a_crash_while_the_folder_is_opened_loses_nothing() {
+fn a_crash_while_the_directory_is_opened_loses_nothing() {
     for seed in 0..2 {
         at_each_operation(seed, 24, |operation, disk, life| {
             for first in [None, Some(0), Some(operation + 2)] {
@@ -517,13 +517,13 @@ proptest! {
 
     /// The snapshot and the log together must equal a simple list.
     #[test]
-    fn a_folder_equals_a_list(numbers in vec(any::<u16>(), 1..120)) {
+    fn a_directory_equals_a_list(numbers in vec(any::<u16>(), 1..120)) {
         let disk = founded();
         let mut life = Life::new(Content::default(), Snapshot::default());
         let mut deeds = Plan::by(&numbers);
         deeds.push(Deed::Reopen);
-        let folder = open(&disk).unwrap();
-        let mut running = Some((folder.wal, folder.lock));
+        let directory = open(&disk).unwrap();
+        let mut running = Some((directory.wal, directory.lock));
         for deed in &deeds {
             prop_assert!(life.deed(&disk, &mut running, deed).is_some(), "{:?} fails", deed);
             let (wal, _) = running.as_ref().unwrap();

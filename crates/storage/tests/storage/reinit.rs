@@ -3,31 +3,31 @@
 
 use quorate_storage::reinit::{self, REINIT_FILE};
 use quorate_storage::{
-    Boot, Folder, FolderError, Founder, Identity, Incarnation, KnownBoots, SimDisk, identity,
+    Boot, DataDirectory, DirectoryError, Founder, Identity, Incarnation, KnownBoots, SimDisk, identity,
 };
 
-use crate::support::{entry, node, open_folder, vote};
+use crate::support::{entry, node, open_directory, vote};
 
 const OLD: Incarnation = Incarnation(11);
 const FRESH: Incarnation = Incarnation(99);
 
-fn open(disk: &SimDisk) -> Result<Folder, FolderError> {
-    open_folder(disk, 1, OLD.0)
+fn open(disk: &SimDisk) -> Result<DataDirectory, DirectoryError> {
+    open_directory(disk, 1, OLD.0)
 }
 
 /// The directory of a member with a vote, an entry, and a known boot of another server.
 fn member() -> (SimDisk, KnownBoots) {
     let disk = SimDisk::new();
-    let mut folder = open(&disk).unwrap();
+    let mut directory = open(&disk).unwrap();
     let founders = [Founder { id: node(1), incarnation: OLD }];
-    identity::store(&disk, &folder.identity.founded(&founders)).unwrap();
-    folder.wal.append(Some(vote(3, 1)), &[entry(1, 3, "a")]).unwrap();
-    folder.wal.sync().unwrap();
+    identity::store(&disk, &directory.identity.founded(&founders)).unwrap();
+    directory.wal.append(Some(vote(3, 1)), &[entry(1, 3, "a")]).unwrap();
+    directory.wal.sync().unwrap();
     let mut boots = KnownBoots::default();
     let other = (node(2), Incarnation(22));
     assert!(boots.add(other, Boot { number: 5, nonce: 6 }, |_, _| true));
     boots.store(&disk).unwrap();
-    drop(folder);
+    drop(directory);
     disk.crash_power(0);
     (disk, boots)
 }
@@ -38,21 +38,21 @@ fn fresh() -> Identity {
 
 /// The directory must be completely the old or the new one. Returns whether it is the new one.
 fn check_old_or_new(disk: &SimDisk, boots: &KnownBoots, what: &str) -> bool {
-    let folder = open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
-    assert_eq!(&folder.boots, boots, "{what}");
-    let is_new = folder.identity.incarnation == FRESH;
-    let (term, entries) = (folder.restored.hard_state.term.0, folder.restored.entries.len());
+    let directory = open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+    assert_eq!(&directory.boots, boots, "{what}");
+    let is_new = directory.identity.incarnation == FRESH;
+    let (term, entries) = (directory.restored.hard_state.term.0, directory.restored.entries.len());
     if is_new {
-        assert_eq!((folder.identity.founding.len(), term, entries), (0, 0, 0), "{what}");
+        assert_eq!((directory.identity.founding.len(), term, entries), (0, 0, 0), "{what}");
     } else {
-        assert_eq!(folder.identity.incarnation, OLD, "{what}");
-        assert_eq!((folder.identity.founding.len(), term, entries), (1, 3, 1), "{what}");
+        assert_eq!(directory.identity.incarnation, OLD, "{what}");
+        assert_eq!((directory.identity.founding.len(), term, entries), (1, 3, 1), "{what}");
     }
     is_new
 }
 
 #[test]
-fn a_replaced_folder_is_old_or_new_after_any_crash() {
+fn a_replaced_directory_is_old_or_new_after_any_crash() {
     let (whole, boots) = member();
     let begun = whole.operations();
     reinit::request(&whole, &fresh()).unwrap();

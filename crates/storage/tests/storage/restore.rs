@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 use quorate_raft::{Index, Position, Term};
-use quorate_storage::restore::{self, RestoreFolderError};
+use quorate_storage::restore::{self, RestoreDirectoryError};
 use quorate_storage::{
-    ClusterId, Disk, Folder, FolderError, Founder, Incarnation, Origin, SimDisk, SnapshotError, SnapshotFile,
-    SnapshotWriter, identity, verify,
+    ClusterId, DataDirectory, DirectoryError, Disk, Founder, Incarnation, Origin, SimDisk, SnapshotError,
+    SnapshotFile, SnapshotWriter, identity, verify,
 };
 
-use crate::support::{entry, node, open_folder, sentence, vote};
+use crate::support::{entry, node, open_directory, sentence, vote};
 
 const POSITION: Position = Position::new(Term(7), Index(1234));
 const BLOCKS: [&[u8]; 3] = [b"what", b"the state", b"was"];
@@ -33,13 +33,13 @@ fn shelf(cluster: ClusterId, digest: u64) -> (SimDisk, SnapshotFile) {
     (disk, file)
 }
 
-fn restore(disk: &SimDisk, backup: &SnapshotFile) -> Result<Origin, RestoreFolderError> {
+fn restore(disk: &SimDisk, backup: &SnapshotFile) -> Result<Origin, RestoreDirectoryError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     restore::restore(&disk, backup, (node(1), Incarnation(11)), &mut |_, _| {}).map(|(origin, _)| origin)
 }
 
-fn open(disk: &SimDisk) -> Result<Folder, FolderError> {
-    open_folder(disk, 1, 99)
+fn open(disk: &SimDisk) -> Result<DataDirectory, DirectoryError> {
+    open_directory(disk, 1, 99)
 }
 
 fn refusal(disk: &SimDisk, expected: &Expect) {
@@ -57,16 +57,16 @@ fn content(file: &SnapshotFile) -> Vec<Vec<u8>> {
 
 /// The directory must contain the backup, and belong to no cluster yet.
 fn check_restored(disk: &SimDisk) {
-    let folder = open(disk).unwrap();
-    assert_eq!(folder.identity.incarnation, Incarnation(11));
-    assert_eq!(folder.identity.cluster(), None);
+    let directory = open(disk).unwrap();
+    assert_eq!(directory.identity.incarnation, Incarnation(11));
+    assert_eq!(directory.identity.cluster(), None);
     let origin = Origin { cluster: old_cluster(), position: POSITION, digest: DIGEST };
-    assert_eq!(folder.identity.origin, Some(origin));
-    let snapshot = folder.snapshot.expect("the backup");
+    assert_eq!(directory.identity.origin, Some(origin));
+    let snapshot = directory.snapshot.expect("the backup");
     assert_eq!((snapshot.cluster(), snapshot.position()), (old_cluster(), POSITION));
     assert_eq!(content(&snapshot), BLOCKS);
-    assert_eq!((folder.restored.base, folder.restored.snapshot), (POSITION, POSITION));
-    assert_eq!(folder.restored.hard_state, vote(7, 0), "of its term, and without a vote");
+    assert_eq!((directory.restored.base, directory.restored.snapshot), (POSITION, POSITION));
+    assert_eq!(directory.restored.hard_state, vote(7, 0), "of its term, and without a vote");
 }
 
 fn found(disk: &SimDisk) -> ClusterId {
@@ -85,7 +85,7 @@ fn a_backup_can_be_restored() {
     check_restored(&disk);
     disk.crash_power(0);
     check_restored(&disk);
-    assert!(verify::folder(&disk, &mut |_, _| {}).unwrap().is_some());
+    assert!(verify::directory(&disk, &mut |_, _| {}).unwrap().is_some());
 }
 
 /// The backup is used until the cluster has a snapshot of its own.
@@ -96,22 +96,22 @@ fn a_new_cluster_starts_with_the_backup_and_then_uses_its_own_snapshot() {
     restore(&disk, &backup).unwrap();
     drop(open(&disk).unwrap());
     let cluster = found(&disk);
-    let mut folder = open(&disk).unwrap();
-    assert_eq!(folder.snapshot.unwrap().cluster(), old_cluster());
-    folder.wal.append(Some(vote(8, 1)), &[entry(1235, 8, "new")]).unwrap();
-    folder.wal.sync().unwrap();
-    drop(folder.lock);
-    assert_eq!(verify::folder(&disk, &mut |_, _| {}).unwrap().unwrap().snapshots.len(), 1);
+    let mut directory = open(&disk).unwrap();
+    assert_eq!(directory.snapshot.unwrap().cluster(), old_cluster());
+    directory.wal.append(Some(vote(8, 1)), &[entry(1235, 8, "new")]).unwrap();
+    directory.wal.sync().unwrap();
+    drop(directory.lock);
+    assert_eq!(verify::directory(&disk, &mut |_, _| {}).unwrap().unwrap().snapshots.len(), 1);
 
     let mut own = SnapshotWriter::create(Arc::new(disk.clone()), cluster, POSITION).unwrap();
     own.block(b"the same without sessions").unwrap();
     own.finish(1).unwrap();
     disk.crash_power(0);
-    let folder = open(&disk).unwrap();
-    assert_eq!(folder.snapshot.unwrap().cluster(), cluster);
-    assert_eq!(folder.restored.entries, [entry(1235, 8, "new")]);
-    drop(folder.lock);
-    assert!(verify::folder(&disk, &mut |_, _| {}).unwrap().is_some());
+    let directory = open(&disk).unwrap();
+    assert_eq!(directory.snapshot.unwrap().cluster(), cluster);
+    assert_eq!(directory.restored.entries, [entry(1235, 8, "new")]);
+    drop(directory.lock);
+    assert!(verify::directory(&disk, &mut |_, _| {}).unwrap().is_some());
 }
 
 /// After a crash, the directory is empty, refused or complete. Unless it is complete, the restore can be
@@ -138,9 +138,12 @@ fn an_interrupted_restore_is_refused_until_it_is_repeated() {
                 untouched += 1;
                 false
             } else if disk.exists(restore::RESTORING_FILE).unwrap() {
-                assert!(matches!(open(&disk), Err(FolderError::RestoreUnfinished)), "operation {operation}");
-                let verified = verify::folder(&disk, &mut |_, _| {});
-                assert!(matches!(verified, Err(FolderError::RestoreUnfinished)));
+                assert!(
+                    matches!(open(&disk), Err(DirectoryError::RestoreUnfinished)),
+                    "operation {operation}"
+                );
+                let verified = verify::directory(&disk, &mut |_, _| {});
+                assert!(matches!(verified, Err(DirectoryError::RestoreUnfinished)));
                 refused += 1;
                 false
             } else {
@@ -150,7 +153,7 @@ fn an_interrupted_restore_is_refused_until_it_is_repeated() {
             };
             match restore(&disk, &backup) {
                 Ok(_) => assert!(!is_complete, "operation {operation}: restored over a restored one"),
-                Err(RestoreFolderError::NotEmpty { .. }) => assert!(is_complete, "operation {operation}"),
+                Err(RestoreDirectoryError::NotEmpty { .. }) => assert!(is_complete, "operation {operation}"),
                 Err(error) => panic!("operation {operation}: {error}"),
             }
             disk.crash_power(0);
@@ -161,7 +164,7 @@ fn an_interrupted_restore_is_refused_until_it_is_repeated() {
 }
 
 #[test]
-fn a_restore_does_not_touch_a_folder_with_files() {
+fn a_restore_does_not_touch_a_directory_with_files() {
     let (_, backup) = shelf(old_cluster(), DIGEST);
     let disk = SimDisk::new();
     disk.plant("letters", Some(b"dear".to_vec()));
@@ -175,16 +178,16 @@ fn a_restore_does_not_touch_a_folder_with_files() {
 
     let disk = SimDisk::new();
     let _lock = disk.lock().unwrap();
-    assert!(matches!(restore(&disk, &backup), Err(RestoreFolderError::InUse)));
+    assert!(matches!(restore(&disk, &backup), Err(RestoreDirectoryError::InUse)));
 }
 
 #[test]
-fn a_full_disk_leaves_a_folder_that_can_be_restored_again() {
+fn a_full_disk_leaves_a_directory_that_can_be_restored_again() {
     let (_, backup) = shelf(old_cluster(), DIGEST);
     let disk = SimDisk::new();
     disk.set_capacity_bytes(Some(100));
     match restore(&disk, &backup) {
-        Err(RestoreFolderError::Disk(error)) => assert!(error.is_full()),
+        Err(RestoreDirectoryError::Disk(error)) => assert!(error.is_full()),
         other => panic!("{other:?}"),
     }
     refusal(
@@ -228,14 +231,14 @@ fn the_restored_backup_cannot_be_replaced() {
     "#]],
     );
     found(&disk);
-    assert!(matches!(open(&disk), Err(FolderError::Snapshot(SnapshotError::OtherOrigin { .. }))));
+    assert!(matches!(open(&disk), Err(DirectoryError::Snapshot(SnapshotError::OtherOrigin { .. }))));
     let (other, _) = shelf(ClusterId::new(78).unwrap(), DIGEST);
     disk.plant(&name, other.content(&name));
-    assert!(matches!(open(&disk), Err(FolderError::Snapshot(SnapshotError::Foreign { .. }))));
+    assert!(matches!(open(&disk), Err(DirectoryError::Snapshot(SnapshotError::Foreign { .. }))));
 }
 
 #[test]
-fn every_flipped_bit_of_a_restored_folder_is_refused() {
+fn every_flipped_bit_of_a_restored_directory_is_refused() {
     let (_, backup) = shelf(old_cluster(), DIGEST);
     let disk = SimDisk::new();
     restore(&disk, &backup).unwrap();
@@ -246,9 +249,9 @@ fn every_flipped_bit_of_a_restored_folder_is_refused() {
                 disk.flip_bit(name, offset as u64, bit);
                 let error = open(&disk).err().expect("refused");
                 let is_right = match name {
-                    "identity" => matches!(error, FolderError::File(_)),
+                    "identity" => matches!(error, DirectoryError::File(_)),
                     _ => {
-                        matches!(&error, FolderError::Snapshot(SnapshotError::Damaged { file, .. }) if file == name)
+                        matches!(&error, DirectoryError::Snapshot(SnapshotError::Damaged { file, .. }) if file == name)
                     }
                 };
                 assert!(is_right, "bit {bit} of byte {offset} of {name}: {error}");

@@ -12,7 +12,7 @@ fn three_sectors() -> SimDisk {
     let mut file = file(&disk, "f");
     file.write_at(0, &[b'a'; 1536]).unwrap();
     file.sync_data().unwrap();
-    disk.sync_folder().unwrap();
+    disk.sync_directory().unwrap();
     disk
 }
 
@@ -33,11 +33,11 @@ fn a_deleted_file_exists_while_it_is_open_or_may_come_back() {
     disk.remove("f").unwrap();
     let mut byte = [0];
     open.read_at(1000, &mut byte).unwrap();
-    disk.sync_folder().unwrap();
+    disk.sync_directory().unwrap();
     open.read_at(1000, &mut byte).unwrap();
     assert_eq!((byte, disk.files()), ([b'a'], 1));
     drop(open);
-    disk.sync_folder().unwrap();
+    disk.sync_directory().unwrap();
     assert_eq!(disk.files(), 0);
 
     let disk = three_sectors();
@@ -51,11 +51,11 @@ fn a_deleted_file_exists_while_it_is_open_or_may_come_back() {
     }
     disk.rename("g", "f").unwrap();
     disk.remove("h").unwrap();
-    disk.sync_folder().unwrap();
+    disk.sync_directory().unwrap();
     drop(file(&disk, "g"));
     disk.rename("g", "f").unwrap();
     assert_eq!(disk.files(), 2);
-    disk.sync_folder().unwrap();
+    disk.sync_directory().unwrap();
     assert_eq!((disk.files(), disk.names()), (1, vec!["f".to_owned()]));
 }
 
@@ -111,13 +111,13 @@ fn growth_that_was_not_synced_can_be_lost_or_be_zeros() {
 }
 
 #[test]
-fn names_are_durable_after_a_sync_of_the_folder() {
+fn names_are_durable_after_a_sync_of_the_directory() {
     let disk = three_sectors();
     file(&disk, "g").sync_data().unwrap();
     disk.rename("f", "h").unwrap();
     assert_eq!(disk.names(), ["g", "h"]);
     assert_eq!(disk.durable_image().names(), ["f"]);
-    disk.sync_folder().unwrap();
+    disk.sync_directory().unwrap();
     assert_eq!(disk.durable_image().names(), ["g", "h"]);
     disk.remove("g").unwrap();
     assert_eq!(disk.durable_image().names(), ["g", "h"]);

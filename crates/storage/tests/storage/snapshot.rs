@@ -396,7 +396,7 @@ fn a_large_snapshot_is_synced_in_steps() {
         if number % 8 == 0 {
             // The temporary name is not synced yet, so the directory is synced here.
             let image = disk.fork();
-            image.sync_folder().unwrap();
+            image.sync_directory().unwrap();
             image.crash_power(0);
             let synced = image.content("snapshot-00000000000000000005-2.tmp").unwrap().len() as u64;
             unsynced_max = unsynced_max.max(writer.bytes() - synced);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_raft::{Entry, HardState, Index, NodeId, Payload, Position, Restored, Term};
 use quorate_storage::{
-    Folder, FolderConfig, FolderError, IfMissing, Incarnation, OpenError, SEGMENT_BYTES_MIN, SimDisk, Wal,
-    WalConfig,
+    DataDirectory, DirectoryConfig, DirectoryError, IfMissing, Incarnation, OpenError, SEGMENT_BYTES_MIN,
+    SimDisk, Wal, WalConfig,
 };
 
 pub(crate) const OWNER: Incarnation = Incarnation(0x1234_5678_9abc_def0);
@@ -35,8 +35,8 @@ pub(crate) fn node(id: u64) -> NodeId {
 }
 
 /// The configuration of a server. An empty directory gets the incarnation `fresh`.
-pub(crate) fn folder_config(id: u64, fresh: u64) -> FolderConfig {
-    FolderConfig {
+pub(crate) fn directory_config(id: u64, fresh: u64) -> DirectoryConfig {
+    DirectoryConfig {
         node: node(id),
         fresh_incarnation: Incarnation(fresh),
         segment_bytes: SEGMENT_BYTES_MIN,
@@ -45,8 +45,8 @@ pub(crate) fn folder_config(id: u64, fresh: u64) -> FolderConfig {
 }
 
 /// Starts a server on its directory.
-pub(crate) fn open_folder(disk: &SimDisk, id: u64, fresh: u64) -> Result<Folder, FolderError> {
-    Folder::open(Arc::new(disk.clone()), &folder_config(id, fresh))
+pub(crate) fn open_directory(disk: &SimDisk, id: u64, fresh: u64) -> Result<DataDirectory, DirectoryError> {
+    DataDirectory::open(Arc::new(disk.clone()), &directory_config(id, fresh))
 }
 
 /// A new log on a new disk.

@@ -34,7 +34,7 @@ pub(super) async fn restore(
     make_room(supervisor, group)?;
     let slot = &supervisor.slots[&group];
     slot.borrow_mut().is_restoring = true;
-    let from = supervisor.store.own_folder().join(BACKUP_FILE);
+    let from = supervisor.store.own_directory().join(BACKUP_FILE);
     let file = if supervisor.is_sharded() { file_of(group, &from) } else { from.clone() };
     let restored = async {
         connection.send(&Reply::Done).await?;

@@ -24,8 +24,8 @@ pub(crate) struct Owner(Box<dyn Socket>);
 
 impl Owner {
     /// Connects to the server with this data directory. Fails while the server is loading its data.
-    pub(crate) async fn connect(folder: &Path) -> io::Result<Self> {
-        let mut owner = Self(Box::new(UnixStream::connect(&OwnerPath::new(folder)?.path).await?));
+    pub(crate) async fn connect(directory: &Path) -> io::Result<Self> {
+        let mut owner = Self(Box::new(UnixStream::connect(&OwnerPath::new(directory)?.path).await?));
         // With RESP3, the reply to `MEMBERS LIST` is a map.
         owner.call(&["HELLO", "3"]).await?;
         Ok(owner)
@@ -47,13 +47,13 @@ pub(super) struct Answer {
 /// Tells a server the state of its machine, and asks for its own. `None` if the server does not answer.
 pub(super) async fn ask(
     owner: Option<Owner>,
-    folder: &Path,
+    directory: &Path,
     groups_here: u8,
     is_proxy_down: bool,
 ) -> Option<Answer> {
     let mut owner = match owner {
         Some(owner) => owner,
-        None => Owner::connect(folder).await.ok()?,
+        None => Owner::connect(directory).await.ok()?,
     };
     let [groups_here, is_proxy_down] = [groups_here, is_proxy_down.into()].map(|number| number.to_string());
     let reply = owner.call(&["GROUP", "REPORT", &groups_here, &is_proxy_down]).await.ok()?;

@@ -73,8 +73,9 @@ impl BackupFile {
             self.abandon();
             return Err(Failed::not_executed(text));
         }
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let synced = File::open(folder.unwrap_or(Path::new("."))).and_then(|folder| folder.sync_all());
+        let directory = self.path.parent().filter(|directory| !directory.as_os_str().is_empty());
+        let synced =
+            File::open(directory.unwrap_or(Path::new("."))).and_then(|directory| directory.sync_all());
         synced.map_err(|error| {
             let path = self.path.display();
             Failed::unknown(format!("{path} is complete, but a power failure may undo its rename: {error}"))
@@ -98,11 +99,11 @@ impl BackupFile {
 }
 
 /// Deletes the oldest backups in the directory, and the `.part` files of interrupted backups.
-pub(super) fn prune(folder: &Path, keep: usize, newest: &Path) -> io::Result<()> {
-    let names: Vec<String> = names_in(folder)?.collect::<io::Result<_>>()?;
+pub(super) fn prune(directory: &Path, keep: usize, newest: &Path) -> io::Result<()> {
+    let names: Vec<String> = names_in(directory)?.collect::<io::Result<_>>()?;
     let is_part = |name: &&String| name.strip_suffix(PART).is_some_and(series::is_name);
     for name in names.iter().filter(is_part) {
-        let part = folder.join(name);
+        let part = directory.join(name);
         // If the file is locked, another process is writing it.
         if let Ok(file) = OpenOptions::new().write(true).open(&part)
             && file.try_lock().is_ok()
@@ -113,7 +114,7 @@ pub(super) fn prune(folder: &Path, keep: usize, newest: &Path) -> io::Result<()>
     }
     let newest = newest.file_name().unwrap_or_default().to_string_lossy();
     for name in series::outdated(names, keep, &newest) {
-        match std::fs::remove_file(folder.join(name)) {
+        match std::fs::remove_file(directory.join(name)) {
             // Another backup has deleted the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => other?,

@@ -15,13 +15,13 @@ use crate::pause;
 struct Redis {
     child: Child,
     source: Source,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Redis {
     fn start(login: &str, settings: &str) -> Self {
-        let (port, folder) = (quorate_harness::free_port(), TempDir::new().unwrap());
-        let path = folder.path().join("redis.conf");
+        let (port, directory) = (quorate_harness::free_port(), TempDir::new().unwrap());
+        let path = directory.path().join("redis.conf");
         fs::write(&path, format!("port {port}\nbind 127.0.0.1\nsave \"\"\n{settings}")).unwrap();
         let mut command = Command::new("redis-server");
         command
@@ -31,7 +31,7 @@ impl Redis {
         let child = command.spawn().expect("redis-server is installed");
         let source: Source = format!("redis://{login}127.0.0.1:{port}").parse().unwrap();
         wait_for("a server", || Questions::open(&source).is_ok());
-        Self { child, source, _folder: folder }
+        Self { child, source, _directory: directory }
     }
 
     fn ask(&self, command: &[&str]) -> Frame {

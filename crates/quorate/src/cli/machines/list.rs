@@ -15,9 +15,9 @@ pub(super) async fn list(cluster: &mut Cluster, is_json: bool) -> Result<(), Fai
         (1..=view.groups).filter_map(|group| Some(format!("Group {group}: {}", view.move_of(group)?))),
     );
     notes.extend(view.machines.iter().filter_map(|machine| {
-        let folder = machine.set_aside.as_ref()?;
+        let directory = machine.set_aside.as_ref()?;
         Some(format!(
-            "{} has set data aside in {folder}: delete it when the cluster is healthy",
+            "{} has set data aside in {directory}: delete it when the cluster is healthy",
             machine.name
         ))
     }));

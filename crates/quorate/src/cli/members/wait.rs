@@ -118,7 +118,7 @@ pub(super) fn wait(
 /// Waits until the leader has noticed the new data directory of a server, because the command may be run
 /// before the server has started. Stops waiting if the server runs with its old directory. The leader's reply
 /// to the request then explains what to do.
-pub(super) fn await_new_folder(leader: &mut Leader, id: u64, patience: Duration) -> Result<(), Failed> {
+pub(super) fn await_new_directory(leader: &mut Leader, id: u64, patience: Duration) -> Result<(), Failed> {
     let begun = Instant::now();
     let mut progress = Progress::new(String::new(), &complain);
     loop {

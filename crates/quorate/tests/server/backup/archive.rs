@@ -20,19 +20,23 @@ pub(crate) struct Keeper {
 }
 
 impl Keeper {
-    pub(crate) fn start(folder: &Path, servers: &str) -> Self {
-        Self::start_with(folder, servers, &[])
+    pub(crate) fn start(directory: &Path, servers: &str) -> Self {
+        Self::start_with(directory, servers, &[])
     }
 
-    pub(crate) fn start_with(folder: &Path, servers: &str, flags: &[&str]) -> Self {
-        let archive = folder.join("archive").display().to_string();
-        Self::start_as(&mut quorate(), folder, &[&["--servers", servers, "--to", &archive], flags].concat())
+    pub(crate) fn start_with(directory: &Path, servers: &str, flags: &[&str]) -> Self {
+        let archive = directory.join("archive").display().to_string();
+        Self::start_as(
+            &mut quorate(),
+            directory,
+            &[&["--servers", servers, "--to", &archive], flags].concat(),
+        )
     }
 
     /// Starts the archiver. Its messages go to the file `said`.
-    pub(crate) fn start_as(command: &mut Command, folder: &Path, flags: &[&str]) -> Self {
-        let said = fs::File::options().create(true).append(true).open(folder.join("said")).unwrap();
-        command.args(["backup", "--continuous", "--spool"]).arg(folder.join("spool")).args(flags);
+    pub(crate) fn start_as(command: &mut Command, directory: &Path, flags: &[&str]) -> Self {
+        let said = fs::File::options().create(true).append(true).open(directory.join("said")).unwrap();
+        command.args(["backup", "--continuous", "--spool"]).arg(directory.join("spool")).args(flags);
         Self::spawn(command.stderr(said))
     }
 
@@ -42,11 +46,11 @@ impl Keeper {
 }
 
 /// A directory for an archive, and its path.
-pub(crate) fn folder() -> (TempDir, String) {
-    let folder = TempDir::new().unwrap();
-    fs::create_dir(folder.path().join("archive")).unwrap();
-    let archive = folder.path().join("archive").to_str().unwrap().to_owned();
-    (folder, archive)
+pub(crate) fn directory() -> (TempDir, String) {
+    let directory = TempDir::new().unwrap();
+    fs::create_dir(directory.path().join("archive")).unwrap();
+    let archive = directory.path().join("archive").to_str().unwrap().to_owned();
+    (directory, archive)
 }
 
 /// What `quorate history` shows, as soon as it shows something.
@@ -63,8 +67,8 @@ pub(crate) fn position(line: &str) -> String {
 }
 
 /// A cluster that is restored to a point in time.
-fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
-    let backup = folder.path().join("backup");
+fn restored(archive: &str, directory: &TempDir, moment: &[&str]) -> Cluster {
+    let backup = directory.path().join("backup");
     let backup = backup.to_str().unwrap();
     succeeds(&[&["restore", "--from", archive, "--out", backup], moment].concat());
     let mut cluster = Cluster::plan(3, &[]);
@@ -82,10 +86,10 @@ fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
 #[test]
 fn a_flushall_under_load_is_undone_exactly() {
     const WRITERS: usize = 4;
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let mut cluster = Cluster::start(3);
     let servers = cluster.addresses();
-    let keeper = Keeper::start(folder.path(), &servers);
+    let keeper = Keeper::start(directory.path(), &servers);
     let (begun, done, stops) = (
         [const { AtomicU64::new(0) }; WRITERS],
         [const { AtomicU64::new(0) }; WRITERS],
@@ -112,12 +116,12 @@ fn a_flushall_under_load_is_undone_exactly() {
         };
         goes_on(300);
         // Nothing can be stored now.
-        fs::rename(&archive, folder.path().join("away")).unwrap();
+        fs::rename(&archive, directory.path().join("away")).unwrap();
         let leader = cluster.leader();
         cluster.take(leader).kill();
         goes_on(300);
         drop(keeper);
-        let _keeper = Keeper::start(folder.path(), &servers);
+        let _keeper = Keeper::start(directory.path(), &servers);
         cluster.restart(leader);
         goes_on(300);
         let least = load(&done);
@@ -126,12 +130,12 @@ fn a_flushall_under_load_is_undone_exactly() {
         let most = load(&begun);
         goes_on(100);
         stops.store(true, Ordering::SeqCst);
-        fs::rename(folder.path().join("away"), &archive).unwrap();
+        fs::rename(directory.path().join("away"), &archive).unwrap();
         history(&archive, &["--command", "flushall"]);
         (least, most)
     });
     let flushed = history(&archive, &["--command", "flushall"]);
-    let restored = restored(&archive, &folder, &["--before", &position(&flushed)]);
+    let restored = restored(&archive, &directory, &["--before", &position(&flushed)]);
     let mut client = restored.server(0).client();
     for writer in 0..WRITERS {
         let Frame::Integer(length) = client.call(&["STRLEN", &format!("writer{writer}")]) else { panic!() };
@@ -142,9 +146,9 @@ fn a_flushall_under_load_is_undone_exactly() {
 
 #[test]
 fn history_names_what_has_really_changed() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
-    let _keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let _keeper = Keeper::start(directory.path(), &cluster.addresses());
     let mut client = cluster.server(0).client();
     let mut call = |line: &str| client.call(&words(line));
     call("SET user:1 secret");
@@ -175,7 +179,7 @@ fn history_names_what_has_really_changed() {
     assert!(line.contains("\"secret\""), "{line}");
 
     // TTLs continue from that point in time.
-    let restored = restored(&archive, &folder, &["--before", &position(all.lines().last().unwrap())]);
+    let restored = restored(&archive, &directory, &["--before", &position(all.lines().last().unwrap())]);
     let mut client = restored.server(1).client();
     client.call(&["SELECT", "3"]);
     for command in [&["PTTL", "session"][..], &["HPTTL", "hash", "FIELDS", "1", "field"]] {
@@ -189,16 +193,16 @@ fn history_names_what_has_really_changed() {
 
 #[test]
 fn errors_name_the_latest_moment_that_can_be_restored() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
-    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let keeper = Keeper::start(directory.path(), &cluster.addresses());
     let mut client = cluster.server(0).client();
     for name in ["first", "second", "third"] {
         assert_eq!(client.call(&["SET", name, "1"]), ok());
         history(&archive, &["--key", name]);
     }
     drop(keeper);
-    let out = folder.path().join("out");
+    let out = directory.path().join("out");
     let restore = |moment: &[&str]| {
         let arguments = [&["restore", "--from", &archive, "--out", out.to_str().unwrap()], moment].concat();
         let (status, _, err) = run(&arguments, b"");
@@ -233,7 +237,7 @@ fn errors_name_the_latest_moment_that_can_be_restored() {
     let other = Cluster::start(1);
     assert_eq!(Client::connect(other.plans[0].port).call(&["SET", "a", "1"]), ok());
     let arguments = ["backup", "--continuous", "--servers", &other.addresses(), "--to", &archive];
-    let spool = folder.path().join("other");
+    let spool = directory.path().join("other");
     let (status, _, error) = run(&[&arguments[..], &["--spool", spool.to_str().unwrap()]].concat(), b"");
     assert_eq!(status, 1);
     assert!(error.contains("use another directory"), "{error}");
@@ -241,11 +245,11 @@ fn errors_name_the_latest_moment_that_can_be_restored() {
 
 #[test]
 fn some_keys_come_back_into_the_cluster_that_runs() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(3);
     let servers = cluster.addresses();
     // Any command can encrypt.
-    let _keeper = Keeper::start_with(folder.path(), &servers, &["--encrypt", "base64"]);
+    let _keeper = Keeper::start_with(directory.path(), &servers, &["--encrypt", "base64"]);
     let decrypts = ["--decrypt", "base64 --decode"];
     let mut client = cluster.server(0).client();
     let mut call = |line: &str| client.call(&words(line));

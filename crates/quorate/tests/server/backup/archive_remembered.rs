@@ -8,14 +8,15 @@ use quorate_harness::{
 };
 use quorate_resp::Frame;
 
-use crate::backup::archive::{Keeper, folder, history};
+use crate::backup::archive::{Keeper, directory, history};
 
 /// Starts a server, and makes it a member of the cluster of `member`.
-fn add(member: &Plan, id: u64, folder: &Path) -> (Plan, Server) {
+fn add(member: &Plan, id: u64, directory: &Path) -> (Plan, Server) {
     let (port, peer_port) = (free_port(), free_port());
     let (known, own) = (format!("127.0.0.1:{}", member.peer_port), format!("127.0.0.1:{peer_port}"));
     let flags = ["--join", &known, "--peer-listen", &own].map(String::from).to_vec();
-    let plan = Plan { id, port, peer_port, peers: String::new(), data: folder.join(id.to_string()), flags };
+    let plan =
+        Plan { id, port, peer_port, peers: String::new(), data: directory.join(id.to_string()), flags };
     let mut server = plan.spawn();
     server.ready_line();
     succeeds(&["members", "add", &id.to_string(), &own, "--servers", &member.address(), "--timeout", "30s"]);
@@ -49,11 +50,11 @@ fn last_suggested(text: &str) -> &str {
 
 #[test]
 fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgotten_needs_preloading() {
-    let (folder, archive) = folder();
-    let first = Plan::alone(&folder.path().join("1"));
+    let (directory, archive) = directory();
+    let first = Plan::alone(&directory.path().join("1"));
     let one = first.start_serving();
-    let (second, two) = add(&first, 2, folder.path());
-    let keeper = Keeper::start(folder.path(), &first.address());
+    let (second, two) = add(&first, 2, directory.path());
+    let keeper = Keeper::start(directory.path(), &first.address());
     has_snapshot(&archive);
 
     // The archiver was given only the first server.
@@ -61,17 +62,17 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
     two.serving();
     assert_eq!(two.client().call(&["SET", "later", "1"]), ok());
     history(&archive, &["--key", "later"]);
-    let said = fs::read_to_string(folder.path().join("said")).unwrap();
+    let said = fs::read_to_string(directory.path().join("said")).unwrap();
     assert!(said.contains(&format!("the log is read from {}", second.address())), "{said}");
 
     // The third server never sees the archiver. It starts from its snapshot, an hour later.
-    let (mut third, three) = add(&second, 3, folder.path());
+    let (mut third, three) = add(&second, 3, directory.path());
     wait_for("the archive in the state", || (three.info("quorate_archive_expected") == "1").then_some(()));
     drop(keeper);
     remove("2", two, &third);
     succeeds(&["snapshot", "--servers", &third.address()]);
     three.kill();
-    let (clock, http) = (folder.path().join("ahead"), free_port());
+    let (clock, http) = (directory.path().join("ahead"), free_port());
     fs::write(&clock, "3600").unwrap();
     third.flags.extend(["--http-listen".to_owned(), format!("127.0.0.1:{http}")]);
     let three = third.start_with(Preload::SkewedClock(&clock));
@@ -83,7 +84,7 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
     }
 
     // The archive cannot follow a restored cluster, which must not forget that it needs one.
-    let (backup, copy) = (folder.path().join("backup"), Plan::alone(&folder.path().join("copy")));
+    let (backup, copy) = (directory.path().join("backup"), Plan::alone(&directory.path().join("copy")));
     let backup = backup.to_str().unwrap();
     succeeds(&["backup", "--out", backup, "--servers", &third.address()]);
     succeeds(&["restore", "--from", backup, "--data", copy.data.to_str().unwrap(), "--id", "1"]);
@@ -104,7 +105,7 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
 
 #[test]
 fn a_restore_of_missing_keys_names_the_collections_that_were_larger() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let mut call = |line: &str| client.call(&words(line));
@@ -112,7 +113,7 @@ fn a_restore_of_missing_keys_names_the_collections_that_were_larger() {
     {
         call(line);
     }
-    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let keeper = Keeper::start(directory.path(), &cluster.addresses());
     has_snapshot(&archive);
     drop(keeper);
     for line in ["FLUSHALL", "ZADD board 9 z", "RPUSH all z", "SADD grown a b", "SET text x"] {

@@ -9,14 +9,14 @@ use jiff::Timestamp;
 use quorate_harness::{Client, Cluster, ok, quorate, run, wait_for};
 use tempfile::TempDir;
 
-use crate::backup::archive::{Keeper, folder, history, position};
+use crate::backup::archive::{Keeper, directory, history, position};
 use crate::backup::series::Store;
 use crate::limits::capacity::Mounted;
 
 /// Waits until the archiver has printed this text.
 #[track_caller]
-fn has_said(folder: &TempDir, text: &str) {
-    let said = || fs::read_to_string(folder.path().join("said")).unwrap();
+fn has_said(directory: &TempDir, text: &str) {
+    let said = || fs::read_to_string(directory.path().join("said")).unwrap();
     wait_for(text, || said().contains(text).then_some(()));
 }
 
@@ -33,17 +33,17 @@ fn files(archive: &str, ending: &str) -> Vec<PathBuf> {
 }
 
 /// Waits until two parts of the log cannot be stored.
-fn two_parts_wait(folder: &TempDir) {
+fn two_parts_wait(directory: &TempDir) {
     let waiting = || {
-        let folders = fs::read_dir(folder.path().join("spool")).unwrap();
-        folders.map(|entry| files(entry.unwrap().path().to_str().unwrap(), "log").len()).sum::<usize>()
+        let directories = fs::read_dir(directory.path().join("spool")).unwrap();
+        directories.map(|entry| files(entry.unwrap().path().to_str().unwrap(), "log").len()).sum::<usize>()
     };
     wait_for("two parts", || (waiting() >= 2).then_some(()));
 }
 
 /// Restores a point in time. Returns the exit code, and all output.
-fn restore(archive: &str, folder: &Path, moment: &[&str]) -> (i32, String) {
-    let out = folder.join("out").display().to_string();
+fn restore(archive: &str, directory: &Path, moment: &[&str]) -> (i32, String) {
+    let out = directory.join("out").display().to_string();
     let (status, said, err) = run(&[&["restore", "--from", archive, "--out", &out], moment].concat(), b"");
     (status, said + &err)
 }
@@ -52,13 +52,13 @@ fn restore(archive: &str, folder: &Path, moment: &[&str]) -> (i32, String) {
 fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
     const PLACE: &str = "s3://backups/archive";
     let mut store = Store::start();
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let cluster = Cluster::start(1);
     let servers = cluster.addresses();
     let mut client = cluster.server(0).client();
     let start = |store: &Store, flags: &[&str]| {
         let flags = [&["--servers", &servers, "--to", PLACE], flags].concat();
-        Keeper::start_as(&mut store.command(), folder.path(), &flags)
+        Keeper::start_as(&mut store.command(), directory.path(), &flags)
     };
     let seen = |store: &Store, key: &str| {
         wait_for(key, || {
@@ -75,8 +75,8 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
     store.order("away");
     let keeper = start(&store, &[]);
     set(&mut client, "second");
-    has_said(&folder, "s3://backups/archive cannot be written: ");
-    has_said(&folder, "the snapshot is not in s3://backups/archive yet: ");
+    has_said(&directory, "s3://backups/archive cannot be written: ");
+    has_said(&directory, "the snapshot is not in s3://backups/archive yet: ");
     store.order("back");
     set(&mut client, "mistake");
     let mistake = position(&seen(&store, "mistake"));
@@ -84,7 +84,7 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
     wait_for("the second snapshot", || (snapshots(store.order("list")) == 2).then_some(()));
     let (status, out, err) = store.run(&["verify", PLACE]);
     assert!(status == 0 && out.contains("can be restored") && !out.contains("missing"), "{out}{err}");
-    let out = folder.path().join("out").display().to_string();
+    let out = directory.path().join("out").display().to_string();
     let restore = |store: &Store, position: &str| {
         let (status, said, err) =
             store.run(&["restore", "--from", PLACE, "--before", position, "--out", &out]);
@@ -105,11 +105,11 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
 
 #[test]
 fn nothing_is_lost_while_the_disk_of_the_archiver_is_full_needs_mounts() {
-    let (folder, archive) = folder();
-    let disk = Mounted::new(&folder.path().join("spool"), 1 << 20);
+    let (directory, archive) = directory();
+    let disk = Mounted::new(&directory.path().join("spool"), 1 << 20);
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
-    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let keeper = Keeper::start(directory.path(), &cluster.addresses());
     set(&mut client, "before");
     history(&archive, &["--key", "before"]);
 
@@ -118,36 +118,36 @@ fn nothing_is_lost_while_the_disk_of_the_archiver_is_full_needs_mounts() {
     set(&mut client, "meanwhile");
     history(&archive, &["--key", "meanwhile"]);
     drop(keeper);
-    let _keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let _keeper = Keeper::start(directory.path(), &cluster.addresses());
     set(&mut client, "after a restart");
     history(&archive, &["--key", "after a restart"]);
 
     // The spool has no room, and the archive cannot be reached.
-    let away = folder.path().join("away");
+    let away = directory.path().join("away");
     fs::rename(&archive, &away).unwrap();
     set(&mut client, "last");
-    has_said(&folder, "No space left on device (os error 28); the log is not read until there is room");
+    has_said(&directory, "No space left on device (os error 28); the log is not read until there is room");
     disk.make_room();
     fs::rename(&away, &archive).unwrap();
     history(&archive, &["--key", "last"]);
     let (status, out, err) = run(&["verify", &archive], b"");
     assert!(status == 0 && !out.contains("missing"), "{out}{err}");
-    assert!(!fs::read_to_string(folder.path().join("said")).unwrap().contains("gap"));
+    assert!(!fs::read_to_string(directory.path().join("said")).unwrap().contains("gap"));
 }
 
 #[test]
 fn nothing_is_lost_while_the_disk_of_the_archive_is_full_needs_mounts() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let disk = Mounted::new(Path::new(&archive), 1 << 20);
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
-    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let keeper = Keeper::start(directory.path(), &cluster.addresses());
     set(&mut client, "before");
     history(&archive, &["--key", "before"]);
     disk.fill_but(0);
     set(&mut client, "meanwhile");
-    has_said(&folder, "cannot be written: ");
-    has_said(&folder, "No space left on device (os error 28); files are kept in ");
+    has_said(&directory, "cannot be written: ");
+    has_said(&directory, "No space left on device (os error 28); files are kept in ");
     let (status, out, err) = run(&["verify", &archive], b"");
     assert!(status == 0 && files(&archive, "part").is_empty(), "{out}{err}");
     disk.make_room();
@@ -156,41 +156,41 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_full_needs_mounts() {
     // With a second snapshot, the first one is not needed any more, and its room is enough to go on.
     drop(keeper);
     let first = files(&archive, "snap").remove(0);
-    let kept = folder.path().join("first");
+    let kept = directory.path().join("first");
     fs::copy(&first, &kept).unwrap();
     fs::remove_file(&first).unwrap();
-    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let keeper = Keeper::start(directory.path(), &cluster.addresses());
     wait_for("the second snapshot", || files(&archive, "snap").pop());
     drop(keeper);
     fs::copy(&kept, &first).unwrap();
     disk.fill_but(0);
-    let _keeper = Keeper::start_with(folder.path(), &cluster.addresses(), &["--keep", "1s"]);
+    let _keeper = Keeper::start_with(directory.path(), &cluster.addresses(), &["--keep", "1s"]);
     set(&mut client, "last");
     history(&archive, &["--key", "last"]);
     assert!(!first.exists());
-    let (status, said) = restore(&archive, folder.path(), &["--before", &position(&meanwhile)]);
+    let (status, said) = restore(&archive, directory.path(), &["--before", &position(&meanwhile)]);
     assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
 }
 
 /// An empty directory then stands in the place of the archive.
 #[test]
 fn nothing_is_lost_while_the_disk_of_the_archive_is_not_mounted() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
-    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let keeper = Keeper::start(directory.path(), &cluster.addresses());
     set(&mut client, "before");
     history(&archive, &["--key", "before"]);
 
-    let away = folder.path().join("away");
+    let away = directory.path().join("away");
     fs::rename(&archive, &away).unwrap();
     fs::create_dir(&archive).unwrap();
     set(&mut client, "meanwhile");
-    has_said(&folder, "cannot be written: ");
+    has_said(&directory, "cannot be written: ");
     drop(keeper);
-    let _keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let _keeper = Keeper::start(directory.path(), &cluster.addresses());
     set(&mut client, "after a restart");
-    two_parts_wait(&folder);
+    two_parts_wait(&directory);
     // This fails if there is a file.
     fs::remove_dir(&archive).unwrap();
     fs::rename(&away, &archive).unwrap();
@@ -202,24 +202,24 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_not_mounted() {
 /// The archiver's output is a pipe that is full, or that was closed.
 #[test]
 fn an_archiver_goes_on_if_nothing_reads_its_messages() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let (reader, writer) = std::io::pipe().unwrap();
     rustix::fs::fcntl_setfl(&writer, rustix::fs::OFlags::NONBLOCK).unwrap();
     while rustix::io::write(&writer, &[b'.'; 4_096]).is_ok() {}
     rustix::fs::fcntl_setfl(&writer, rustix::fs::OFlags::empty()).unwrap();
-    let spool = folder.path().join("spool");
+    let spool = directory.path().join("spool");
     let mut command = quorate();
     command.args(["backup", "--continuous", "--to", &archive, "--servers", &cluster.addresses(), "--spool"]);
     let _keeper = Keeper::spawn(command.arg(spool).stderr(writer));
     set(&mut client, "before");
     history(&archive, &["--key", "before"]);
     // Gives the archiver something to report.
-    let away = folder.path().join("away");
+    let away = directory.path().join("away");
     fs::rename(&archive, &away).unwrap();
     set(&mut client, "meanwhile");
-    two_parts_wait(&folder);
+    two_parts_wait(&directory);
     fs::rename(&away, &archive).unwrap();
     history(&archive, &["--key", "meanwhile"]);
     drop(reader);
@@ -232,8 +232,8 @@ fn an_archiver_goes_on_if_nothing_reads_its_messages() {
 fn credentials_are_read_again_when_they_have_expired() {
     const PLACE: &str = "s3://backups/archive";
     let mut store = Store::start();
-    let folder = TempDir::new().unwrap();
-    let credentials = folder.path().join("credentials");
+    let directory = TempDir::new().unwrap();
+    let credentials = directory.path().join("credentials");
     let write = |key: &str| {
         let text = format!(
             "[other]\naws_access_key_id = x\n\n[default]\naws_access_key_id = {key}\naws_secret_access_key = secret\naws_session_token = {key}\n"
@@ -250,7 +250,7 @@ fn credentials_are_read_again_when_they_have_expired() {
     let mut command = store.command();
     with_file(&mut command);
     let _keeper =
-        Keeper::start_as(&mut command, folder.path(), &["--servers", &cluster.addresses(), "--to", PLACE]);
+        Keeper::start_as(&mut command, directory.path(), &["--servers", &cluster.addresses(), "--to", PLACE]);
     let seen = |store: &Store, key: &str| {
         wait_for(key, || {
             let (_, out, _) = store.run(&["history", PLACE, "--key", key]);
@@ -261,7 +261,7 @@ fn credentials_are_read_again_when_they_have_expired() {
     seen(&store, "before");
     store.order("expire first");
     set(&mut client, "meanwhile");
-    has_said(&folder, "ExpiredToken");
+    has_said(&directory, "ExpiredToken");
     write("second");
     seen(&store, "meanwhile");
 }
@@ -269,57 +269,58 @@ fn credentials_are_read_again_when_they_have_expired() {
 /// Each server accepts the old password until the new one is everywhere.
 #[test]
 fn an_archiver_reads_its_password_again() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
-    let password = folder.path().join("password");
+    let password = directory.path().join("password");
     fs::write(&password, "old").unwrap();
     assert_eq!(client.call(&["ACL", "SETUSER", "archiver", "on", ">old", "+backup", "+info"]), ok());
     let flags = ["--user", "archiver", "--password-file", password.to_str().unwrap()];
-    let _keeper = Keeper::start_with(folder.path(), &cluster.addresses(), &flags);
+    let _keeper = Keeper::start_with(directory.path(), &cluster.addresses(), &flags);
     set(&mut client, "before");
     history(&archive, &["--key", "before"]);
     assert_eq!(client.call(&["ACL", "SETUSER", "archiver", ">new", "<old"]), ok());
     set(&mut client, "meanwhile");
-    has_said(&folder, "WRONGPASS");
+    has_said(&directory, "WRONGPASS");
     fs::write(&password, "new").unwrap();
     history(&archive, &["--key", "meanwhile"]);
 }
 
 #[test]
 fn what_is_not_in_the_archive_yet_comes_from_the_cluster() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let servers = cluster.addresses();
     let mut client = cluster.server(0).client();
-    let keeper = Keeper::start(folder.path(), &servers);
+    let keeper = Keeper::start(directory.path(), &servers);
     set(&mut client, "archived");
     history(&archive, &["--key", "archived"]);
     drop(keeper);
     set(&mut client, "not yet");
     let now = Timestamp::now().to_string();
-    let (status, said) = restore(&archive, folder.path(), &["--at", &now]);
+    let (status, said) = restore(&archive, directory.path(), &["--at", &now]);
     assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
     // The time of the cluster can be a little behind.
     wait_for("the moment", || {
-        let (status, said) = restore(&archive, folder.path(), &["--at", &now, "--servers", &servers]);
+        let (status, said) = restore(&archive, directory.path(), &["--at", &now, "--servers", &servers]);
         let is_there = status == 0 && said.contains(": 2 keys");
         assert!(!is_there || said.contains("default  SET") && said.contains(" not yet\n"), "{said}");
         is_there.then_some(())
     });
     let later = ["--at", "2200-01-01 00:00:00", "--servers", &servers];
-    let (status, said) = restore(&archive, folder.path(), &later);
+    let (status, said) = restore(&archive, directory.path(), &later);
     assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
     let other = Cluster::start(1);
     set(&mut other.server(0).client(), "k");
-    let (status, said) = restore(&archive, folder.path(), &["--at", &now, "--servers", &other.addresses()]);
+    let (status, said) =
+        restore(&archive, directory.path(), &["--at", &now, "--servers", &other.addresses()]);
     assert!(status == 1 && said.contains("is the archive of cluster "), "{said}");
 }
 
 /// The archiver was far behind, and then its machine was lost.
 #[test]
 fn a_moment_is_only_there_if_everything_before_it_is() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let value = "v".repeat(1 << 20);
@@ -327,12 +328,12 @@ fn a_moment_is_only_there_if_everything_before_it_is() {
         assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
     }
     let now = Timestamp::now().to_string();
-    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    let keeper = Keeper::start(directory.path(), &cluster.addresses());
     wait_for("the first part", || files(&archive, "log").pop());
     drop(keeper);
     let others = files(&archive, "log").into_iter().skip(1).chain(files(&archive, "snap"));
     others.for_each(|path| fs::remove_file(path).unwrap());
-    let (status, said) = restore(&archive, folder.path(), &["--at", &now]);
+    let (status, said) = restore(&archive, directory.path(), &["--at", &now]);
     assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
 }
 
@@ -363,11 +364,11 @@ fn with_damage(path: &Path, at: usize, then: impl FnOnce()) {
 
 #[test]
 fn what_is_damaged_or_missing_does_not_hide_the_rest() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let mut write = |keys: [&str; 2]| {
-        let keeper = Keeper::start(folder.path(), &cluster.addresses());
+        let keeper = Keeper::start(directory.path(), &cluster.addresses());
         let snapshot = wait_for("a snapshot", || files(&archive, "snap").pop());
         let positions = keys.map(|key| {
             set(&mut client, key);
@@ -378,7 +379,7 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
     };
     let (first_snapshot, [first, second]) = write(["first", "second"]);
     // The next start finds no snapshot, and takes another one.
-    let kept = folder.path().join("kept");
+    let kept = directory.path().join("kept");
     fs::rename(&first_snapshot, &kept).unwrap();
     let (snapshot, [third, _]) = write(["third", "fourth"]);
     fs::rename(&kept, &first_snapshot).unwrap();
@@ -395,7 +396,7 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
     };
     assert_eq!(shown(), ("first second third fourth".to_owned(), String::new()));
     with_damage(&snapshot, 150, || {
-        let (status, said) = restore(&archive, folder.path(), &[]);
+        let (status, said) = restore(&archive, directory.path(), &[]);
         assert!(status == 0 && said.contains(name(&snapshot)) && said.contains(": 4 keys"), "{said}");
         let (status, said) = verify();
         assert!(status == 1 && said.contains(name(&snapshot)), "{said}");
@@ -409,12 +410,12 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
             let (keys, said) = shown();
             let expected = if position == &first { "third fourth" } else { "first third fourth" };
             assert!(keys == expected && said.contains(name(&part)), "{keys}: {said}");
-            let (status, said) = restore(&archive, folder.path(), &["--before", &third]);
+            let (status, said) = restore(&archive, directory.path(), &["--before", &third]);
             assert!(status == 0 && said.contains(": 2 keys"), "{said}");
         });
     }
     with_damage(&part_with(&archive, &third), 7, || {
-        let (status, said) = restore(&archive, folder.path(), &[]);
+        let (status, said) = restore(&archive, directory.path(), &[]);
         assert!(status == 1 && said.contains("use a newer version"), "{said}");
     });
 
@@ -428,7 +429,7 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
     fs::remove_file(part_with(&archive, &third)).unwrap();
     let (status, said) = verify();
     assert!(status == 1 && said.matches(" are missing. ").count() == 2, "{said}");
-    let (status, said) = restore(&archive, folder.path(), &[]);
+    let (status, said) = restore(&archive, directory.path(), &[]);
     assert!(
         status == 1 && said.contains(" are missing. The latest point in time before the gap is 20"),
         "{said}"
@@ -436,29 +437,29 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
 }
 
 #[test]
-fn a_wrong_folder_or_file_is_named_with_what_to_do() {
-    let folder = TempDir::new().unwrap();
+fn a_wrong_directory_or_file_is_named_with_what_to_do() {
+    let directory = TempDir::new().unwrap();
     // A name with a dot can also name a directory.
-    let archive = folder.path().join("archive").display().to_string() + ".2026";
+    let archive = directory.path().join("archive").display().to_string() + ".2026";
     fs::create_dir(&archive).unwrap();
     let cluster = Cluster::start(1);
     let servers = cluster.addresses();
     set(&mut cluster.server(0).client(), "k");
     let flags = ["--servers", &servers, "--to", &archive];
-    let _keeper = Keeper::start_as(&mut quorate(), folder.path(), &flags);
+    let _keeper = Keeper::start_as(&mut quorate(), directory.path(), &flags);
     // At first, there is a snapshot and no log.
     wait_for("the snapshot", || files(&archive, "snap").pop());
     let (status, out, err) = run(&["verify", &archive], b"");
     assert!(status == 0 && out.contains(" can be restored"), "{out}{err}");
 
-    let data = folder.path().join("data").display().to_string();
+    let data = directory.path().join("data").display().to_string();
     let (status, _, err) = run(&["restore", "--from", &archive, "--data", &data, "--id", "1"], b"");
     assert!(status == 1 && err.contains("is an archive: write a backup of one point in time first"), "{err}");
-    let backup = folder.path().join("backup.snap").display().to_string();
-    let (status, said) = restore(&archive, folder.path(), &[]);
+    let backup = directory.path().join("backup.snap").display().to_string();
+    let (status, said) = restore(&archive, directory.path(), &[]);
     assert_eq!(status, 0, "{said}");
-    fs::rename(folder.path().join("out"), &backup).unwrap();
-    let (status, said) = restore(&backup, folder.path(), &["--at", "2026-12-22 10:00:00"]);
+    fs::rename(directory.path().join("out"), &backup).unwrap();
+    let (status, said) = restore(&backup, directory.path(), &["--at", "2026-12-22 10:00:00"]);
     assert!(status == 1 && said.contains("is a file, and not the directory of"), "{said}");
 }
 
@@ -469,11 +470,11 @@ fn archives_with_the_same_relative_path_do_not_mix() {
     let clusters = [Cluster::start(1), Cluster::start(1)];
     let mut keepers = Vec::new();
     for (cluster, name) in clusters.iter().zip(["first", "second"]) {
-        let folder = both.path().join(name);
-        fs::create_dir_all(folder.join("archive")).unwrap();
+        let directory = both.path().join(name);
+        fs::create_dir_all(directory.join("archive")).unwrap();
         set(&mut cluster.server(0).client(), name);
         let flags = ["--servers", &cluster.addresses(), "--to", "archive"];
-        keepers.push(Keeper::start_as(quorate().current_dir(&folder), both.path(), &flags));
+        keepers.push(Keeper::start_as(quorate().current_dir(&directory), both.path(), &flags));
     }
     for name in ["first", "second"] {
         let archive = both.path().join(name).join("archive").display().to_string();
@@ -483,11 +484,11 @@ fn archives_with_the_same_relative_path_do_not_mix() {
 
 #[test]
 fn an_archive_that_was_deleted_can_begin_again_with_another_cluster() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     for key in ["old", "new"] {
         let cluster = Cluster::start(1);
         set(&mut cluster.server(0).client(), key);
-        let keeper = Keeper::start(folder.path(), &cluster.addresses());
+        let keeper = Keeper::start(directory.path(), &cluster.addresses());
         history(&archive, &["--key", key]);
         wait_for("the snapshot", || files(&archive, "snap").pop());
         drop(keeper);

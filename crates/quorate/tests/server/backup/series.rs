@@ -14,29 +14,29 @@ const STORE: [&str; 3] = ["moto[s3]==5.0.28", "flask==3.1.3", "flask-cors==6.0.5
 
 /// A server with this many megabytes of data.
 fn server_with(megabytes: usize) -> (TempDir, Plan, Server) {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_serving();
     let mut client = server.client();
     for number in 0..megabytes {
         let value = number.to_string().repeat(1_000_000 / number.to_string().len());
         assert_eq!(client.call(&["SET", &format!("k{number}"), &value]), ok());
     }
-    (folder, plan, server)
+    (directory, plan, server)
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name());
+fn names(directory: &Path) -> Vec<String> {
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name());
     let mut names: Vec<String> = files.map(|name| name.into_string().unwrap()).collect();
     names.sort_unstable();
     names
 }
 
 #[test]
-fn the_newest_backups_in_a_folder_stay() {
-    let (folder, plan, server) = server_with(1);
+fn the_newest_backups_in_a_directory_stay() {
+    let (directory, plan, server) = server_with(1);
     let address = plan.address();
-    let to = folder.path().join("backups");
+    let to = directory.path().join("backups");
     let place = to.to_str().unwrap();
     let arguments = ["backup", "--servers", &address, "--to", place, "--keep", "2", "--timeout", "1s"];
     let (status, _, err) = run(&arguments, b"");
@@ -72,11 +72,11 @@ fn the_newest_backups_in_a_folder_stay() {
 #[test]
 fn backups_at_the_same_time_do_not_disturb_each_other() {
     const COUNT: usize = 4;
-    let (folder, plan, _server) = server_with(5);
+    let (directory, plan, _server) = server_with(5);
     let address = plan.address();
     let begin = || {
         let mut command = quorate();
-        command.args(["backup", "--servers", &address, "--keep", "4", "--to"]).arg(folder.path());
+        command.args(["backup", "--servers", &address, "--keep", "4", "--to"]).arg(directory.path());
         command.stdout(Stdio::piped()).spawn().unwrap()
     };
     let running: Vec<Child> = (0..COUNT).map(|_| begin()).collect();
@@ -131,7 +131,7 @@ impl Store {
 #[test]
 fn a_backup_survives_a_store_in_trouble() {
     let mut store = Store::start();
-    let (_folder, plan, _server) = server_with(20);
+    let (_directory, plan, _server) = server_with(20);
     let address = plan.address();
     store.order("troubles");
     let (status, out, err) = store.run(&["backup", "--servers", &address, "--to", "s3://backups"]);
@@ -145,7 +145,7 @@ fn a_backup_survives_a_store_in_trouble() {
 #[test]
 fn google_cloud_storage_keeps_the_newest_backups() {
     let mut store = Store::start();
-    let (_folder, plan, _server) = server_with(1);
+    let (_directory, plan, _server) = server_with(1);
     let address = plan.address();
     store.order("google");
     for expected in [1, 2, 2] {
@@ -161,7 +161,7 @@ fn google_cloud_storage_keeps_the_newest_backups() {
 fn the_newest_backups_in_a_bucket_stay_and_can_be_restored() {
     let mut store = Store::start();
     // More than two parts of 8 MiB.
-    let (folder, plan, server) = server_with(20);
+    let (directory, plan, server) = server_with(20);
     let address = plan.address();
     let arguments = |place| ["backup", "--servers", &address, "--keep", "2", "--to", place];
     let mut written = Vec::new();
@@ -175,7 +175,7 @@ fn the_newest_backups_in_a_bucket_stay_and_can_be_restored() {
     let place = format!("s3://backups/{}", written[2]);
     let (status, out, err) = store.run(&["verify", &place]);
     assert!(status == 0 && out.contains("20 keys"), "{out}{err}");
-    let copy = Plan::alone(&folder.path().join("copy"));
+    let copy = Plan::alone(&directory.path().join("copy"));
     let (status, _, err) =
         store.run(&["restore", "--from", &place, "--id", "1", "--data", copy.data.to_str().unwrap()]);
     assert_eq!(status, 0, "{err}");

@@ -26,13 +26,13 @@ fn fill(client: &mut Client, numbers: std::ops::Range<usize>) {
 
 /// A backup of a single server with this many keys.
 fn backup_of(keys: usize) -> (TempDir, PathBuf) {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_serving();
     fill(&mut server.client(), 0..keys);
-    let out = folder.path().join("backup");
+    let out = directory.path().join("backup");
     back_up(&plan.address(), &out);
-    (folder, out)
+    (directory, out)
 }
 
 /// Takes a backup and returns the output.
@@ -109,10 +109,10 @@ fn members_restored_from_different_backups_found_no_cluster() {
 
 #[test]
 fn a_damaged_backup_is_refused_before_anything_is_written() {
-    let (_folder, snapshot) = backup_of(100);
+    let (_directory, snapshot) = backup_of(100);
     let whole = std::fs::read(&snapshot).unwrap();
-    let folder = TempDir::new().unwrap();
-    let (backup, data) = (folder.path().join("backup"), folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let (backup, data) = (directory.path().join("backup"), directory.path().join("data"));
     let restored = ["restore", "--from", path(&backup), "--data", path(&data), "--id", "1"];
     let step = whole.len() / 40;
     for at in (0..whole.len()).step_by(step).chain([whole.len() - 1]) {
@@ -144,10 +144,10 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
 }
 
 #[test]
-fn a_backup_can_be_read_from_a_read_only_folder() {
-    let (_folder, snapshot) = backup_of(100);
-    let folder = TempDir::new().unwrap();
-    let shelf = folder.path().join("shelf");
+fn a_backup_can_be_read_from_a_read_only_directory() {
+    let (_directory, snapshot) = backup_of(100);
+    let directory = TempDir::new().unwrap();
+    let shelf = directory.path().join("shelf");
     std::fs::create_dir(&shelf).unwrap();
     let backup = shelf.join("backup");
     std::fs::copy(&snapshot, &backup).unwrap();
@@ -156,7 +156,7 @@ fn a_backup_can_be_read_from_a_read_only_folder() {
     let (status, out, err) = run(&["verify", path(&backup)], b"");
     assert_eq!((status, err.as_str()), (0, ""));
     assert!(out.contains("100 keys") && out.ends_with(": intact\n"), "{out}");
-    let plan = Plan::alone(&folder.path().join("data"));
+    let plan = Plan::alone(&directory.path().join("data"));
     restore(&backup, &plan);
     let server = plan.start_serving();
     assert_eq!(server.client().call(&["GET", "k99"]), bulk("99"));
@@ -166,8 +166,8 @@ fn a_backup_can_be_read_from_a_read_only_folder() {
 
 #[test]
 fn a_restored_cluster_has_the_data_and_no_old_sessions() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let mut client = server.client();
     fill(&mut client, 0..50);
@@ -361,8 +361,8 @@ fn ready(client: &mut Client, id: &str) -> u64 {
 
 #[test]
 fn a_backup_outlives_newer_snapshots_and_lost_connections() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_serving();
     let mut client = server.client();
     for number in 0..300 {
@@ -394,7 +394,7 @@ fn a_backup_outlives_newer_snapshots_and_lost_connections() {
     }
     assert!(!snapshots().contains(&first), "it is not one of the newest two any more");
     assert_eq!(client.call(&["BACKUP", "READ", &id, &bytes.to_string(), "10"]), bulk(""));
-    let out = folder.path().join("backup");
+    let out = directory.path().join("backup");
     std::fs::write(&out, &whole).unwrap();
     let (status, said, err) = run(&["verify", path(&out)], b"");
     assert_eq!((status, err.as_str()), (0, ""));
@@ -406,8 +406,8 @@ fn a_backup_outlives_newer_snapshots_and_lost_connections() {
 
 #[test]
 fn the_number_of_backups_is_limited_and_errors_say_why() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_serving();
     let mut client = server.client();
     fill(&mut client, 0..10);
@@ -423,7 +423,7 @@ fn the_number_of_backups_is_limited_and_errors_say_why() {
     }
     assert_eq!(client.call(&["BACKUP", "END", &ids[2]]), ok());
     assert_eq!(client.call(&["BACKUP", "END", &ids[2]]), ok());
-    let out = folder.path().join("backup");
+    let out = directory.path().join("backup");
     back_up(&plan.address(), &out);
     assert_eq!(client.info("quorate_backups"), "3", "the tool has ended its own");
     for wrong in [&["BACKUP", "STATE", "x"][..], &["BACKUP", "READ", "0000000000000000-1", "0", "10"]] {
@@ -452,8 +452,8 @@ fn the_tool_discards_damaged_data_and_asks_another_server() {
     const TRAILER_BYTES: usize = 24 + 32;
     let cluster = Cluster::start(3);
     fill(&mut cluster.server(0).client(), 0..100);
-    let folder = TempDir::new().unwrap();
-    let out = folder.path().join("backup");
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().join("backup");
     let is_follower = |at: &usize| cluster.server(*at).client().info("raft_role") == "follower";
     let at = (0..3).find(is_follower).unwrap();
     let data = &cluster.plans[at].data;
@@ -494,10 +494,10 @@ fn the_tool_discards_damaged_data_and_asks_another_server() {
 fn the_tool_writes_a_complete_file_or_none() {
     let cluster = Cluster::start(3);
     fill(&mut cluster.server(0).client(), 0..100);
-    let folder = TempDir::new().unwrap();
-    let out = folder.path().join("backup");
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().join("backup");
     std::fs::write(&out, b"yesterday's").unwrap();
-    std::fs::write(folder.path().join("backup.part"), vec![1; 1 << 20]).unwrap();
+    std::fs::write(directory.path().join("backup.part"), vec![1; 1 << 20]).unwrap();
     let nobody = format!("127.0.0.1:{}", free_port());
     let short = ["--timeout", "300ms"];
     let arguments = [&["backup", "--servers", &nobody, "--out", path(&out)][..], &short].concat();
@@ -505,7 +505,7 @@ fn the_tool_writes_a_complete_file_or_none() {
     assert_eq!((status, said.as_str()), (1, ""));
     assert!(err.contains(&nobody) && err.contains("no backup was written"), "{err}");
     assert_eq!(std::fs::read(&out).unwrap(), b"yesterday's");
-    assert!(!folder.path().join("backup.part").exists());
+    assert!(!directory.path().join("backup.part").exists());
     // One server that is down does not matter if another one is up.
     let said = back_up(&format!("{nobody},{}", cluster.addresses()), &out);
     assert!(said.starts_with(path(&out)) && said.contains(" digest "), "{said}");
@@ -517,7 +517,7 @@ fn the_tool_writes_a_complete_file_or_none() {
     std::fs::write(&out, output.stdout).unwrap();
     succeeds(&["verify", path(&out)]);
     assert_eq!(run(&["backup"], b"").0, 2);
-    let nowhere = folder.path().join("no/such/folder");
+    let nowhere = directory.path().join("no/such/folder");
     let (status, _, err) = run(&["backup", "--servers", &servers, "--out", path(&nowhere)], b"");
     assert!(status == 1 && err.contains("no/such/folder"), "{err}");
 }

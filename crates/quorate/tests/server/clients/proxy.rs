@@ -235,8 +235,8 @@ fn a_new_password_needs_no_restart_of_the_proxy() {
         assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
     };
     set_user(">old");
-    let folder = tempfile::tempdir().unwrap();
-    let password = folder.path().join("password");
+    let directory = tempfile::tempdir().unwrap();
+    let password = directory.path().join("password");
     std::fs::write(&password, "old\n").unwrap();
     let http_port = free_port();
     let http = format!("127.0.0.1:{http_port}");
@@ -259,9 +259,9 @@ fn a_new_password_needs_no_restart_of_the_proxy() {
 
 #[test]
 fn a_new_key_of_the_cluster_needs_no_restart_of_the_proxy() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [old, new, key, ca] =
-        ["old", "new", "key", "ca"].map(|name| folder.path().join(name).display().to_string());
+        ["old", "new", "key", "ca"].map(|name| directory.path().join(name).display().to_string());
     let authority = |key: &str| {
         succeeds(&["certs", "init", key]);
         run(&["certs", "ca", "--cluster-key", key], b"").1
@@ -269,7 +269,7 @@ fn a_new_key_of_the_cluster_needs_no_restart_of_the_proxy() {
     let (old_ca, new_ca) = (authority(&old), authority(&new));
     std::fs::copy(&old, &key).unwrap();
     std::fs::write(&ca, old_ca).unwrap();
-    let mut plan = Plan::alone(&folder.path().join("data"));
+    let mut plan = Plan::alone(&directory.path().join("data"));
     plan.flags = vec!["--cluster-key".to_owned(), key.clone()];
     let server = plan.start();
     let http_port = free_port();
@@ -290,9 +290,9 @@ fn the_proxy_checks_its_settings() {
     for command in ["ACL SETUSER admin on >secret ~* &* +@all", "ACL SETUSER default off"] {
         assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
     }
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [right, wrong, socket] =
-        ["right", "wrong", "socket"].map(|name| folder.path().join(name).display().to_string());
+        ["right", "wrong", "socket"].map(|name| directory.path().join(name).display().to_string());
     std::fs::write(&right, "secret\n").unwrap();
     std::fs::write(&wrong, "secrets\n").unwrap();
     let servers = cluster.addresses();

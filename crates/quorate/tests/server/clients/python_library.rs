@@ -14,8 +14,8 @@ use crate::support::programs::{package, python, run};
 
 const VERSIONS: [&str; 3] = ["redis==5.1.0", "redis==7.4.0", "redis==8.2.1"];
 
-fn scripts_in(folder: &str) -> Vec<PathBuf> {
-    let files = std::fs::read_dir(package(folder)).unwrap().map(|file| file.unwrap().path());
+fn scripts_in(directory: &str) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(package(directory)).unwrap().map(|file| file.unwrap().path());
     let mut scripts: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "txt")).collect();
     assert!(!scripts.is_empty());
     scripts.sort();

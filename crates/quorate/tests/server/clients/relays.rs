@@ -121,8 +121,8 @@ fn a_transaction_that_has_run_before_two_crashes_keeps_its_replies_and_its_datab
 /// application run it again.
 #[test]
 fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {
-    let folder = tempfile::TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start_serving();
+    let directory = tempfile::TempDir::new().unwrap();
+    let server = Plan::alone(directory.path()).start_serving();
     let [of_relay, of_client] = [(); 2].map(|()| text(&server.client().call(&["SESSION", "OPEN"])));
     let transaction = |beginning: &[&[&str]]| {
         let mut client = server.client();

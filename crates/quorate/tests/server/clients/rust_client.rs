@@ -126,8 +126,8 @@ fn a_session_can_begin_as_soon_as_the_cluster_does() {
 
 #[test]
 fn errors_say_what_to_do() {
-    let folder = tempfile::TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = tempfile::TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let address = plan.address();
     let mut db = blocking::Redis::connect([address.clone()]).unwrap().retry_for(Duration::from_millis(200));
     let error = db.get::<_, Option<u64>>("a").unwrap_err();

@@ -225,9 +225,9 @@ fn clients_stay_if_leadership_is_transferred() {
 
 #[test]
 fn the_port_needs_the_same_login_and_encryption() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_port();
-    let mut plan = Plan::alone(folder.path());
+    let mut plan = Plan::alone(directory.path());
     plan.flags = vec![format!("--sentinel-listen=127.0.0.1:{port}")];
     let server = plan.start_serving();
     all_name(&[port], plan.port);
@@ -250,8 +250,8 @@ fn the_port_needs_the_same_login_and_encryption() {
 
 #[test]
 fn wrong_settings_are_refused() {
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let mut plan = Plan::alone(directory.path());
     plan.flags = vec![format!("--sentinel-listen=127.0.0.1:{}", plan.port)];
     assert!(plan.refused().1.contains("--sentinel-listen 127.0.0.1:"));
     plan.flags = vec!["--sentinel-names=my master".to_owned()];

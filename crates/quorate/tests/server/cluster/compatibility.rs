@@ -8,12 +8,12 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 pub(crate) fn unpacked(version: &str) -> (TempDir, PathBuf) {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(format!("{version}.tar.gz"));
-    let status = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(folder.path()).status();
+    let status = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(directory.path()).status();
     assert!(status.unwrap().success());
-    let path = folder.path().to_owned();
-    (folder, path)
+    let path = directory.path().to_owned();
+    (directory, path)
 }
 
 fn check(client: &mut Client, text_value: &str) {
@@ -40,8 +40,8 @@ fn has_user(client: &mut Client, name: &str) -> bool {
 }
 
 #[test]
-fn a_folder_and_a_backup_of_766b211_open() {
-    let (_folder, path) = unpacked("766b211");
+fn a_directory_and_a_backup_of_766b211_open() {
+    let (_directory, path) = unpacked("766b211");
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
@@ -79,8 +79,8 @@ fn check_newer_types(client: &mut Client) {
 /// The last entry of its log is a script that no server of that commit could finish: `#t`, with numbers up to
 /// 2^63 in `t`.
 #[test]
-fn a_folder_and_a_backup_of_186eaae_open() {
-    let (_folder, path) = unpacked("186eaae");
+fn a_directory_and_a_backup_of_186eaae_open() {
+    let (_directory, path) = unpacked("186eaae");
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
@@ -105,18 +105,18 @@ fn a_folder_and_a_backup_of_186eaae_open() {
 }
 
 #[test]
-fn a_folder_and_a_backup_of_bcc8f6d5_open() {
+fn a_directory_and_a_backup_of_bcc8f6d5_open() {
     opens_with_its_archive("bcc8f6d5", "10");
 }
 
 #[test]
-fn a_folder_and_a_backup_of_4d840e8c_open() {
+fn a_directory_and_a_backup_of_4d840e8c_open() {
     opens_with_its_archive("4d840e8c", "11");
 }
 
 /// Opens the directory, the backup and the archive that the binary of this commit wrote at this format level.
 fn opens_with_its_archive(commit: &str, level: &str) {
-    let (_folder, path) = unpacked(commit);
+    let (_directory, path) = unpacked(commit);
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
@@ -150,10 +150,10 @@ fn opens_with_its_archive(commit: &str, level: &str) {
 /// refuses.
 #[test]
 fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
-    let (_folder, path) = unpacked("4d840e8c-groups");
+    let (_directory, path) = unpacked("4d840e8c-groups");
     let [backup, restored] = ["backup.snap", "restored"].map(|name| path.join(name).display().to_string());
     succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &restored]);
-    for (folder, value) in [("data", "size 1"), ("restored", "size ")] {
+    for (directory, value) in [("data", "size 1"), ("restored", "size ")] {
         for (group, key) in [(1, "b"), (2, "a")] {
             let [port, peer_port] = [(); 2].map(|()| free_ports([0, 10 * group]));
             let flags = ["--groups", "2", "--group", &group.to_string()].map(str::to_owned).to_vec();
@@ -162,14 +162,14 @@ fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
                 port,
                 peer_port,
                 peers: format!("1=127.0.0.1:{peer_port}"),
-                data: path.join(folder),
+                data: path.join(directory),
                 flags,
             };
             let mut server = plan.spawn();
             server.port += 10 * group;
             server.ready(1);
             server.serving();
-            assert_eq!(server.client().call(&["GET", key]), bulk(value), "group {group} in {folder}");
+            assert_eq!(server.client().call(&["GET", key]), bulk(value), "group {group} in {directory}");
         }
     }
 }
@@ -185,7 +185,7 @@ fn an_import_that_bcc8f6d5_has_begun_starts_again() {
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "99"]);
     let source = redis.url();
     for command in ["--switch", "--abort"] {
-        let (_folder, path) = unpacked("bcc8f6d5-import");
+        let (_directory, path) = unpacked("bcc8f6d5-import");
         let plan = Plan::alone(&path.join("data"));
         let server = plan.start_serving();
         let mut ours = server.client();
@@ -208,10 +208,10 @@ fn an_import_that_bcc8f6d5_has_begun_starts_again() {
 /// `APPEND list "item N;"`, and `quorate put clerk wrote`.
 #[test]
 fn a_backup_of_8ad3ecf_is_restored() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/8ad3ecf.snap");
-    let plan = Plan::alone(&folder.path().join("data"));
-    let data = folder.path().join("data").display().to_string();
+    let plan = Plan::alone(&directory.path().join("data"));
+    let data = directory.path().join("data").display().to_string();
     let (status, out, err) = run(&["restore", "--from", backup, "--data", &data, "--id", "1"], b"");
     assert!(status == 0 && out.contains("4 keys"), "{out}{err}");
     let server = plan.start_serving();
@@ -245,7 +245,7 @@ const HISTORY: [&str; 16] = [
 
 #[test]
 fn an_archive_of_format_1_opens() {
-    let (_folder, path) = unpacked("archive-format-1");
+    let (_directory, path) = unpacked("archive-format-1");
     let archive = path.join("archive").display().to_string();
     let (status, out, err) = run(&["verify", &archive], b"");
     assert!(
@@ -262,8 +262,8 @@ fn an_archive_of_format_1_opens() {
         let (status, out, err) =
             run(&[&["restore", "--from", &archive, "--out", &backup], moment].concat(), b"");
         assert!(status == 0 && out.contains(": 12 keys"), "{out}{err}");
-        let folder = TempDir::new().unwrap();
-        let plan = Plan::alone(&folder.path().join("data"));
+        let directory = TempDir::new().unwrap();
+        let plan = Plan::alone(&directory.path().join("data"));
         let data = plan.data.display().to_string();
         succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &data]);
         let server = plan.start_serving();

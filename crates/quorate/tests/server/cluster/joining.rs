@@ -6,11 +6,11 @@ use quorate_harness::{
 use tempfile::TempDir;
 
 /// A new server that looks for its cluster at this address.
-fn joiner(id: u64, folder: &TempDir, join: &str) -> Plan {
+fn joiner(id: u64, directory: &TempDir, join: &str) -> Plan {
     let (port, peer_port) = (free_port(), free_port());
     let flags =
         ["--join", join, "--peer-listen", &format!("127.0.0.1:{peer_port}")].map(String::from).to_vec();
-    Plan { id, port, peer_port, peers: String::new(), data: folder.path().to_owned(), flags }
+    Plan { id, port, peer_port, peers: String::new(), data: directory.path().to_owned(), flags }
 }
 
 fn connected(server: &Server) -> u64 {
@@ -21,10 +21,10 @@ fn connected(server: &Server) -> u64 {
 fn a_new_server_says_what_it_waits_for_and_joins() {
     let cluster = Cluster::start(3);
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     // No server listens at the first address.
     let known = cluster.plans[cluster.other(cluster.leader())].peer_port;
-    let plan = joiner(4, &folder, &format!("127.0.0.1:{},127.0.0.1:{known}", free_port()));
+    let plan = joiner(4, &directory, &format!("127.0.0.1:{},127.0.0.1:{known}", free_port()));
     let mut server = plan.spawn();
     let line = server.ready_line();
     let (begin, suggested) = line.trim_end().split_once(" waits for: ").expect("a command");
@@ -54,8 +54,8 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
 
 #[test]
 fn a_new_server_that_finds_no_cluster_waits_and_says_so() {
-    let folder = TempDir::new().unwrap();
-    let plan = joiner(4, &folder, &format!("127.0.0.1:{}", free_port()));
+    let directory = TempDir::new().unwrap();
+    let plan = joiner(4, &directory, &format!("127.0.0.1:{}", free_port()));
     let mut server = plan.spawn();
     let command =
         format!("quorate members add 4 127.0.0.1:{} --servers 127.0.0.1:{}", plan.peer_port, plan.port);
@@ -71,8 +71,8 @@ fn a_new_server_that_finds_no_cluster_waits_and_says_so() {
 #[test]
 fn a_new_server_and_a_member_connect_to_each_other() {
     let cluster = Cluster::start(1);
-    let folder = TempDir::new().unwrap();
-    let plan = joiner(4, &folder, &cluster.plans[0].peer_address());
+    let directory = TempDir::new().unwrap();
+    let plan = joiner(4, &directory, &cluster.plans[0].peer_address());
     let joiner = plan.spawn();
     wait_for("both links", || {
         let way_back = format!("4=127.0.0.1:{}", plan.peer_port);

@@ -179,8 +179,8 @@ const HALVES: (&[u8], &[u8]) = (b"*3\r\n$3\r\nSET\r\n$4\r\nha", b"lf\r\n$1\r\nv\
 
 #[test]
 fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let (mut idle, mut half, mut many) = (server.client(), server.client(), server.client());
     assert_eq!(idle.call(&["PING"]), Frame::simple("PONG"));

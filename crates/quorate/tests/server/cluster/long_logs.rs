@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_harness::{Client, Cluster, Over, ok, succeeds, wait_for};
 
-use crate::backup::archive::{Keeper, folder, history};
+use crate::backup::archive::{Keeper, directory, history};
 use crate::cluster::members::cases::join;
 use crate::cluster::snapshots::same_digests;
 
@@ -38,12 +38,12 @@ fn peak_bytes(cluster: &Cluster, at: usize) -> usize {
 
 #[test]
 fn a_server_and_an_archiver_that_were_away_continue_from_the_log_on_disk() {
-    let (folder, archive) = folder();
+    let (directory, archive) = directory();
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let (away, servers) = (cluster.other(leader), cluster.plans[leader].address());
     let mut client = cluster.server(leader).client();
-    let keeper = Keeper::start(folder.path(), &servers);
+    let keeper = Keeper::start(directory.path(), &servers);
     assert_eq!(client.call(&["SET", "first", "1"]), ok());
     history(&archive, &["--key", "first"]);
     drop(keeper);
@@ -60,9 +60,9 @@ fn a_server_and_an_archiver_that_were_away_continue_from_the_log_on_disk() {
     same_digests(&cluster);
     assert_eq!(cluster.server(away).info("quorate_snapshots_installed"), "0");
     assert_eq!(client.call(&["SET", "last", "1"]), ok());
-    let _keeper = Keeper::start(folder.path(), &servers);
+    let _keeper = Keeper::start(directory.path(), &servers);
     history(&archive, &["--key", "last"]);
-    assert!(!fs::read_to_string(folder.path().join("said")).unwrap().contains("gap"));
+    assert!(!fs::read_to_string(directory.path().join("said")).unwrap().contains("gap"));
 }
 
 #[test]

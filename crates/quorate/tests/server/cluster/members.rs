@@ -164,7 +164,7 @@ fn a_dead_server_is_replaced_by_one_command() {
 }
 
 #[test]
-fn a_server_that_lost_its_folder_continues_once_it_is_rebuilt() {
+fn a_server_that_lost_its_directory_continues_once_it_is_rebuilt() {
     let mut cluster = Cluster::start(3);
     fill(&cluster, 0);
     let lost = cluster.other(cluster.leader());

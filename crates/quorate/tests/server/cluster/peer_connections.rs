@@ -44,8 +44,8 @@ pub(crate) fn read_greeting(stream: &mut impl Read) -> Option<Greeting> {
 
 #[test]
 fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let cluster = cluster_of(&server);
     let usual = Greeting::new(2, 1, cluster);
@@ -107,8 +107,8 @@ fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
 
 #[test]
 fn a_server_with_a_newer_program_that_supports_this_version_is_accepted() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let before = refused(&server);
     let newer = Greeting {
@@ -127,8 +127,8 @@ fn a_server_with_a_newer_program_that_supports_this_version_is_accepted() {
 #[test]
 fn the_oldest_silent_connection_makes_room_for_a_server() {
     const UNIDENTIFIED_MAX: usize = 64;
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let connect = |_| TcpStream::connect(("127.0.0.1", plan.peer_port)).unwrap();
     let mut silent: Vec<TcpStream> = (0..UNIDENTIFIED_MAX).map(connect).collect();
@@ -141,8 +141,8 @@ fn the_oldest_silent_connection_makes_room_for_a_server() {
 /// The server that opens the connection reports it, too.
 #[test]
 fn a_server_that_connects_to_a_newer_one_reports_that_it_is_too_old() {
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let mut plan = Plan::alone(directory.path());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     plan.peers.push_str(&format!(",2={}", listener.local_addr().unwrap()));
     let mut server = plan.spawn();

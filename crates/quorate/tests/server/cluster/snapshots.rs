@@ -17,8 +17,8 @@ use tempfile::TempDir;
 const SMALL_LOG: [&str; 2] = ["--log-max", "1MiB"];
 
 /// Total size of the files with a matching name.
-fn folder_bytes(folder: &Path, is_meant: impl Fn(&str) -> bool) -> u64 {
-    let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
+fn directory_bytes(directory: &Path, is_meant: impl Fn(&str) -> bool) -> u64 {
+    let entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
     let meant = entries.filter(|entry| is_meant(entry.file_name().to_str().unwrap()));
     // A file may be renamed or removed meanwhile.
     meant.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
@@ -39,17 +39,17 @@ fn fill(client: &mut Client, numbers: std::ops::Range<usize>, keys: usize) {
 }
 
 #[test]
-fn the_folder_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
+fn the_directory_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
     const KEYS: usize = 500;
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let mut plan = Plan::alone(directory.path());
     plan.flags = SMALL_LOG.map(str::to_owned).into();
     let server = plan.start_serving();
     let mut client = server.client();
     let mut largest = 0;
     for round in 0..40 {
         fill(&mut client, round * KEYS..(round + 1) * KEYS, KEYS);
-        largest = largest.max(folder_bytes(folder.path(), |_| true));
+        largest = largest.max(directory_bytes(directory.path(), |_| true));
     }
     // Twenty megabytes were written. The directory may hold one megabyte of log, as much again while a
     // snapshot is written, and two snapshots of half a megabyte.
@@ -106,7 +106,7 @@ fn servers_killed_while_they_write_snapshots_lose_nothing() {
             let at = kill % 3;
             let data = cluster.plans[at].data.clone();
             wait_closely("a snapshot that is being written", || {
-                (folder_bytes(&data, |name| name.ends_with(".tmp")) > 0).then_some(())
+                (directory_bytes(&data, |name| name.ends_with(".tmp")) > 0).then_some(())
             });
             cluster.take(at).kill();
             cluster.restart(at);
@@ -195,7 +195,7 @@ fn a_snapshot_is_taken_on_request() {
         let mut client = cluster.server(at).client();
         assert!(client.number("raft_snapshot") >= *applied);
         assert!(client.number("quorate_snapshot_time_ms") > 0);
-        let snapshots = folder_bytes(&cluster.plans[at].data, |name| name.ends_with(".snap"));
+        let snapshots = directory_bytes(&cluster.plans[at].data, |name| name.ends_with(".snap"));
         assert!(snapshots > 100_000, "{snapshots}");
         assert!(out.contains(&format!("127.0.0.1:{} snapshot index=", cluster.plans[at].port)), "{out}");
     }
@@ -212,15 +212,15 @@ fn a_snapshot_is_taken_on_request() {
 }
 
 #[test]
-fn verify_checks_every_byte_of_a_stopped_folder_and_of_a_snapshot() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+fn verify_checks_every_byte_of_a_stopped_directory_and_of_a_snapshot() {
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     fill(&mut server.client(), 0..300, 100);
     let address = plan.address();
     succeeds(&["snapshot", "--servers", &address]);
     fill(&mut server.client(), 300..400, 100);
-    let data = folder.path().to_str().unwrap();
+    let data = directory.path().to_str().unwrap();
     let (status, _, err) = run(&["verify", "--data", data], b"");
     assert!(status == 1 && err.contains("in use"), "{status} {err}");
     assert_eq!(server.stop().code(), Some(0));

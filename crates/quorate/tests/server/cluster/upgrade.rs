@@ -11,7 +11,7 @@ use tempfile::TempDir;
 const OLD: &str = env!("CARGO_PKG_VERSION");
 
 /// A copy of the binary whose version begins with these letters. Returns the version, too.
-fn program_called(new: [u8; 4], folder: &Path) -> (PathBuf, String) {
+fn program_called(new: [u8; 4], directory: &Path) -> (PathBuf, String) {
     // The compiler may put the first four letters and the rest in different places.
     let (old, rest) = OLD.as_bytes().split_first_chunk::<4>().unwrap();
     let mut bytes = std::fs::read(binary()).unwrap();
@@ -19,7 +19,7 @@ fn program_called(new: [u8; 4], folder: &Path) -> (PathBuf, String) {
     for at in found {
         bytes[at..at + 4].copy_from_slice(&new);
     }
-    let path = folder.join("quorate");
+    let path = directory.join("quorate");
     std::fs::write(&path, bytes).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o700)).unwrap();
     let version = String::from_utf8([&new, rest].concat()).unwrap();
@@ -57,8 +57,8 @@ fn upgrade_next(cluster: &mut Cluster, to: &str, program: &Path) -> usize {
 
 #[test]
 fn an_upgrade_server_by_server_and_back() {
-    let folder = TempDir::new().unwrap();
-    let (program, new) = program_called(*b"9.9.", folder.path());
+    let directory = TempDir::new().unwrap();
+    let (program, new) = program_called(*b"9.9.", directory.path());
     let new = &*new;
     let mut cluster = Cluster::start(3);
     let servers = cluster.addresses();
@@ -84,9 +84,9 @@ fn an_upgrade_server_by_server_and_back() {
 /// If a server of that version leads, TTLs follow its clock.
 #[test]
 fn a_slightly_wrong_clock_is_reported_beside_the_program_that_depends_on_it_needs_preloading() {
-    let folder = TempDir::new().unwrap();
-    let (program, _) = program_called(*b"0.1.", folder.path());
-    let clock = folder.path().join("behind");
+    let directory = TempDir::new().unwrap();
+    let (program, _) = program_called(*b"0.1.", directory.path());
+    let clock = directory.path().join("behind");
     std::fs::write(&clock, "-0.3").unwrap();
     let mut cluster = Cluster::start(3);
     assert!(cluster.take(0).stop().success());

@@ -144,8 +144,8 @@ fn info_shows_the_requested_sections() {
 
 #[test]
 fn a_stopped_server_continues_with_its_data() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     for (round, signal) in [Signal::TERM, Signal::INT, Signal::TERM].into_iter().enumerate() {
         let server = plan.start_serving();
         let mut client = server.client();
@@ -159,19 +159,19 @@ fn a_stopped_server_continues_with_its_data() {
 
 #[test]
 fn flags_win_over_the_environment_and_the_file() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let (port, peer_port) = (free_port(), free_port());
-    let file = folder.path().join("quorate.toml");
+    let file = directory.path().join("quorate.toml");
     let text = format!(
         "id = 1\nlisten = \"127.0.0.1:1\"\nmax-connections = 1\nelection-hold = \"1s\"\n[peers]\n1 = \"127.0.0.1:{peer_port}\"\n"
     );
     std::fs::write(&file, text).unwrap();
-    let mut plan = Plan::alone(folder.path());
+    let mut plan = Plan::alone(directory.path());
     plan.port = port;
     plan.flags = vec!["--config".to_owned(), file.display().to_string()];
     let mut command = quorate();
     command.arg("serve").arg("--config").arg(&file).args(["--listen", &format!("127.0.0.1:{port}")]);
-    command.env("QUORATE_DATA", folder.path().join("data")).stdout(std::process::Stdio::piped());
+    command.env("QUORATE_DATA", directory.path().join("data")).stdout(std::process::Stdio::piped());
     let mut child = command.stderr(std::process::Stdio::null()).spawn().unwrap();
     let mut ready = String::new();
     let out = child.stdout.take().unwrap();
@@ -323,17 +323,17 @@ fn the_command_line_does_not_wait_for_a_single_server_that_is_down() {
 
 #[test]
 fn bench_starts_the_program_of_that_name() {
-    let folder = TempDir::new().unwrap();
-    let program = folder.path().join("quorate");
+    let directory = TempDir::new().unwrap();
+    let program = directory.path().join("quorate");
     std::fs::copy(binary(), &program).unwrap();
     let bench = |path: &Path| {
         let output =
             quorate_at(&program).args(["bench", "set", "-n", "5", "--help"]).env("PATH", path).output();
         output.unwrap()
     };
-    let missing = String::from_utf8(bench(folder.path()).stderr).unwrap();
+    let missing = String::from_utf8(bench(directory.path()).stderr).unwrap();
     assert!(missing.contains("`cargo build --release -p quorate-bench`"), "{missing}");
-    let script = folder.path().join("quorate-bench");
+    let script = directory.path().join("quorate-bench");
     std::fs::write(&script, "#!/bin/sh\necho \"$@\"\n").unwrap();
     std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
     assert_eq!(bench(Path::new("/bin")).stdout, b"set -n 5 --help\n");

@@ -25,14 +25,15 @@ fn each_protocol_has_its_replies() {
 /// The large filter spans many blocks of the snapshot, as only collections otherwise do.
 #[test]
 fn filters_come_back_from_a_backup() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(&folder.path().join("first")).start_serving();
+    let directory = TempDir::new().unwrap();
+    let server = Plan::alone(&directory.path().join("first")).start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["BF.RESERVE", "large", "0.01", "10000000"]), ok());
     for key in ["small", "large"] {
         assert_eq!(client.call(&["BF.ADD", key, "a"]), Frame::Integer(1));
     }
-    let (backup, second) = (folder.path().join("backup.snap"), Plan::alone(&folder.path().join("second")));
+    let (backup, second) =
+        (directory.path().join("backup.snap"), Plan::alone(&directory.path().join("second")));
     let (backup, data) = (backup.to_str().unwrap(), second.data.to_str().unwrap());
     let servers = server.address();
     for words in [

@@ -148,7 +148,7 @@ fn a_user_stays_in_its_databases() {
 
 #[test]
 fn extensions_begin_when_the_upgrade_is_finished() {
-    let (_folder, path) = unpacked("4d840e8c");
+    let (_directory, path) = unpacked("4d840e8c");
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start_serving();
     let mut client = server.client();

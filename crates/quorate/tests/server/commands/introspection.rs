@@ -69,8 +69,8 @@ fn positions(specifications: &[Frame]) -> BTreeSet<isize> {
 
 #[test]
 fn commands_have_the_categories_and_keys_of_redis() {
-    let folder = TempDir::new().unwrap();
-    let (redis, server) = (Redis::start(), Plan::alone(folder.path()).start());
+    let directory = TempDir::new().unwrap();
+    let (redis, server) = (Redis::start(), Plan::alone(directory.path()).start());
     server.serving();
     let expected = commands(&mut redis.client());
     let rows = commands(&mut server.client());
@@ -240,8 +240,8 @@ fn a_hangup_does_not_end_the_server() {
 
 #[test]
 fn the_owner_reaches_a_server_with_a_long_path() {
-    let folder = TempDir::new().unwrap();
-    let data = folder.path().join("d".repeat(130));
+    let directory = TempDir::new().unwrap();
+    let data = directory.path().join("d".repeat(130));
     let _server = Plan::alone(&data).start_serving();
     let (code, out, error) = run(
         &["users", "passwd", "default", "--data", &data.display().to_string()],

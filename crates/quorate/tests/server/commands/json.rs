@@ -63,7 +63,7 @@ fn the_category_json_allows_documents_and_nothing_else() {
 
 #[test]
 fn documents_begin_when_the_upgrade_is_finished() {
-    let (_folder, path) = unpacked("4d840e8c");
+    let (_directory, path) = unpacked("4d840e8c");
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start_serving();
     let script = "eval return(redis.call('json.set','document','$','1')) 0";

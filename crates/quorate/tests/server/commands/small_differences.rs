@@ -8,8 +8,8 @@ use tempfile::TempDir;
 
 /// Runs `redis-cli --ldb` with a script that writes the key `a`. Returns what it prints.
 pub(crate) fn debug_a_script(port: u16) -> String {
-    let folder = TempDir::new().unwrap();
-    let script = folder.path().join("script.lua");
+    let directory = TempDir::new().unwrap();
+    let script = directory.path().join("script.lua");
     std::fs::write(&script, "return redis.call('INCR', KEYS[1])").unwrap();
     let mut command = Command::new("redis-cli");
     let output =

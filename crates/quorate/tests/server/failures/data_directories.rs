@@ -9,20 +9,20 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 #[test]
-fn two_servers_cannot_use_one_folder() {
-    let folder = TempDir::new().unwrap();
-    let first = Plan::alone(folder.path()).start();
-    let (status, log) = Plan::alone(folder.path()).refused();
+fn two_servers_cannot_use_one_directory() {
+    let directory = TempDir::new().unwrap();
+    let first = Plan::alone(directory.path()).start();
+    let (status, log) = Plan::alone(directory.path()).refused();
     assert_eq!(status, 1);
     assert!(
-        log.contains(&folder.path().display().to_string()) && log.contains("in use by another server"),
+        log.contains(&directory.path().display().to_string()) && log.contains("in use by another server"),
         "{log}"
     );
     first.serving();
 }
 
 #[test]
-fn the_folder_of_another_node_is_refused() {
+fn the_directory_of_another_node_is_refused() {
     let mut cluster = Cluster::start(3);
     cluster.take(0).stop();
     let mut plan = cluster.plans[0].clone();
@@ -39,8 +39,8 @@ fn the_folder_of_another_node_is_refused() {
 /// The cluster decides which servers are members, not a later `--peers`.
 #[test]
 fn a_later_peers_flag_does_not_add_a_member() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     server.stop();
     let mut other = plan.clone();
@@ -57,7 +57,7 @@ fn a_later_peers_flag_does_not_add_a_member() {
 }
 
 #[test]
-fn the_folder_of_another_cluster_is_refused_even_if_the_ids_are_the_same() {
+fn the_directory_of_another_cluster_is_refused_even_if_the_ids_are_the_same() {
     let (mut one, mut other) = (Cluster::start(3), Cluster::start(3));
     let mut client = one.server(1).client();
     assert_eq!(client.call(&["SET", "k", "one"]), ok());
@@ -69,8 +69,11 @@ fn the_folder_of_another_cluster_is_refused_even_if_the_ids_are_the_same() {
     let term = one.server(1).info("raft_term");
     let (status, log) = plan.refused();
     assert_eq!(status, 1, "{log}");
-    let folder = plan.data.display().to_string();
-    assert!(log.contains("belongs to cluster") && log.contains(&folder) && log.contains("--data"), "{log}");
+    let directory = plan.data.display().to_string();
+    assert!(
+        log.contains("belongs to cluster") && log.contains(&directory) && log.contains("--data"),
+        "{log}"
+    );
     assert_eq!(client.call(&["GET", "k"]), bulk("one"));
     assert_eq!(one.server(1).info("raft_term"), term, "no one has heard of it");
     one.restart(0);
@@ -79,7 +82,7 @@ fn the_folder_of_another_cluster_is_refused_even_if_the_ids_are_the_same() {
 }
 
 #[test]
-fn an_empty_folder_with_a_known_id_is_refused_while_the_others_serve() {
+fn an_empty_directory_with_a_known_id_is_refused_while_the_others_serve() {
     let mut cluster = Cluster::start(3);
     let mut client = cluster.server(0).client();
     assert_eq!(client.call(&["SET", "k", "v"]), ok());
@@ -120,8 +123,8 @@ fn founding_waits_for_all_servers_and_names_the_missing_ones() {
 }
 
 /// The oldest segment of the log.
-pub(crate) fn segment(folder: &Path) -> PathBuf {
-    let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
+pub(crate) fn segment(directory: &Path) -> PathBuf {
+    let mut files: Vec<PathBuf> = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.metadata().unwrap().len() >= 1 << 20)
@@ -131,8 +134,8 @@ pub(crate) fn segment(folder: &Path) -> PathBuf {
 }
 
 /// A stopped single server with some data.
-fn written(folder: &Path) -> Plan {
-    let plan = Plan::alone(folder);
+fn written(directory: &Path) -> Plan {
+    let plan = Plan::alone(directory);
     let server = plan.start_serving();
     let mut client = server.client();
     for number in 0..100 {
@@ -144,9 +147,9 @@ fn written(folder: &Path) -> Plan {
 
 #[test]
 fn a_flipped_bit_in_the_log_is_reported() {
-    let folder = TempDir::new().unwrap();
-    let plan = written(folder.path());
-    let path = segment(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = written(directory.path());
+    let path = segment(directory.path());
     let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, 3_000).unwrap();
@@ -164,9 +167,9 @@ fn a_flipped_bit_in_the_log_is_reported() {
 
 #[test]
 fn a_truncated_log_is_reported() {
-    let folder = TempDir::new().unwrap();
-    let plan = written(folder.path());
-    let path = segment(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = written(directory.path());
+    let path = segment(directory.path());
     File::options().write(true).open(&path).unwrap().set_len(5_000).unwrap();
     let (status, log) = plan.refused();
     assert_eq!(status, 1);
@@ -175,16 +178,16 @@ fn a_truncated_log_is_reported() {
 
 #[test]
 fn a_log_without_an_identity_is_reported() {
-    let folder = TempDir::new().unwrap();
-    let plan = written(folder.path());
-    std::fs::remove_file(folder.path().join("identity")).unwrap();
+    let directory = TempDir::new().unwrap();
+    let plan = written(directory.path());
+    std::fs::remove_file(directory.path().join("identity")).unwrap();
     let (status, log) = plan.refused();
     assert_eq!(status, 1);
     assert!(log.contains("identity"), "{log}");
 }
 
 #[test]
-fn a_folder_that_is_a_file_is_reported() {
+fn a_directory_that_is_a_file_is_reported() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (status, log) = Plan::alone(file.path()).refused();
     assert_eq!(status, 1);
@@ -193,8 +196,8 @@ fn a_folder_that_is_a_file_is_reported() {
 
 #[test]
 fn a_client_port_in_use_is_reported() {
-    let folder = TempDir::new().unwrap();
-    let mut plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let mut plan = Plan::alone(directory.path());
     // The process of another test that is just starting may still hold this port.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     plan.port = taken.local_addr().unwrap().port();

@@ -27,10 +27,10 @@ fn locks(client: &mut Client, owner: &str, ms: &str) -> bool {
 /// Regression: the server voted again before its vote was on the disk.
 #[test]
 fn a_single_server_with_a_slow_disk_serves_needs_preloading() {
-    let folder = TempDir::new().unwrap();
-    let slow = folder.path().join("slow");
+    let directory = TempDir::new().unwrap();
+    let slow = directory.path().join("slow");
     std::fs::write(&slow, "").unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_with(Preload::SlowDisk(&slow));
     server.serving();
     assert_eq!(server.client().call(&["SET", "a", "b"]), ok());
@@ -40,8 +40,8 @@ fn a_single_server_with_a_slow_disk_serves_needs_preloading() {
 /// The clocks of the two remaining servers disagree, and the third one returns.
 #[test]
 fn a_lock_does_not_change_hands_because_of_a_slow_clock_needs_preloading() {
-    let folder = TempDir::new().unwrap();
-    let clock = folder.path().join("behind");
+    let directory = TempDir::new().unwrap();
+    let clock = directory.path().join("behind");
     std::fs::write(&clock, "-2").unwrap();
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers[0] = Some(cluster.plans[0].start_with(Preload::SkewedClock(&clock)));
@@ -64,8 +64,8 @@ fn a_lock_does_not_change_hands_because_of_a_slow_clock_needs_preloading() {
 /// The battery of its clock is empty.
 #[test]
 fn a_server_whose_clock_is_years_behind_takes_part_needs_preloading() {
-    let folder = TempDir::new().unwrap();
-    let clock = folder.path().join("behind");
+    let directory = TempDir::new().unwrap();
+    let clock = directory.path().join("behind");
     std::fs::write(&clock, "-1000000000").unwrap();
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers[2] = Some(cluster.plans[2].start_with(Preload::SkewedClock(&clock)));
@@ -82,8 +82,8 @@ fn a_server_whose_clock_is_years_behind_takes_part_needs_preloading() {
 
 #[test]
 fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_mounts() {
-    let folder = TempDir::new().unwrap();
-    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
+    let directory = TempDir::new().unwrap();
+    let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
     let mut cluster = Cluster::plan(3, &["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     cluster.plans[0].data = mounted.0.join("data");
     (0..3).for_each(|at| cluster.restart(at));
@@ -162,8 +162,8 @@ fn a_leader_with_a_smaller_memory_limit_deletes_nothing() {
 /// The program that collects the log hangs, and the pipe to it is full.
 #[test]
 fn a_server_serves_if_nothing_reads_its_log() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let (read, mut full) = std::io::pipe().unwrap();
     fcntl_setfl(&full, OFlags::NONBLOCK).unwrap();
     while full.write(b"\n").is_ok() {}
@@ -191,8 +191,8 @@ fn a_server_serves_if_nothing_reads_its_log() {
 /// The process that started it has closed its end of the pipe.
 #[test]
 fn a_server_serves_if_nothing_reads_its_standard_output() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let server = plan.spawn_as(plan.command().stdout(writer));

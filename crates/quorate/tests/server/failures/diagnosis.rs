@@ -150,10 +150,10 @@ fn a_disk_is_full() {
 
 #[test]
 fn a_disk_is_slow_needs_preloading() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut site = Site::start(&[]);
     site.cluster.take(0).stop();
-    let switch = folder.path().join("slow");
+    let switch = directory.path().join("slow");
     site.start_with(0, Preload::SlowDisk(&switch));
     site.is_healthy(0);
     std::fs::write(&switch, "").unwrap();
@@ -169,10 +169,10 @@ fn a_disk_is_slow_needs_preloading() {
 
 #[test]
 fn a_clock_jumps_needs_preloading() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut site = Site::start(&[]);
     site.cluster.take(2).stop();
-    let switch = folder.path().join("ahead");
+    let switch = directory.path().join("ahead");
     site.start_with(2, Preload::SkewedClock(&switch));
     site.is_healthy(2);
     std::fs::write(&switch, "").unwrap();
@@ -203,7 +203,7 @@ fn the_memory_or_the_connections_are_nearly_used_up() {
 }
 
 #[test]
-fn a_file_is_damaged_and_a_folder_is_lost() {
+fn a_file_is_damaged_and_a_directory_is_lost() {
     let mut site = Site::start(&[]);
     let mut client = site.cluster.server(0).client();
     for number in 0..100 {
@@ -234,7 +234,7 @@ fn a_file_is_damaged_and_a_folder_is_lost() {
 }
 
 #[test]
-fn a_server_runs_on_an_old_copy_of_its_folder() {
+fn a_server_runs_on_an_old_copy_of_its_directory() {
     let mut site = Site::start(&[]);
     site.cluster.take(2).stop();
     let data = site.cluster.plans[2].data.clone();

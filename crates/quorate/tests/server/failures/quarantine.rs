@@ -23,8 +23,8 @@ fn write(client: &mut Client, key: &str) -> WritePlace {
 }
 
 /// Pretends that two processes on this directory have crashed in this write.
-fn ended_twice(folder: &Path, place: WritePlace) {
-    let file = folder.join(PROCESS_FILE);
+fn ended_twice(directory: &Path, place: WritePlace) {
+    let file = directory.join(PROCESS_FILE);
     let record = ProcessRecord::decode(&fs::read(&file).unwrap()).unwrap();
     let (running, suspect) = (Some(place), Some((place, 1)));
     let record = ProcessRecord { running, suspect, seen: Some(place.index.previous()), ..record };
@@ -94,14 +94,14 @@ fn the_operator_decides_if_a_server_cannot_be_asked() {
         let problem = info.lines().find_map(|line| line.strip_prefix("quorate_problem_write-held:"));
         problem.filter(|problem| problem.contains("have promised not to run it: 3.")).map(str::to_owned)
     });
-    let folder = cluster.plans[0].data.display().to_string();
-    assert!(problem.contains(&format!("`quorate skip --data {folder}`")), "{problem}");
-    let (code, said, error) = run(&["skip", "--data", &folder], b"");
+    let directory = cluster.plans[0].data.display().to_string();
+    assert!(problem.contains(&format!("`quorate skip --data {directory}`")), "{problem}");
+    let (code, said, error) = run(&["skip", "--data", &directory], b"");
     assert!(
         code != 0 && said.contains("SET of the key \"bad\"") && error.contains("--yes-lose-data"),
         "{error}"
     );
-    let (code, said, error) = run(&["skip", "--data", &folder, "--yes-lose-data"], b"");
+    let (code, said, error) = run(&["skip", "--data", &directory, "--yes-lose-data"], b"");
     assert!(code == 0 && said.ends_with("done: all servers skip it\n"), "{said}{error}");
     // The last server learns it when it returns.
     cluster.servers[2] = Some(cluster.plans[2].start());
@@ -120,8 +120,8 @@ fn the_operator_decides_if_a_standby_is_absent() {
             .contains("have promised not to run it: 4.")
             .then_some(())
     });
-    let folder = cluster.plans[0].data.display().to_string();
-    succeeds(&["skip", "--data", &folder, "--yes-lose-data"]);
+    let directory = cluster.plans[0].data.display().to_string();
+    succeeds(&["skip", "--data", &directory, "--yes-lose-data"]);
     serves_without_it(&cluster);
     cluster.restart(STANDBY);
     cluster.server(STANDBY).serving();
@@ -133,8 +133,8 @@ fn the_operator_decides_if_a_standby_is_absent() {
 fn a_new_cluster_from_one_server_has_no_write_that_has_ended_servers() {
     let cluster = ended();
     let plan = &cluster.plans[0];
-    let folder = plan.data.display().to_string();
-    let (code, said, error) = run(&["recover", "--data", &folder, "--yes-lose-data"], b"");
+    let directory = plan.data.display().to_string();
+    let (code, said, error) = run(&["recover", "--data", &directory, "--yes-lose-data"], b"");
     assert!(
         code == 0 && said.contains("without SET of the key \"bad\" (write 1 of log entry "),
         "{said}{error}"

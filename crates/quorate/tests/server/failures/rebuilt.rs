@@ -47,7 +47,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_server_with_a_deleted_folder_is_refused_until_it_is_rebuilt() {
+fn a_server_with_a_deleted_directory_is_refused_until_it_is_rebuilt() {
     let mut cluster = Cluster::start(3);
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
     cluster.take(2).kill();
@@ -79,7 +79,7 @@ fn rebuild_waits_for_a_server_that_has_not_started_yet() {
 }
 
 #[test]
-fn a_server_with_an_older_copy_of_its_folder_is_refused_until_it_is_rebuilt() {
+fn a_server_with_an_older_copy_of_its_directory_is_refused_until_it_is_rebuilt() {
     let mut cluster = Cluster::start(3);
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
     let aside = tempfile::tempdir().unwrap();
@@ -111,7 +111,7 @@ fn a_server_with_an_older_copy_of_its_folder_is_refused_until_it_is_rebuilt() {
 /// As after a restore from volume snapshots: the copies reach the originals, and the originals reach each
 /// other.
 #[test]
-fn copies_of_all_folders_that_run_elsewhere_do_not_disturb_the_originals() {
+fn copies_of_all_directories_that_run_elsewhere_do_not_disturb_the_originals() {
     let mut cluster = Cluster::start(3);
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
     let elsewhere = tempfile::tempdir().unwrap();

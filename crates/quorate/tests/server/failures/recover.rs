@@ -49,7 +49,7 @@ fn alone(plan: &Plan) -> Plan {
 
 /// Adds two servers with empty directories and the old ids.
 fn make_three_of_it(plan: &Plan, survivor: Server, new_cluster: &str) {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let servers = plan.address();
     let others: Vec<_> = [2, 3]
         .map(|id| {
@@ -57,7 +57,7 @@ fn make_three_of_it(plan: &Plan, survivor: Server, new_cluster: &str) {
             let join = plan.peer_address();
             let own = format!("127.0.0.1:{peer_port}");
             let flags = ["--join", &join, "--peer-listen", &own].map(str::to_owned).to_vec();
-            let data = folder.path().join(id.to_string());
+            let data = directory.path().join(id.to_string());
             let mut server = Plan { id, port, peer_port, peers: String::new(), data, flags }.spawn();
             server.ready_line();
             let add = ["members", "add", &id.to_string(), &own, "--servers", &servers, "--timeout", "30s"];
@@ -204,17 +204,17 @@ fn recover_on_a_terminal(data: &Path, typed: &str) -> (i32, String) {
 }
 
 #[test]
-fn a_folder_that_cannot_be_recovered_is_refused() {
-    let folder = TempDir::new().unwrap();
+fn a_directory_that_cannot_be_recovered_is_refused() {
+    let directory = TempDir::new().unwrap();
     let refused = |data: &Path, sentence: &str| {
         let (status, out, err) = run(&["recover", "--data", path(data), "--yes-lose-data"], b"");
         assert_eq!((status, out.as_str()), (1, ""), "{err}");
         assert!(err.contains(sentence) && err.contains(path(data)), "{err}");
     };
-    refused(&folder.path().join("none"), "no such directory");
-    refused(folder.path(), "no server was ever started on it");
+    refused(&directory.path().join("none"), "no such directory");
+    refused(directory.path(), "no server was ever started on it");
 
-    let plan = Plan::alone(&folder.path().join("running"));
+    let plan = Plan::alone(&directory.path().join("running"));
     let server = plan.start_serving();
     assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
     refused(&plan.data, "in use by another server");
@@ -222,7 +222,7 @@ fn a_folder_that_cannot_be_recovered_is_refused() {
 
     // A server that was never in a cluster.
     let waiting = Cluster::plan(3, &[]).plans.remove(0);
-    let waiting = Plan { data: folder.path().join("waiting"), ..waiting };
+    let waiting = Plan { data: directory.path().join("waiting"), ..waiting };
     waiting.start().kill();
     refused(&waiting.data, "never a member of a founded cluster");
 

@@ -165,8 +165,8 @@ fn invalid_frames_after_a_greeting_on_the_peer_port() {
 
 #[test]
 fn a_client_above_the_connection_limit_gets_an_error() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path()).with_flags(&["--max-connections", "10"]);
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path()).with_flags(&["--max-connections", "10"]);
     let server = plan.start();
     let mut inside: Vec<Client> = (0..10).map(|_| server.client()).collect();
     for client in &mut inside {
@@ -307,8 +307,8 @@ fn a_large_answer_leaves_no_memory_in_use() {
 /// files.
 #[test]
 fn a_lingering_connection_counts_until_it_is_closed() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path()).with_flags(&["--max-connections", "10"]);
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path()).with_flags(&["--max-connections", "10"]);
     let server = plan.start();
     let _inside: Vec<Client> = (0..8)
         .map(|_| {

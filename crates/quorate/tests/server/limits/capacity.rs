@@ -205,16 +205,16 @@ fn a_client_may_send_everything_before_it_reads() {
 pub(crate) struct Mounted(pub(crate) PathBuf);
 
 impl Mounted {
-    pub(crate) fn new(folder: &Path, bytes: u64) -> Self {
-        Self::with(folder, &format!("size={bytes}"))
+    pub(crate) fn new(directory: &Path, bytes: u64) -> Self {
+        Self::with(directory, &format!("size={bytes}"))
     }
 
-    fn with(folder: &Path, options: &str) -> Self {
-        std::fs::create_dir_all(folder).unwrap();
+    fn with(directory: &Path, options: &str) -> Self {
+        std::fs::create_dir_all(directory).unwrap();
         let mut mount = Command::new("mount");
-        let status = mount.args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(folder).status();
+        let status = mount.args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(directory).status();
         assert!(status.is_ok_and(|status| status.success()), "{NEEDS_MOUNTS}");
-        Self(folder.to_owned())
+        Self(directory.to_owned())
     }
 
     fn ballast(&self) -> PathBuf {
@@ -273,8 +273,8 @@ fn wait_for_refusal(client: &mut Client, disks: &[(&Mounted, u64)], key: &str) -
 
 #[test]
 fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
-    let folder = TempDir::new().unwrap();
-    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
+    let directory = TempDir::new().unwrap();
+    let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     let server = plan.start_serving();
@@ -324,9 +324,9 @@ fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
 #[test]
 fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
     const FILES_MAX: u64 = 60;
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let options = format!("size=64m,nr_inodes={FILES_MAX}");
-    let mounted = Mounted::with(&folder.path().join("m"), &options);
+    let mounted = Mounted::with(&directory.path().join("m"), &options);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
     let server = plan.start_serving();
@@ -354,8 +354,8 @@ fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
 
 #[test]
 fn a_server_starts_again_and_again_without_a_free_byte_needs_mounts() {
-    let folder = TempDir::new().unwrap();
-    let mounted = Mounted::new(&folder.path().join("m"), 64 << 20);
+    let directory = TempDir::new().unwrap();
+    let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     let mut server = plan.start_serving();
@@ -374,23 +374,23 @@ struct SmallDisks {
     // Dropped before the disks, which cannot be unmounted while the servers run.
     cluster: Cluster,
     disks: Vec<Mounted>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl SmallDisks {
     fn start() -> Self {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let mut cluster = Cluster::start_with(3, &["--log-max", "1MiB", "--disk-reserve", "4MiB"]);
         let mut disks = Vec::new();
         for at in 0..3 {
             cluster.take(at).kill();
-            let disk = Mounted::new(&folder.path().join(format!("disk{at}")), 32 << 20);
+            let disk = Mounted::new(&directory.path().join(format!("disk{at}")), 32 << 20);
             cluster.plans[at].data = disk.0.join("data");
             disks.push(disk);
         }
         (0..3).for_each(|at| cluster.restart(at));
         cluster.leader();
-        Self { cluster, disks, _folder: folder }
+        Self { cluster, disks, _directory: directory }
     }
 
     fn client(&self, at: usize) -> Client {

@@ -21,8 +21,8 @@ fn job(number: usize) -> String {
 
 #[test]
 fn a_list_above_256_mib_survives_a_restart_an_export_and_an_import() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let servers = plan.address();
     let server = plan.start_serving();
     let mut client = server.client();
@@ -34,7 +34,7 @@ fn a_list_above_256_mib_survives_a_restart_an_export_and_an_import() {
     server.kill();
     let server = plan.start_serving();
     let mut client = server.client();
-    let file = folder.path().join("dump.rdb").into_os_string().into_string().unwrap();
+    let file = directory.path().join("dump.rdb").into_os_string().into_string().unwrap();
     succeeds(&["export", "--out", &file, "--servers", &servers]);
     assert_eq!(client.call(&["DEL", "jobs"]), Frame::Integer(1));
     succeeds(&["import", &file, "--servers", &servers]);

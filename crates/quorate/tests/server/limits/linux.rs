@@ -8,8 +8,8 @@ use tempfile::TempDir;
 
 #[test]
 fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_preloading() {
-    let folder = TempDir::new().unwrap();
-    let meminfo = folder.path().join("meminfo");
+    let directory = TempDir::new().unwrap();
+    let meminfo = directory.path().join("meminfo");
     let leave_available = |mib: u64| {
         let next = meminfo.with_extension("next");
         std::fs::write(&next, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", 16 << 20, mib << 10))
@@ -17,7 +17,7 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_pre
         std::fs::rename(next, &meminfo).unwrap();
     };
     leave_available(1_024);
-    let plan = Plan::alone(&folder.path().join("data"));
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_with(Preload::SmallMachine(&meminfo));
     server.serving();
     let mut client = server.client();
@@ -42,8 +42,8 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_pre
 
 #[test]
 fn a_server_uses_no_transparent_huge_pages() {
-    let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
+    let directory = TempDir::new().unwrap();
+    let server = Plan::alone(directory.path()).start();
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid().as_raw_nonzero())).unwrap();
     assert!(status.contains("THP_enabled:\t0\n"), "{status}");
 }
@@ -52,8 +52,8 @@ fn a_server_uses_no_transparent_huge_pages() {
 #[test]
 fn a_server_restarts_itself_after_a_package_manager_has_replaced_its_program() {
     let mut cluster = Cluster::start(3);
-    let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (plan, program) = (cluster.plans[2].clone(), folder.path().join("quorate"));
+    let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (plan, program) = (cluster.plans[2].clone(), directory.path().join("quorate"));
     let old = plan.data.with_extension("old");
     cluster.take(2).stop();
     crate::failures::rebuilt::copy(&plan.data, &old);

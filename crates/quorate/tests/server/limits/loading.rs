@@ -13,8 +13,8 @@ const KEYS: usize = 1_700;
 const VALUE_BYTES: usize = 60_000;
 
 /// The data directory of a stopped server with a snapshot of a hundred megabytes.
-fn large_folder(folder: &TempDir) -> Plan {
-    let plan = Plan::alone(folder.path());
+fn large_directory(directory: &TempDir) -> Plan {
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let mut client = server.client();
     let numbers: Vec<usize> = (0..KEYS).collect();
@@ -70,8 +70,8 @@ fn percent(frame: &Frame) -> u64 {
 
 #[test]
 fn clients_see_the_progress_of_loading() {
-    let folder = TempDir::new().unwrap();
-    let plan = large_folder(&folder);
+    let directory = TempDir::new().unwrap();
+    let plan = large_directory(&directory);
     let begun = Instant::now();
     let mut server = plan.spawn();
     let mut client = server.listening();
@@ -118,8 +118,8 @@ fn clients_see_the_progress_of_loading() {
 
 #[test]
 fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
-    let folder = TempDir::new().unwrap();
-    let plan = large_folder(&folder);
+    let directory = TempDir::new().unwrap();
+    let plan = large_directory(&directory);
     let mut stopped_early = 0;
     for _ in 0..3 {
         let server = plan.spawn();
@@ -142,8 +142,8 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
 #[test]
 fn changes_after_a_start_reuse_the_memory_of_loaded_keys() {
     const KEYS: usize = 400_000;
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let append = |server: &Server, step: usize, text: &str| {
         let script =
             "for key = ARGV[1], ARGV[1] + 19999, ARGV[2] do redis.call('append', key, ARGV[3]) end return 1";

@@ -46,8 +46,8 @@ impl Random {
     }
 }
 
-fn server_with(threads: &str, folder: &TempDir) -> Server {
-    let mut plan = Plan::alone(&folder.path().join(threads));
+fn server_with(threads: &str, directory: &TempDir) -> Server {
+    let mut plan = Plan::alone(&directory.path().join(threads));
     plan.flags = vec!["--socket-threads".to_owned(), threads.to_owned()];
     let server = plan.start_serving();
     assert_eq!(server.info("quorate_socket_threads"), threads);
@@ -98,9 +98,9 @@ fn answers(server: &Server, seed: u64) -> Vec<Vec<u8>> {
 
 #[test]
 fn random_pipelines_give_the_same_bytes_with_and_without_threads() {
-    let folder = TempDir::new().unwrap();
-    let without = answers(&server_with("0", &folder), 1_000);
-    let with = answers(&server_with("2", &folder), 2_000_000);
+    let directory = TempDir::new().unwrap();
+    let without = answers(&server_with("0", &directory), 1_000);
+    let with = answers(&server_with("2", &directory), 2_000_000);
     for (number, (without, with)) in without.iter().zip(with).enumerate() {
         assert!(without.len() > COMMANDS, "client {number} has received only {} bytes", without.len());
         let first = without.iter().zip(&with).position(|(one, other)| one != other);
@@ -129,8 +129,8 @@ fn burdens(server: &Server) -> Vec<Client> {
 
 #[test]
 fn clients_that_were_killed_use_no_memory() {
-    let folder = TempDir::new().unwrap();
-    let server = server_with("2", &folder);
+    let directory = TempDir::new().unwrap();
+    let server = server_with("2", &directory);
     let mut last = server.client();
     let mut used_alone = |command: &[&str]| {
         last.call(command);
@@ -146,8 +146,8 @@ fn clients_that_were_killed_use_no_memory() {
 
 #[test]
 fn a_server_stops_although_the_clients_of_its_threads_do_not_read() {
-    let folder = TempDir::new().unwrap();
-    let server = server_with("2", &folder);
+    let directory = TempDir::new().unwrap();
+    let server = server_with("2", &directory);
     let _clients = burdens(&server);
     assert!(server.stop().success());
 }

@@ -50,8 +50,8 @@ fn while_others_write<T>(cluster: &Cluster, work: impl FnOnce() -> T) -> (T, usi
 
 #[test]
 fn syncs_of_half_a_second_cause_no_leader_change_needs_preloading() {
-    let folder = tempfile::tempdir().unwrap();
-    let switch = folder.path().join("slow");
+    let directory = tempfile::tempdir().unwrap();
+    let switch = directory.path().join("slow");
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers =
         cluster.plans.iter().map(|plan| Some(plan.start_with(Preload::SlowDisk(&switch)))).collect();

@@ -8,7 +8,7 @@ use crate::operation::console::browse;
 
 /// Waits until the browser shows this text, and checks that the page is accessible.
 fn shows(fleet: &Fleet, name: &str, text: &str) {
-    let picture = std::env::var("QUORATE_SCREENSHOTS").map(|folder| format!("{folder}/{name}.png"));
+    let picture = std::env::var("QUORATE_SCREENSHOTS").map(|directory| format!("{directory}/{name}.png"));
     let url = format!("http://{}:{}/", host(1), fleet.ports[2]);
     assert_eq!(
         browse("machine_console.cjs", &[url, text.to_owned(), picture.unwrap_or_default()]),

@@ -14,14 +14,14 @@ use crate::commands::dumps::{VALUES, assert_equal, call, words};
 pub(crate) struct Target {
     _server: Server,
     pub(crate) port: u16,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Target {
     pub(crate) fn start() -> Self {
-        let folder = TempDir::new().unwrap();
-        let server = Plan::alone(&folder.path().join("data")).start_serving();
-        Self { port: server.port, _server: server, folder }
+        let directory = TempDir::new().unwrap();
+        let server = Plan::alone(&directory.path().join("data")).start_serving();
+        Self { port: server.port, _server: server, directory }
     }
 
     pub(crate) fn import(&self, arguments: &[&str], stdin: &[u8]) -> (i32, String) {
@@ -31,7 +31,7 @@ impl Target {
     }
 
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> String {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         fs::write(&path, bytes).unwrap();
         path.into_os_string().into_string().unwrap()
     }
@@ -44,9 +44,9 @@ impl Target {
 /// What Redis writes to its file now.
 pub(crate) fn saved(redis: &mut Client) -> Vec<u8> {
     assert_eq!(redis.call(&["SAVE"]), ok());
-    let Frame::Array(folder) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
-    let folder = std::str::from_utf8(folder[1].as_text().unwrap()).unwrap();
-    fs::read(PathBuf::from(folder).join("dump.rdb")).unwrap()
+    let Frame::Array(directory) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
+    let directory = std::str::from_utf8(directory[1].as_text().unwrap()).unwrap();
+    fs::read(PathBuf::from(directory).join("dump.rdb")).unwrap()
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn redis_loads_what_was_exported() {
     }
     ours.call(&["PEXPIRE", "text", "1000000"]);
     ours.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
-    let out = target.folder.path().join("dump.rdb");
+    let out = target.directory.path().join("dump.rdb");
     let servers = format!("127.0.0.1:{}", target.port);
     let (status, said, err) = run(&["export", "--out", out.to_str().unwrap(), "--servers", &servers], b"");
     assert!(status == 0 && said.contains("14 keys; Redis 7.0 and later"), "{said}{err}");

@@ -172,8 +172,8 @@ fn a_redis_that_cannot_keep_its_settings_is_not_switched_off() {
     let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "a", "1"]);
-    let Frame::Array(folder) = theirs.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
-    let file = std::path::Path::new(&text(&folder[1])).join("redis.conf");
+    let Frame::Array(directory) = theirs.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
+    let file = std::path::Path::new(&text(&directory[1])).join("redis.conf");
     std::fs::remove_file(&file).unwrap();
     std::fs::create_dir(&file).unwrap();
     let (status, _, err) = run(&["import", "--switch", &source, "--servers", &servers], b"");
@@ -507,8 +507,8 @@ fn a_replica_is_not_switched_off() {
 
 #[test]
 fn an_encrypted_redis_comes_with_its_users() {
-    let folder = TempDir::new().unwrap();
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = TempDir::new().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
     let mut authority = rcgen::CertificateParams::default();
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     authority.distinguished_name.push(rcgen::DnType::CommonName, "authority");
@@ -532,8 +532,8 @@ fn an_encrypted_redis_comes_with_its_users() {
     let arguments = ["import", "--switch", "--users", &*source, "--servers", &servers];
     // The system does not trust it.
     assert_eq!(run(&arguments, b"").0, 1);
-    let folder = folder.path().to_str().unwrap();
-    let all = [&arguments[..], &["--source-ca", &ca, "--source-cert", folder]].concat();
+    let directory = directory.path().to_str().unwrap();
+    let all = [&arguments[..], &["--source-ca", &ca, "--source-cert", directory]].concat();
     let (status, out, err) = run(&all, b"");
     assert!(status == 0 && out.contains("copied 1 user\n"), "{out}{err}");
     assert!(err.contains("the user default of the cluster stays as it is"), "{err}");

@@ -17,9 +17,9 @@ use crate::migration::live::start_import;
 use crate::migration::redis_cluster::RedisCluster;
 use crate::support::scripted_source::{OldServer, list};
 
-fn folder_of(redis: &mut Client) -> PathBuf {
-    let Frame::Array(folder) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
-    PathBuf::from(text(&folder[1]))
+fn directory_of(redis: &mut Client) -> PathBuf {
+    let Frame::Array(directory) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
+    PathBuf::from(text(&directory[1]))
 }
 
 /// Everything after the last rewrite stands behind the RDB, or in another file.
@@ -30,7 +30,7 @@ fn the_beginning_of_an_append_only_file_is_refused() {
     let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
     theirs.call(&["BGREWRITEAOF"]);
-    let base = folder_of(&mut theirs).join("appendonlydir/appendonly.aof.2.base.rdb");
+    let base = directory_of(&mut theirs).join("appendonlydir/appendonly.aof.2.base.rdb");
     let base = wait_for("the rewrite", || fs::read(&base).ok());
     let old = [&b"REDIS0009\xfa\x0caof-preamble\xc0\x01\x00\x01a\x011\xff"[..], &[0; 8]].concat();
     let with_rest = [&saved(&mut theirs)[..], b"*2\r\n$3\r\nDEL\r\n$1\r\na\r\n"].concat();
@@ -121,8 +121,8 @@ fn an_address_can_end_with_a_database() {
 
 /// Writes an authority (`NAME.crt`, `NAME.key`) and a certificate of it for a server (`NAME-server.crt`,
 /// `NAME-server.key`).
-fn certify(folder: &Path, name: &str, hosts: &[&str]) {
-    let write = |file: &str, text: String| fs::write(folder.join(format!("{name}{file}")), text).unwrap();
+fn certify(directory: &Path, name: &str, hosts: &[&str]) {
+    let write = |file: &str, text: String| fs::write(directory.join(format!("{name}{file}")), text).unwrap();
     let mut authority = rcgen::CertificateParams::default();
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     authority.distinguished_name.push(rcgen::DnType::CommonName, name);
@@ -138,14 +138,14 @@ fn certify(folder: &Path, name: &str, hosts: &[&str]) {
 
 #[test]
 fn the_name_in_a_certificate_need_not_count() {
-    let (folder, cluster) = (TempDir::new().unwrap(), Cluster::start(1));
-    let path = |name: &str| folder.path().join(name).display().to_string();
-    certify(folder.path(), "other", &[]);
+    let (directory, cluster) = (TempDir::new().unwrap(), Cluster::start(1));
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    certify(directory.path(), "other", &[]);
     // The last one has signed its own certificate.
     for (name, hosts, end) in
         [("nameless", &[][..], "-server"), ("elsewhere", &["elsewhere.example"], "-server"), ("own", &[], "")]
     {
-        certify(folder.path(), name, hosts);
+        certify(directory.path(), name, hosts);
         let (port, file) = (free_port(), |end: &str| path(&format!("{name}{end}")));
         let (certificate, key) = (file(&format!("{end}.crt")), file(&format!("{end}.key")));
         let authority = file(".crt");
@@ -169,12 +169,12 @@ fn the_name_in_a_certificate_need_not_count() {
 /// In the address, other users of the machine could see it.
 #[test]
 fn the_password_can_be_in_the_environment_or_in_a_file() {
-    let (redis, cluster, folder) = (Redis::start(), Cluster::start(1), TempDir::new().unwrap());
+    let (redis, cluster, directory) = (Redis::start(), Cluster::start(1), TempDir::new().unwrap());
     let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "requirepass", "secret"]);
     theirs.call(&["AUTH", "secret"]);
     theirs.call(&["ACL", "SETUSER", "bob", "on", ">builder", "~*", "&*", "+@all"]);
-    let path = folder.path().join("password");
+    let path = directory.path().join("password");
     fs::write(&path, "secret\n").unwrap();
     let check = |user: &str, variable: &str, value: &str| {
         let source = format!("redis://{user}127.0.0.1:{}", redis.port);
@@ -273,7 +273,7 @@ fn a_redis_that_cannot_write_its_dump_is_named() {
     let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
     // Root may write into any directory, but not into one that is gone.
-    fs::remove_dir_all(folder_of(&mut theirs)).unwrap();
+    fs::remove_dir_all(directory_of(&mut theirs)).unwrap();
     let (status, out, err) = run(&["import", &source, "--servers", &cluster.addresses()], b"");
     assert!(status == 1 && err.contains("CONFIG SET repl-diskless-sync yes"), "{out}{err}");
     // With --scan, the import writes a key there.

@@ -404,7 +404,7 @@ fn a_source_without_replication_and_events_is_copied_once_and_compared() {
 
 #[test]
 fn the_commands_of_the_guide_work() {
-    let (old, cluster, folder) =
+    let (old, cluster, directory) =
         (RedisCluster::start(&THIRDS, 1), Cluster::start(1), TempDir::new().unwrap());
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/redis-cluster.md");
     let mut page = std::fs::read_to_string(page).unwrap().replace("10.0.0.1:6379", &cluster.addresses());
@@ -425,7 +425,7 @@ fn the_commands_of_the_guide_work() {
         }
         let mut command = if words[0] == "quorate" { quorate() } else { Command::new(words[0]) };
         let (status, said) =
-            Process::spawn(command.args(&words[1..]).env("QUORATE_SERVERS", servers).current_dir(&folder))
+            Process::spawn(command.args(&words[1..]).env("QUORATE_SERVERS", servers).current_dir(&directory))
                 .finished();
         assert_eq!(status, 0, "{line}: {said}");
         if words.contains(&"--switch") {

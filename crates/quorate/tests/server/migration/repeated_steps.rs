@@ -227,8 +227,8 @@ fn the_old_server_takes_over_again_without_a_loss() {
         confirmed
     });
     let listen = format!("127.0.0.1:{}", free_port());
-    let folder = TempDir::new().unwrap();
-    let file = folder.path().join("password");
+    let directory = TempDir::new().unwrap();
+    let file = directory.path().join("password");
     std::fs::write(&file, "secret").unwrap();
     let file = file.to_str().unwrap();
     Client::connect(theirs).call(&["CONFIG", "SET", "masterauth", "before"]);

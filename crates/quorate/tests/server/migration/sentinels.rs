@@ -211,8 +211,8 @@ fn log_in(server: &Server, sentinels: usize) {
 /// would fail, too.
 #[test]
 fn sentinels_find_a_server_that_was_loading_when_they_logged_in_needs_preloading() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start();
     protect(&server);
     // With less time, it would soon connect again in any case.
@@ -222,7 +222,7 @@ fn sentinels_find_a_server_that_was_loading_when_they_logged_in_needs_preloading
     server.stop();
     wait_for("the Sentinel to miss it", || sentinel.flags().contains("s_down").then_some(()));
     // The server loads for some seconds, because each sync takes half a second.
-    let slow = folder.path().join("slow");
+    let slow = directory.path().join("slow");
     fs::write(&slow, "").unwrap();
     let server = plan.start_with(Preload::SlowDisk(&slow));
     fs::remove_file(&slow).unwrap();
@@ -236,8 +236,8 @@ fn sentinels_log_in_to_a_cluster_whose_servers_restart() {
         (Redis::start_as("requirepass one\nrepl-diskless-sync-delay 0"), Cluster::start(3));
     protect(cluster.server(0));
     let sentinels = Sentinel::start_all_as(redis.port, "sentinel auth-pass main one\n");
-    let folder = TempDir::new().unwrap();
-    let password = folder.path().join("password");
+    let directory = TempDir::new().unwrap();
+    let password = directory.path().join("password");
     fs::write(&password, "secret").unwrap();
     let (source, servers) = (format!("redis://:one@127.0.0.1:{}", redis.port), cluster.addresses());
     let login = ["--user", "admin", "--password-file", password.to_str().unwrap()];
@@ -290,9 +290,9 @@ fn a_login_that_cannot_be_checked_yet_ends_the_connection() {
 /// Applications connect to the cluster as to their Sentinels.
 #[test]
 fn a_cluster_that_applications_cannot_use_does_not_take_over() {
-    let (redis, certificates, folder) = (Redis::start(), Certificates::create(), TempDir::new().unwrap());
+    let (redis, certificates, directory) = (Redis::start(), Certificates::create(), TempDir::new().unwrap());
     let (key, ca) = (certificates.path("cluster.key"), certificates.path("ca.crt"));
-    let mut plan = Plan::alone(folder.path());
+    let mut plan = Plan::alone(directory.path());
     plan.flags = ["--cluster-key", &key, "--require-tls"].map(str::to_owned).to_vec();
     let server = plan.start();
     let source = redis.url();
@@ -319,7 +319,7 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
 /// Applications that encrypt their connections to Sentinels do the same with the server.
 #[test]
 fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
-    let (certificates, folder) = (Certificates::create(), TempDir::new().unwrap());
+    let (certificates, directory) = (Certificates::create(), TempDir::new().unwrap());
     let [key, ca, server] = ["cluster.key", "ca.crt", "server"].map(|name| certificates.path(name));
     let issue = ["certs", "issue", "1", "--cluster-key", &key, "--out", &server, "--names", "127.0.0.1"];
     assert_eq!(quorate_harness::run(&issue, b"").0, 0);
@@ -333,7 +333,7 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
     let redis = Redis::start_as(&(encrypted(redis_port) + "repl-diskless-sync-delay 0"));
     let sentinel = Sentinel::start_as(redis.port, &encrypted(sentinel_port));
     sentinel.finds_its_master();
-    let plan = Plan::alone(folder.path()).with_flags(&["--cluster-key", &key, "--require-tls"]);
+    let plan = Plan::alone(directory.path()).with_flags(&["--cluster-key", &key, "--require-tls"]);
     let _server = plan.start();
     let (source, servers) = (format!("rediss://127.0.0.1:{redis_port}"), plan.address());
     let arguments = [&*source, "--servers", &servers, "--ca", &ca, "--source-ca", &ca];

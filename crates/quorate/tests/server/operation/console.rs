@@ -19,9 +19,9 @@ pub(crate) fn browse(name: &str, arguments: &[String]) -> String {
 
 #[test]
 fn people_log_in_to_the_console() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_port();
-    let mut plan = Plan::alone(folder.path());
+    let mut plan = Plan::alone(directory.path());
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
     let server = plan.start_serving();
     let mut admin = server.client();

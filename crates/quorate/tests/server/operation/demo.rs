@@ -17,13 +17,13 @@ struct Demo {
 }
 
 impl Demo {
-    fn start(folder: &Path, port: u16) -> Self {
-        Self::start_with(folder, port, &[])
+    fn start(directory: &Path, port: u16) -> Self {
+        Self::start_with(directory, port, &[])
     }
 
-    fn start_with(folder: &Path, port: u16, flags: &[&str]) -> Self {
+    fn start_with(directory: &Path, port: u16, flags: &[&str]) -> Self {
         let mut command = quorate();
-        command.args(["demo", "--port", &port.to_string()]).args(flags).current_dir(folder);
+        command.args(["demo", "--port", &port.to_string()]).args(flags).current_dir(directory);
         let mut process =
             Process::spawn_as(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()));
         let out = BufReader::new(process.child.stdout.take().unwrap());
@@ -72,9 +72,9 @@ fn shell(command: &str) -> String {
 
 #[test]
 fn the_printed_commands_work_and_the_data_is_kept() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_row();
-    let mut demo = Demo::start(folder.path(), port);
+    let mut demo = Demo::start(directory.path(), port);
     let commands = demo.commands();
     let quorate: Vec<&String> =
         commands.iter().filter(|command| command.starts_with(binary().to_str().unwrap())).collect();
@@ -91,11 +91,11 @@ fn the_printed_commands_work_and_the_data_is_kept() {
     demo.process.signal(Signal::INT);
     assert_eq!(demo.process.child.wait().unwrap().code(), Some(0));
     demo.wait_until_no_server_is_left();
-    assert!(folder.path().join("quorate-demo/3/identity").exists());
-    let log = std::fs::read_to_string(folder.path().join("quorate-demo/log")).unwrap();
+    assert!(directory.path().join("quorate-demo/3/identity").exists());
+    let log = std::fs::read_to_string(directory.path().join("quorate-demo/log")).unwrap();
     assert!(log.contains("[3] ") && log.contains("leads"), "{log}");
 
-    let mut again = Demo::start(folder.path(), port);
+    let mut again = Demo::start(directory.path(), port);
     again.commands();
     let mut client = Client::connect(port + 2);
     assert_eq!(client.call(&["GET", "greeting"]), bulk("hello world"));
@@ -106,10 +106,10 @@ fn the_printed_commands_work_and_the_data_is_kept() {
 
 #[test]
 fn the_same_commands_work_with_two_groups() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let row = [0, 1, 2, 10, 11, 12, 20, 21, 22].into_iter();
     let port = free_ports(row.flat_map(|at| [at, at + 10_000, at + 11_000]));
-    let mut demo = Demo::start_with(folder.path(), port, &["--groups", "2"]);
+    let mut demo = Demo::start_with(directory.path(), port, &["--groups", "2"]);
     let outputs: Vec<String> = demo.commands().iter().map(|command| shell(command)).collect();
     let (status, others) = outputs.split_last().unwrap();
     assert!(
@@ -129,8 +129,8 @@ fn the_same_commands_work_with_two_groups() {
 
 #[test]
 fn the_user_can_kill_a_server_and_start_it_again() {
-    let folder = TempDir::new().unwrap();
-    let mut demo = Demo::start(folder.path(), free_row());
+    let directory = TempDir::new().unwrap();
+    let mut demo = Demo::start(directory.path(), free_row());
     demo.commands();
     let mut input = demo.process.child.stdin.take().unwrap();
     let port = demo.port + 1;
@@ -146,15 +146,15 @@ fn the_user_can_kill_a_server_and_start_it_again() {
 
 #[test]
 fn a_port_in_use_is_an_error_before_anything_starts() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_row();
     let _taken = std::net::TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
     let output =
-        quorate().args(["demo", "--port", &port.to_string()]).current_dir(folder.path()).output().unwrap();
+        quorate().args(["demo", "--port", &port.to_string()]).current_dir(directory.path()).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     let err = String::from_utf8(output.stderr).unwrap();
     assert!(err.contains(&format!("port {} is in use", port + 1)) && err.contains(" demo --port "), "{err}");
-    assert!(!folder.path().join("quorate-demo").exists());
+    assert!(!directory.path().join("quorate-demo").exists());
 }
 
 #[test]

@@ -11,9 +11,9 @@ use tempfile::TempDir;
 
 #[test]
 fn metrics_and_health_of_a_server() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_port();
-    let mut plan = Plan::alone(folder.path());
+    let mut plan = Plan::alone(directory.path());
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
     plan.flags.extend(["--stop-delay".to_owned(), "1s".to_owned()]);
     let metrics_port = free_port();
@@ -95,9 +95,9 @@ fn a_server_without_a_majority_is_alive_but_not_ready() {
 
 #[test]
 fn idle_connections_do_not_keep_out_health_checks() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_port();
-    let mut plan = Plan::alone(folder.path());
+    let mut plan = Plan::alone(directory.path());
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
     let _server = plan.start();
     let connect = || {
@@ -118,9 +118,9 @@ fn idle_connections_do_not_keep_out_health_checks() {
 
 #[test]
 fn users_log_in_as_on_the_port_for_clients() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_port();
-    let mut plan = Plan::alone(folder.path());
+    let mut plan = Plan::alone(directory.path());
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
     let server = plan.start_serving();
     let mut admin = server.client();

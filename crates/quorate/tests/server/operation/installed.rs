@@ -25,13 +25,13 @@ pub(crate) fn blocks_of(page: &str, section: &str, language: &str) -> Vec<String
 
 #[test]
 fn the_manual_creates_a_secured_cluster_with_explicit_members() {
-    let folder = TempDir::new().unwrap();
-    let programs = folder.path().join("bin");
+    let directory = TempDir::new().unwrap();
+    let programs = directory.path().join("bin");
     std::fs::create_dir(&programs).unwrap();
     std::os::unix::fs::symlink(binary(), programs.join("quorate")).unwrap();
-    let plans: Vec<Plan> = (1..=3).map(|id| Plan { id, ..Plan::alone(folder.path()) }).collect();
+    let plans: Vec<Plan> = (1..=3).map(|id| Plan { id, ..Plan::alone(directory.path()) }).collect();
     let here = |text: &str| {
-        let text = text.replace("/etc/quorate", folder.path().to_str().unwrap());
+        let text = text.replace("/etc/quorate", directory.path().to_str().unwrap());
         plans.iter().fold(text, |text, plan| {
             let text = text.replace(&format!("host{}:6379", plan.id), &plan.address());
             text.replace(&format!("host{}:7379", plan.id), &plan.peer_address())
@@ -53,9 +53,9 @@ fn the_manual_creates_a_secured_cluster_with_explicit_members() {
     for plan in &plans {
         let settings = here(&settings.replace("host1:6379", &format!("host{}:6379", plan.id)))
             .replace("id = 1", &format!("id = {}", plan.id))
-            .replace("/var/lib/quorate", folder.path().join(plan.id.to_string()).to_str().unwrap())
+            .replace("/var/lib/quorate", directory.path().join(plan.id.to_string()).to_str().unwrap())
             .replace("127.0.0.1:8080", &format!("127.0.0.1:{}", free_port()));
-        let file = folder.path().join(format!("{}.toml", plan.id));
+        let file = directory.path().join(format!("{}.toml", plan.id));
         std::fs::write(&file, settings).unwrap();
         servers.push(Server::spawn(quorate().args(["serve", "--config"]).arg(&file), plan.port));
     }

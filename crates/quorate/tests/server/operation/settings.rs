@@ -15,18 +15,18 @@ use tempfile::TempDir;
 
 /// A directory in which the binary runs, and free ports for one server.
 struct Machine {
-    folder: TempDir,
+    directory: TempDir,
     plan: Plan,
 }
 
 impl Machine {
     fn new() -> Self {
-        let folder = TempDir::new().unwrap();
-        Self { plan: Plan::alone(&folder.path().join("data")), folder }
+        let directory = TempDir::new().unwrap();
+        Self { plan: Plan::alone(&directory.path().join("data")), directory }
     }
 
     fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        std::fs::write(self.folder.path().join(name), content).unwrap();
+        std::fs::write(self.directory.path().join(name), content).unwrap();
     }
 
     fn listen(&self) -> String {
@@ -55,7 +55,7 @@ impl Machine {
     /// The words of `arguments` are separated by spaces; `␣` stands for a space inside a word.
     fn command(&self, arguments: &str, variables: &[(&str, &str)]) -> Command {
         let mut command = quorate();
-        command.current_dir(self.folder.path()).env_remove("QUORATE_LOG").envs(variables.iter().copied());
+        command.current_dir(self.directory.path()).env_remove("QUORATE_LOG").envs(variables.iter().copied());
         command.args(arguments.split(' ').map(|word| word.replace('␣', " ")));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
@@ -129,7 +129,7 @@ fn files_mean_the_same_however_they_are_typed_and_saved() {
     for (spelling, encode) in spellings.into_iter().zip(ENCODINGS) {
         let machine = Machine::new();
         assert_eq!(machine.run("certs init new.key", &[]).0, 0);
-        let key = std::fs::read_to_string(machine.folder.path().join("new.key")).unwrap();
+        let key = std::fs::read_to_string(machine.directory.path().join("new.key")).unwrap();
         machine.write("cluster.key", encode(&key));
         machine.write("ca.crt", encode(&machine.run("certs ca", &[]).1));
         machine.write("password", encode("Pä ss\n"));
@@ -207,11 +207,11 @@ fn a_doubtful_value_keeps_its_meaning_and_causes_a_warning() {
         ("QUORATE_PROXY_WAITT", "1s"),
         ("QUORATE_LOG", "verbose"),
     ];
-    let folder = machine.folder.path().canonicalize().unwrap().join("~/x");
+    let directory = machine.directory.path().canonicalize().unwrap().join("~/x");
     let warnings = [
         "memory-max (quorate.toml, line 1): 4096 has no unit, so it is read as bytes",
         &format!(
-            "data (quorate.toml, line 2): the path begins with ~, which only a shell replaces. It is used as it is: {folder:?}"
+            "data (quorate.toml, line 2): the path begins with ~, which only a shell replaces. It is used as it is: {directory:?}"
         ),
         "tls-names (quorate.toml, line 3): \"a:6379\" is not a host name",
         "admin-password-file (quorate.toml, line 4): in password, the password begins or ends with a space",
@@ -229,7 +229,7 @@ fn a_doubtful_value_keeps_its_meaning_and_causes_a_warning() {
     warnings.iter().for_each(|warning| server.has_logged(warning));
     let mut client = log_in(&server, "secret ");
     assert_eq!(setting(&mut client, "maxmemory"), "4096");
-    assert!(folder.join("identity").exists());
+    assert!(directory.join("identity").exists());
 }
 
 #[test]
@@ -334,7 +334,7 @@ fn the_tools_trim_lists_and_warn_about_secrets() {
     assert_eq!(machine.run("certs init", &[]).0, 0);
     let (code, said) = machine.run("certs issue 1 --names a,␣b --names=␣c,d:6379 --out one", &[]);
     assert!(code == 0 && said.contains("warning: --names: \"d:6379\" is not a host name"), "{said}");
-    let certificate = CertificateDer::from_pem_file(machine.folder.path().join("one/tls.crt")).unwrap();
+    let certificate = CertificateDer::from_pem_file(machine.directory.path().join("one/tls.crt")).unwrap();
     let certificate = ParsedCertificate::try_from(&certificate).unwrap();
     for name in ["a", "b", "c"] {
         rustls::client::verify_server_name(&certificate, &ServerName::try_from(name).unwrap()).expect(name);
@@ -389,7 +389,7 @@ fn a_proxy_checks_its_settings_and_can_have_no_limit_of_clients() {
     let proxy = machine.plan.spawn_as(&mut machine.command("proxy", &variables));
     let mut clients = ports.map(|port| wait_for("the proxy", || Client::try_connect(port)));
     clients.iter_mut().for_each(|client| assert_eq!(client.call(&["SET", "k", "v"]), ok()));
-    assert!(machine.folder.path().join("socket").exists());
+    assert!(machine.directory.path().join("socket").exists());
     warnings.iter().for_each(|warning| proxy.has_logged(warning));
 
     let (code, said) = machine.run("proxy --check --password-file missing", &variables);
@@ -453,13 +453,13 @@ fn credentials_for_a_bucket_can_be_saved_by_any_editor() {
     for encode in ENCODINGS {
         machine.write("credentials", encode("[default]\nAWS_ACCESS_KEY_ID = \"Key\" # new\n aws_secret_access_key='s'\nAWS_SESSION_TOKEN=Token\n"));
         let command = machine.command("verify s3://backups/a.snap", &[]);
-        let request = request_to_store(command, &machine.folder.path().join("credentials"));
+        let request = request_to_store(command, &machine.directory.path().join("credentials"));
         assert_says(&request, &["X-Amz-Credential=Key%2F", "X-Amz-Security-Token=Token&"]);
     }
 }
 
 #[test]
-fn a_restored_folder_says_which_line_to_write() {
+fn a_restored_directory_says_which_line_to_write() {
     let machine = Machine::new();
     machine.write("password", "secret\n");
     let password = "admin-password-file = \"password\"";

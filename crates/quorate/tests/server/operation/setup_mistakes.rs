@@ -26,8 +26,8 @@ fn as_utf_16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-fn path(folder: &Path, name: &str, content: &[u8]) -> String {
-    let path = folder.join(name);
+fn path(directory: &Path, name: &str, content: &[u8]) -> String {
+    let path = directory.join(name);
     std::fs::write(&path, content).unwrap();
     path.display().to_string()
 }
@@ -40,9 +40,9 @@ fn serve(flags: &[&str]) -> String {
 
 #[test]
 fn the_console_and_the_metrics_need_no_tls_on_the_same_machine() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let port = free_port();
-    let mut plan = Plan::alone(&folder.path().join("data"));
+    let mut plan = Plan::alone(&directory.path().join("data"));
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}"), "--require-tls".to_owned()];
     let server = plan.start();
     wait_for("a leader", || (ask(port, "/readyz").0 == 200).then_some(()));
@@ -52,11 +52,11 @@ fn the_console_and_the_metrics_need_no_tls_on_the_same_machine() {
     drop(server);
 
     // With --client-ca, only a certificate gives access to names of keys. The metrics contain none.
-    let state = path(folder.path(), "cluster.key", b"");
+    let state = path(directory.path(), "cluster.key", b"");
     std::fs::remove_file(&state).unwrap();
     succeeds(&["certs", "init", &state]);
     let authority = run(&["certs", "ca", "--cluster-key", &state], b"").1;
-    let authority = path(folder.path(), "ca.crt", authority.as_bytes());
+    let authority = path(directory.path(), "ca.crt", authority.as_bytes());
     plan.flags.extend(["--client-ca".to_owned(), authority]);
     let _server = plan.start();
     wait_for("a leader", || ask(port, "/metrics").1.contains("quorate_leader 1").then_some(()));
@@ -66,8 +66,8 @@ fn the_console_and_the_metrics_need_no_tls_on_the_same_machine() {
 
 #[test]
 fn files_work_as_windows_saves_them() {
-    let folder = TempDir::new().unwrap();
-    let here = folder.path();
+    let directory = TempDir::new().unwrap();
+    let here = directory.path();
     let key = here.join("cluster.key").display().to_string();
     succeeds(&["certs", "init", &key]);
     let key = std::fs::read_to_string(&key).unwrap();
@@ -101,8 +101,8 @@ fn files_work_as_windows_saves_them() {
 
 #[test]
 fn a_check_finds_settings_that_do_not_work() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let (data, listen) = (plan.data.display().to_string(), plan.address());
     let usual = ["--id=1", "--data", &data, "--listen", &listen, "--peers", &plan.peers, "--check"];
     let with = |flags: &[&str]| serve(&[&usual, flags].concat());
@@ -115,7 +115,7 @@ fn a_check_finds_settings_that_do_not_work() {
         found.contains("memory         FAILED: --memory-max is 1000.00T, and this machine has "),
         "{found}"
     );
-    let empty = path(folder.path(), "empty", b"\n");
+    let empty = path(directory.path(), "empty", b"\n");
     let found = with(&["--admin-password-file", &empty, "--memory-max=1GiB"]);
     assert!(
         found.contains("there is no password in this file") && found.contains("memory         ok"),
@@ -181,8 +181,8 @@ fn the_status_does_not_contradict_itself_after_a_restart() {
 /// Everything else about these problems is tested in `failures.rs`.
 #[test]
 fn the_status_warns_before_new_clients_fail() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let mut client = server.client();
     let servers = plan.address();
@@ -204,14 +204,14 @@ fn the_status_warns_before_new_clients_fail() {
 #[test]
 fn files_of_another_user_are_named_with_the_command_that_helps_needs_root() {
     assert!(rustix::process::geteuid().is_root(), "{NEEDS_ROOT}");
-    let folder = TempDir::new().unwrap();
-    let key = folder.path().join("cluster.key").display().to_string();
+    let directory = TempDir::new().unwrap();
+    let key = directory.path().join("cluster.key").display().to_string();
     succeeds(&["certs", "init", &key]);
-    let plan = Plan::alone(&folder.path().join("data"));
+    let plan = Plan::alone(&directory.path().join("data"));
     plan.start().stop();
     let everyone = std::fs::Permissions::from_mode(0o755);
-    std::fs::set_permissions(folder.path(), everyone.clone()).unwrap();
-    let program = folder.path().join("quorate");
+    std::fs::set_permissions(directory.path(), everyone.clone()).unwrap();
+    let program = directory.path().join("quorate");
     std::fs::copy(binary(), &program).unwrap();
     let start = || {
         let mut command = Command::new(&program);
@@ -227,8 +227,8 @@ fn files_of_another_user_are_named_with_the_command_that_helps_needs_root() {
 
 #[test]
 fn the_port_for_servers_is_recognised() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let _server = plan.start();
     let (code, out, _) = run(&["status", "--servers", &plan.peer_address()], b"");
     assert!(code == 1 && out.contains("use the port for clients"), "{out}");
@@ -236,10 +236,10 @@ fn the_port_for_servers_is_recognised() {
 
 #[test]
 fn a_certificate_that_the_client_does_not_trust_is_no_outage() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let _server = plan.start();
-    let key = folder.path().join("other.key").display().to_string();
+    let key = directory.path().join("other.key").display().to_string();
     succeeds(&["certs", "init", &key]);
     let (code, out, _) = run(&["status", "--ca", &key, "--servers", &plan.address()], b"");
     assert!(code == 1 && out.starts_with("Unknown: this client does not accept the servers: "), "{out}");

@@ -13,16 +13,21 @@ use crate::support::programs::installed;
 const SECURED: &str = "A secured cluster on three machines";
 
 /// The archive that the page names, with the binary of these tests.
-fn release(folder: &Path, program: &str) {
+fn release(directory: &Path, program: &str) {
     let name = program.split_whitespace().find_map(|word| word.strip_suffix(".tar.gz")).expect("an archive");
-    let inside = folder.join("release").join(name);
+    let inside = directory.join("release").join(name);
     std::fs::create_dir_all(&inside).unwrap();
     std::fs::copy(binary(), inside.join("quorate")).unwrap();
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
     let copied = Command::new("cp").arg("-r").args([&deploy, &inside]).status().unwrap();
-    let archive = folder.join(format!("{name}.tar.gz"));
-    let packed =
-        Command::new("tar").arg("czf").arg(archive).arg("-C").arg(folder.join("release")).arg(name).status();
+    let archive = directory.join(format!("{name}.tar.gz"));
+    let packed = Command::new("tar")
+        .arg("czf")
+        .arg(archive)
+        .arg("-C")
+        .arg(directory.join("release"))
+        .arg(name)
+        .status();
     assert!(copied.success() && packed.unwrap().success());
 }
 
@@ -44,20 +49,20 @@ fn the_page_about_groups_works_word_for_word_on_bare_machines_needs_mounts() {
 /// Installs the release archive on three machines, and creates a cluster with these commands.
 fn follow_on_bare_machines(create: &str, verdict: &str) {
     assert!(rustix::process::geteuid().is_root(), "{NEEDS_MOUNTS}");
-    let debian = installed("debian-with-rsync", |folder| {
+    let debian = installed("debian-with-rsync", |directory| {
         let release = std::fs::read_to_string("/etc/os-release").unwrap();
         // The binary of these tests needs the C library of this machine.
         let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
         let mut command = Command::new("debootstrap");
         command.args(["--variant=minbase", "--include=systemd,rsync", suite.unwrap_or("stable")]);
-        let output = command.arg(folder).output().expect("./check installs debootstrap");
+        let output = command.arg(directory).output().expect("./check installs debootstrap");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     });
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let [program] = &blocks("Binary", "sh")[..] else { panic!("one block") };
     let [service] = &blocks("Other systems with systemd", "sh")[..] else { panic!("one block") };
     let [_, connect, elsewhere] = &blocks(SECURED, "sh")[..] else { panic!("three blocks") };
-    release(folder.path(), program);
+    release(directory.path(), program);
     // The demo has tests of its own.
     let program = program.lines().filter(|line| !line.starts_with("quorate demo"));
     let program = program.collect::<Vec<_>>().join("\n");
@@ -69,12 +74,12 @@ fn follow_on_bare_machines(create: &str, verdict: &str) {
         ("elsewhere", elsewhere),
     ];
     for (name, text) in blocks {
-        std::fs::write(folder.path().join(name), text).unwrap();
+        std::fs::write(directory.path().join(name), text).unwrap();
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server/packaging/bare_machines.sh");
     let mut machines = Command::new("unshare");
     machines.args(["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
-    let output = machines.args([&script, &debian, folder.path()]).output().unwrap();
+    let output = machines.args([&script, &debian, directory.path()]).output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success() && said.contains(verdict) && said.contains("hello"), "{said}");
 }

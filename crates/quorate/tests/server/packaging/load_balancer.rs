@@ -43,7 +43,7 @@ fn dns(last_byte: Arc<AtomicU8>) -> u16 {
 
 /// Starts `HAProxy` with one server, as the file says for servers without TLS and passwords. Returns its
 /// port, too.
-fn start(folder: &Path, server: &str, dns: u16) -> (Process, u16) {
+fn start(directory: &Path, server: &str, dns: u16) -> (Process, u16) {
     let port = free_port();
     let settings = include_str!("../../../../../deploy/haproxy.cfg").lines();
     let settings: Vec<String> = settings
@@ -56,7 +56,7 @@ fn start(folder: &Path, server: &str, dns: u16) -> (Process, u16) {
                 .replace("host1:6379", server)
         })
         .collect();
-    let file = folder.join("haproxy.cfg");
+    let file = directory.join("haproxy.cfg");
     std::fs::write(&file, settings.join("\n") + "\n").unwrap();
     (
         Process::spawn_as(
@@ -90,12 +90,12 @@ fn numbered_server(last_byte: u8, port: u16) -> u16 {
 
 #[test]
 fn haproxy_follows_a_server_that_gets_another_address() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let server_port = numbered_server(2, 0);
     numbered_server(3, server_port);
     let last_byte = Arc::new(AtomicU8::new(2));
     let dns = dns(last_byte.clone());
-    let (_haproxy, port) = start(folder.path(), &format!("moving.test:{server_port}"), dns);
+    let (_haproxy, port) = start(directory.path(), &format!("moving.test:{server_port}"), dns);
     let reaches = |expected: u8| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
         stream.write_all(b"PING\r\n").ok()?;
@@ -111,11 +111,11 @@ fn haproxy_follows_a_server_that_gets_another_address() {
 
 #[test]
 fn haproxy_keeps_servers_whose_names_are_only_in_the_file_of_hosts() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let server = Server::alone(&[]);
     let begun = Instant::now();
     let dns = dns(Arc::new(AtomicU8::new(0)));
-    let (_haproxy, port) = start(folder.path(), &format!("localhost:{}", server.port), dns);
+    let (_haproxy, port) = start(directory.path(), &format!("localhost:{}", server.port), dns);
     let ping = || Client::try_connect(port)?.try_call(&["PING"]);
     wait_for("HAProxy", ping);
     let mut answers = true;

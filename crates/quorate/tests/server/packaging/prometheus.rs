@@ -30,7 +30,7 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
     let alerts = deploy.join("alerts.yml").canonicalize().unwrap();
     run(Command::new("promtool").args(["check", "rules"]).arg(&alerts));
 
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     // A machine has the metrics of its servers, of its proxy, and its own.
     let (fleet, prometheus) = (Fleet::bootstrap(2), free_port());
     let (host, http) = fleet.http_address(1);
@@ -40,11 +40,11 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
          static_configs: [{{ targets: ['{host}:{http}'] }}] }}]\n",
         alerts.display()
     );
-    std::fs::write(folder.path().join("prometheus.yml"), settings).unwrap();
+    std::fs::write(directory.path().join("prometheus.yml"), settings).unwrap();
     let mut command = Command::new("prometheus");
     command
-        .arg(format!("--config.file={}", folder.path().join("prometheus.yml").display()))
-        .arg(format!("--storage.tsdb.path={}", folder.path().join("tsdb").display()))
+        .arg(format!("--config.file={}", directory.path().join("prometheus.yml").display()))
+        .arg(format!("--storage.tsdb.path={}", directory.path().join("tsdb").display()))
         .arg(format!("--web.listen-address=127.0.0.1:{prometheus}"));
     let _process = Process::spawn(&mut command);
     let query = |text: &str| {
@@ -105,8 +105,8 @@ tests:
 "#,
         alerts.display()
     );
-    let folder = TempDir::new().unwrap();
-    let file = folder.path().join("tests.yml");
+    let directory = TempDir::new().unwrap();
+    let file = directory.path().join("tests.yml");
     std::fs::write(&file, tests).unwrap();
     run(Command::new("promtool").args(["test", "rules"]).arg(&file));
 }

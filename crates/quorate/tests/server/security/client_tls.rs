@@ -12,12 +12,12 @@ use crate::support::programs::{self, IOREDIS, NODE_REDIS, REDIS_PY, node_package
 
 /// The key of a cluster, and what its clients need.
 pub(crate) struct Certificates {
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Certificates {
     pub(crate) fn create() -> Self {
-        let certificates = Self { folder: TempDir::new().unwrap() };
+        let certificates = Self { directory: TempDir::new().unwrap() };
         let key = certificates.path("cluster.key");
         succeeds(&["certs", "init", &key]);
         let (status, ca, _) = run(&["certs", "ca", "--cluster-key", &key], b"");
@@ -29,7 +29,7 @@ impl Certificates {
     }
 
     pub(crate) fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     /// The flags with which `quorate` connects as a client.

@@ -104,7 +104,7 @@ fn greetings_of_another_cluster_stop_no_server() {
 }
 
 #[test]
-fn messages_of_another_cluster_or_folder_are_dropped_and_counted() {
+fn messages_of_another_cluster_or_directory_are_dropped_and_counted() {
     let cluster = Cluster::start(3);
     let target = cluster.leader();
     let from = cluster.other(target);

@@ -12,8 +12,8 @@ use crate::support::greetings::Greeting;
 use crate::support::peer_tls::{self, issue_into, read_all, shared_key};
 
 #[track_caller]
-fn new_key(folder: &Path, name: &str) -> PathBuf {
-    let key = folder.join(name);
+fn new_key(directory: &Path, name: &str) -> PathBuf {
+    let key = directory.join(name);
     let (status, out, err) = run(&["certs", "init", key.to_str().unwrap()], b"");
     assert!(status == 0 && out.contains("--cluster-key"), "{out}{err}");
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
@@ -22,9 +22,9 @@ fn new_key(folder: &Path, name: &str) -> PathBuf {
 
 /// Connects with the certificate in a directory, greets as node 2 of the cluster, and returns the server's
 /// answer.
-fn greet_from(plan: &Plan, server: &Server, folder: &Path) -> Vec<u8> {
+fn greet_from(plan: &Plan, server: &Server, directory: &Path) -> Vec<u8> {
     let cluster = u128::from_str_radix(&server.info("quorate_cluster"), 16).unwrap();
-    let mut peer = peer_tls::connect_from(plan.peer_port, folder);
+    let mut peer = peer_tls::connect_from(plan.peer_port, directory);
     // The server may have refused the certificate already.
     let _ = peer.write_all(&Greeting::new(2, 1, cluster).encode());
     read_all(&mut peer)
@@ -32,11 +32,11 @@ fn greet_from(plan: &Plan, server: &Server, folder: &Path) -> Vec<u8> {
 
 #[test]
 fn only_servers_of_the_cluster_are_heard() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_serving();
-    let foreign = new_key(folder.path(), "foreign.key");
-    let at = |name: &str| folder.path().join(name);
+    let foreign = new_key(directory.path(), "foreign.key");
+    let at = |name: &str| directory.path().join(name);
     issue_into(&at("foreign"), 2, &foreign, &[]);
     // Another certificate of the right authority, for example that of a client.
     issue_into(&at("client"), 2, &shared_key(), &["--peer-name", "client.example"]);
@@ -75,9 +75,9 @@ fn only_servers_of_the_cluster_are_heard() {
 /// runs.
 #[test]
 fn an_authority_is_replaced_without_a_restart() {
-    let folder = TempDir::new().unwrap();
-    let keys = [new_key(folder.path(), "old.key"), new_key(folder.path(), "new.key")];
-    let of = |at: usize| folder.path().join(format!("certs-{at}"));
+    let directory = TempDir::new().unwrap();
+    let keys = [new_key(directory.path(), "old.key"), new_key(directory.path(), "new.key")];
+    let of = |at: usize| directory.path().join(format!("certs-{at}"));
     let mut cluster = Cluster::plan(3, &[]);
     for (at, plan) in cluster.plans.iter_mut().enumerate() {
         issue_into(&of(at), plan.id, &keys[0], &[]);
@@ -89,14 +89,14 @@ fn an_authority_is_replaced_without_a_restart() {
     cluster.leader();
     // First, all servers trust both authorities. Then they get certificates of the new one.
     let texts = keys.map(|key| std::fs::read_to_string(key).unwrap());
-    let both = folder.path().join("both.key");
+    let both = directory.path().join("both.key");
     for order in [[0, 1], [1, 0]] {
         let renewals =
             |cluster: &Cluster, at: usize| cluster.server(at).log().matches("read the certificates").count();
         let before = [0, 1, 2].map(|at| renewals(&cluster, at));
         std::fs::write(&both, order.map(|at| &*texts[at]).concat()).unwrap();
         for (at, plan) in cluster.plans.iter().enumerate() {
-            let draft = folder.path().join("draft");
+            let draft = directory.path().join("draft");
             issue_into(&draft, plan.id, &both, &[]);
             for file in ["ca.crt", "tls.key", "tls.crt"] {
                 std::fs::rename(draft.join(file), of(at).join(file)).unwrap();
@@ -117,11 +117,11 @@ fn an_authority_is_replaced_without_a_restart() {
 
 #[test]
 fn a_certificate_that_expires_soon_is_reported() {
-    let folder = TempDir::new().unwrap();
-    let key = new_key(folder.path(), "cluster.key");
-    let certificates = folder.path().join("certs");
+    let directory = TempDir::new().unwrap();
+    let key = new_key(directory.path(), "cluster.key");
+    let certificates = directory.path().join("certs");
     issue_into(&certificates, 1, &key, &["--days", "5"]);
-    let mut plan = Plan::alone(&folder.path().join("data"));
+    let mut plan = Plan::alone(&directory.path().join("data"));
     plan.flags = vec!["--peer-certs".to_owned(), certificates.display().to_string()];
     let server = plan.start_serving();
     server.has_logged("the certificate of --peer-certs expires");
@@ -130,12 +130,12 @@ fn a_certificate_that_expires_soon_is_reported() {
 
 #[test]
 fn certificates_that_others_would_refuse_are_refused_at_the_start() {
-    let folder = TempDir::new().unwrap();
-    let key = new_key(folder.path(), "cluster.key");
-    let at = |name: &str| folder.path().join(name);
+    let directory = TempDir::new().unwrap();
+    let key = new_key(directory.path(), "cluster.key");
+    let at = |name: &str| directory.path().join(name);
     issue_into(&at("named"), 1, &key, &["--peer-name", "other.example"]);
     issue_into(&at("mixed"), 1, &key, &[]);
-    issue_into(&at("foreign"), 1, &new_key(folder.path(), "foreign.key"), &[]);
+    issue_into(&at("foreign"), 1, &new_key(directory.path(), "foreign.key"), &[]);
     std::fs::copy(at("foreign").join("ca.crt"), at("mixed").join("ca.crt")).unwrap();
     for (certificates, reason) in [
         ("missing", "tls.crt"),
@@ -153,12 +153,12 @@ fn certificates_that_others_would_refuse_are_refused_at_the_start() {
 
 #[test]
 fn the_key_of_this_machine_is_private() {
-    let folder = TempDir::new().unwrap();
-    let start = |plan: &Plan| plan.spawn_as(plan.command().env("XDG_STATE_HOME", folder.path()));
-    let plan = Plan::alone(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let start = |plan: &Plan| plan.spawn_as(plan.command().env("XDG_STATE_HOME", directory.path()));
+    let plan = Plan::alone(&directory.path().join("data"));
     let mut server = start(&plan);
     server.ready(1);
-    let key = folder.path().join("quorate/loopback.key");
+    let key = directory.path().join("quorate/loopback.key");
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     server.stop();
     std::fs::set_permissions(&key, PermissionsExt::from_mode(0o644)).unwrap();
@@ -169,8 +169,8 @@ fn the_key_of_this_machine_is_private() {
 /// Python 3.13 and later check certificates as strictly.
 #[test]
 fn certificates_are_valid_by_the_letter() {
-    let folder = TempDir::new().unwrap();
-    let at = |name: &str| folder.path().join(name).display().to_string();
+    let directory = TempDir::new().unwrap();
+    let at = |name: &str| directory.path().join(name).display().to_string();
     let key = at("key");
     succeeds(&["certs", "init", &key]);
     let (_, ca, _) = run(&["certs", "ca", "--cluster-key", &key], b"");
@@ -188,7 +188,7 @@ fn certificates_are_valid_by_the_letter() {
 
 #[test]
 fn unusable_keys_are_named_with_the_remedy() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let openssl = |arguments: &str, out: &Path| {
         let status =
             Command::new("openssl").args(arguments.split(' ')).arg("-out").arg(out).output().unwrap();
@@ -198,14 +198,14 @@ fn unusable_keys_are_named_with_the_remedy() {
         ("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-521", "the curve P-256 or P-384"),
         ("genpkey -algorithm RSA -aes256 -pass pass:secret", "is encrypted: remove its password"),
     ] {
-        let certificates = folder.path().join("certs");
+        let certificates = directory.path().join("certs");
         std::fs::create_dir_all(&certificates).unwrap();
         openssl(arguments, &certificates.join("tls.key"));
         openssl(
             "req -x509 -newkey rsa:2048 -nodes -keyout /dev/null -subj /CN=x",
             &certificates.join("tls.crt"),
         );
-        let mut plan = Plan::alone(&folder.path().join("data"));
+        let mut plan = Plan::alone(&directory.path().join("data"));
         plan.flags = vec!["--peer-certs".to_owned(), certificates.display().to_string()];
         let (_, refusal) = plan.refused();
         assert!(refusal.contains(remedy), "{refusal}");

@@ -261,15 +261,15 @@ fn redis_decides_the_same_about_permissions() {
 
 #[test]
 fn the_owner_needs_no_password() {
-    let folder = TempDir::new().unwrap();
-    let plan = Plan::alone(folder.path());
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
     let data = plan.data.display().to_string();
     let (status, password, hint) = run(&["users", "passwd", "--data", &data], b"");
     assert!(status == 0 && hint.contains("ACL SETUSER default off"), "{hint}");
     let address = plan.address();
     let quorate = |words: &str, password: &str| {
-        let file = folder.path().join("password");
+        let file = directory.path().join("password");
         std::fs::write(&file, password).unwrap();
         let file = file.display().to_string();
         let flags = ["--servers", &address, "--timeout", "3s", "--user", "admin", "--password-file", &file];
@@ -280,7 +280,7 @@ fn the_owner_needs_no_password() {
     let (status, answer) = quorate("get k", "wrong");
     assert!(status == 1 && answer.contains("WRONGPASS"), "{answer}");
     // A backup does not try again until its time is over.
-    let file = folder.path().join("password").display().to_string();
+    let file = directory.path().join("password").display().to_string();
     let login = ["--servers", &address, "--timeout", "1h", "--user", "admin", "--password-file", &file];
     let (status, _, answer) = run(&[&["backup", "--out", "-"][..], &login].concat(), b"");
     assert!(status == 1 && answer.contains("WRONGPASS"), "{answer}");
@@ -302,8 +302,8 @@ fn the_owner_needs_no_password() {
 
 #[test]
 fn the_first_password_can_come_from_a_file() {
-    let folder = TempDir::new().unwrap();
-    let file = folder.path().join("password");
+    let directory = TempDir::new().unwrap();
+    let file = directory.path().join("password");
     std::fs::write(&file, "first\n").unwrap();
     let cluster = Cluster::plan(3, &["--admin-password-file", &file.display().to_string()]);
     let servers: Vec<Server> = cluster.plans.iter().map(Plan::start).collect();
@@ -342,9 +342,9 @@ fn many_clients_log_in_at_once() {
 #[test]
 fn clients_on_other_machines_need_tls_and_a_password_needs_network() {
     let address = outer_address();
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let answer = |flags: &[&str]| {
-        let mut plan = Plan::alone(&folder.path().join(flags.join("")));
+        let mut plan = Plan::alone(&directory.path().join(flags.join("")));
         plan.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         plan.flags.extend(["--listen".to_owned(), format!("0.0.0.0:{}", plan.port)]);
         let mut command = quorate_harness::quorate();
@@ -380,8 +380,8 @@ fn clients_on_other_machines_need_tls_and_a_password_needs_network() {
 fn five_commands_start_a_secure_cluster_needs_network() {
     let address = outer_address();
     let cluster = Cluster::plan(3, &[]);
-    let folder = TempDir::new().unwrap();
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = TempDir::new().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
     succeeds(&["certs", "init", &path("cluster.key")]);
     let peers = cluster.plans[0].peers.replace("127.0.0.1", &address.to_string());
     let start = |plan: &Plan| {

@@ -12,7 +12,7 @@ use crate::operation::console::browse;
 #[test]
 fn every_tool_checks_the_group_of_the_server() {
     let machines = Machines::start(1, 3, &[]);
-    let (file, folder, machine) = (machines.path("backup.snap"), machines.path(""), machines.addresses());
+    let (file, directory, machine) = (machines.path("backup.snap"), machines.path(""), machines.addresses());
     // With this address, group 2 answers in the place of group 1.
     let first = format!("127.0.0.1:{}", machines.groups[0][0].port);
     let refuses = |words: &[&str], flags: &[&str], expected: &str| {
@@ -27,7 +27,7 @@ fn every_tool_checks_the_group_of_the_server() {
         &["snapshot"],
         &["status"],
         &["members", "list", "--timeout", "1s"],
-        &["backup", "--continuous", "--to", &folder, "--spool", &machines.path("spool")],
+        &["backup", "--continuous", "--to", &directory, "--spool", &machines.path("spool")],
     ] {
         let expected = "wrong group: this server is in group 2 of 3, but the command expects group 1.";
         refuses(words, &["--group", "1", "--servers", &first], expected);
@@ -56,7 +56,7 @@ fn the_commands_of_the_console_work_with_groups_in_the_environment() {
     let backup = format!("quorate backup --out backup.snap --groups 2 --servers {}", machines.addresses());
     assert!(commands.lines().any(|line| line == backup), "{commands}");
     let mut command = quorate();
-    command.args(backup.split(' ').skip(1)).env("QUORATE_GROUPS", "2").current_dir(machines.folder.path());
+    command.args(backup.split(' ').skip(1)).env("QUORATE_GROUPS", "2").current_dir(machines.directory.path());
     assert!(command.output().unwrap().status.success());
     let (status, out, err) = run(&["verify", &machines.path("backup.snap")], b"");
     assert!(status == 0 && out.contains("group 1:\nstate of group 1 of 2"), "{out}{err}");
@@ -111,7 +111,7 @@ fn verify_and_restore_name_the_gap_between_the_archives_of_groups() {
     fs::create_dir(&archive).unwrap();
     answers(&mut machines.proxy(&[]).client(), &[("set a 1", "+OK"), ("set b 2", "+OK")]);
     let flags = ["--groups", "2", "--servers", &machines.addresses(), "--to", &archive];
-    let keeper = Keeper::start_as(&mut quorate(), machines.folder.path(), &flags);
+    let keeper = Keeper::start_as(&mut quorate(), machines.directory.path(), &flags);
     for (group, key) in [(1, "b"), (2, "a")] {
         history(&format!("{archive}/group-{group}"), &["--key", key]);
     }

@@ -186,10 +186,10 @@ fn a_proxy_without_a_login_notices_a_group_without_a_majority() {
 #[test]
 fn a_proxy_encrypts_and_lets_no_stranger_count_as_local() {
     let certificates = Certificates::create();
-    let [key, folder, ca] = ["cluster.key", "proxy", "ca.crt"].map(|name| certificates.path(name));
-    succeeds(&["certs", "issue", "1", "--cluster-key", &key, "--out", &folder, "--names", "127.0.0.1"]);
+    let [key, directory, ca] = ["cluster.key", "proxy", "ca.crt"].map(|name| certificates.path(name));
+    succeeds(&["certs", "issue", "1", "--cluster-key", &key, "--out", &directory, "--names", "127.0.0.1"]);
     let machines = Machines::start(1, 2, &["--cluster-key", &key]);
-    let proxy = machines.proxy_of(0, &["--tls-certs", &folder, "--ca", &ca]);
+    let proxy = machines.proxy_of(0, &["--tls-certs", &directory, "--ca", &ca]);
     let (servers, value) = (machines.addresses(), "x".repeat(3 << 20));
     assert_eq!(run(&["put", "a", "-", "--servers", &servers, "--ca", &ca], value.as_bytes()).1, "OK\n");
     assert_eq!(run(&["get", "a", "--servers", &servers, "--ca", &ca], b"").1.len(), value.len() + 1);

@@ -137,7 +137,7 @@ fn a_session_is_parallel_only_if_its_client_says_so_and_then_at_every_proxy() {
 
 #[test]
 fn writes_are_split_only_after_the_upgrade_is_finished() {
-    let (_folder, path) = unpacked("4d840e8c-groups");
+    let (_directory, path) = unpacked("4d840e8c-groups");
     let mut machines = Machines::plan(1, 2, &[]);
     machines.plans[0].data = path.join("data");
     let servers = [1, 2].map(|group| machines.server(0, group));

@@ -92,7 +92,7 @@ fn all_groups_go_back_to_one_second() {
         (machines.proxy(&[]), machines.path("archive"), machines.path("then.snap"));
     fs::create_dir(&archive).unwrap();
     let flags = ["--groups", "2", "--servers", &machines.addresses(), "--to", &archive];
-    let _keeper = Keeper::start_as(&mut quorate(), machines.folder.path(), &flags);
+    let _keeper = Keeper::start_as(&mut quorate(), machines.directory.path(), &flags);
     let mut client = proxy.client();
     answers(&mut client, &[("set a 1", "+OK"), ("set b 2 ex 1000", "+OK")]);
     let moment_ms = (now_ms() / 1_000 + 1) * 1_000;
@@ -140,7 +140,7 @@ fn a_group_moves_to_another_machine_while_it_serves() {
         port,
         peer_port,
         peers: String::new(),
-        data: machines.folder.path().join("4"),
+        data: machines.directory.path().join("4"),
         flags,
     });
     let proxy = Server::proxy(&machines.addresses(), &["--groups", "2"]);

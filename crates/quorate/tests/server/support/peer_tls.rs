@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_harness::{SOON, state_folder, succeeds, wait_for};
+use quorate_harness::{SOON, state_directory, succeeds, wait_for};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -23,11 +23,12 @@ struct Files {
     trusted: Arc<RootCertStore>,
 }
 
-fn read(folder: &Path) -> Files {
-    let certificates = |name| CertificateDer::pem_file_iter(folder.join(name)).unwrap().map(Result::unwrap);
+fn read(directory: &Path) -> Files {
+    let certificates =
+        |name| CertificateDer::pem_file_iter(directory.join(name)).unwrap().map(Result::unwrap);
     let mut trusted = RootCertStore::empty();
     certificates("ca.crt").for_each(|authority| trusted.add(authority).unwrap());
-    let key = PrivateKeyDer::from_pem_file(folder.join("tls.key")).unwrap();
+    let key = PrivateKeyDer::from_pem_file(directory.join("tls.key")).unwrap();
     Files { chain: certificates("tls.crt").collect(), key, trusted: Arc::new(trusted) }
 }
 
@@ -38,7 +39,7 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 
 /// The key that all servers on this machine share.
 pub(crate) fn shared_key() -> PathBuf {
-    state_folder().join("quorate/loopback.key")
+    state_directory().join("quorate/loopback.key")
 }
 
 /// Writes a certificate for this node id into a new directory.
@@ -50,8 +51,8 @@ pub(crate) fn issue_into(out: &Path, node: u64, key: &Path, more: &[&str]) {
 
 /// A certificate for this node id, signed with the shared key.
 fn issue(node: u64) -> Files {
-    let folder = TempDir::new().unwrap();
-    let out = folder.path().join("certs");
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().join("certs");
     issue_into(&out, node, &shared_key(), &[]);
     read(&out)
 }
@@ -62,8 +63,8 @@ pub(crate) fn connect(peer_port: u16, node: u64) -> StreamOwned<ClientConnection
 }
 
 /// Connects to the peer port of a server on this machine with the certificate in this directory.
-pub(crate) fn connect_from(peer_port: u16, folder: &Path) -> StreamOwned<ClientConnection, TcpStream> {
-    connect_with(peer_port, read(folder))
+pub(crate) fn connect_from(peer_port: u16, directory: &Path) -> StreamOwned<ClientConnection, TcpStream> {
+    connect_with(peer_port, read(directory))
 }
 
 fn connect_with(

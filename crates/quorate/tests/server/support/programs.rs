@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Dialogue, state_folder};
+use quorate_harness::{Dialogue, state_directory};
 
 pub(crate) const REDIS_PY: &str = "redis==8.1.0";
 pub(crate) const IOREDIS: &str = "ioredis@6.0.0";
@@ -32,17 +32,17 @@ pub(crate) fn run_application(command: &mut Command, interfere: impl FnOnce()) {
 
 /// Installs a package in its own directory, and keeps it for the next run.
 pub(crate) fn installed(name: &str, install: impl FnOnce(&Path)) -> PathBuf {
-    let folder = state_folder().join("clients").join(name.replace(['=', '@', '/'], "-"));
-    std::fs::create_dir_all(folder.parent().unwrap()).unwrap();
+    let directory = state_directory().join("clients").join(name.replace(['=', '@', '/'], "-"));
+    std::fs::create_dir_all(directory.parent().unwrap()).unwrap();
     // Tests that need the same package wait for the first of them.
-    let lock = std::fs::File::create(folder.with_added_extension("lock")).unwrap();
+    let lock = std::fs::File::create(directory.with_added_extension("lock")).unwrap();
     lock.lock().unwrap();
-    if !folder.exists() {
-        let aside = tempfile::tempdir_in(folder.parent().unwrap()).unwrap();
+    if !directory.exists() {
+        let aside = tempfile::tempdir_in(directory.parent().unwrap()).unwrap();
         install(aside.path());
-        std::fs::rename(aside.path(), &folder).unwrap();
+        std::fs::rename(aside.path(), &directory).unwrap();
     }
-    folder
+    directory
 }
 
 /// A file in `tests/clients`.

@@ -135,7 +135,7 @@ impl View<'_> {
                 if !self.roster.contains(*id) {
                     return Ok(Already::No);
                 }
-                self.check_folder(*id)?;
+                self.check_directory(*id)?;
                 self.check_address(*id, address)?;
                 if matches!(change, Change::AddLearner { .. }) {
                     return self.check_learner(*id).map(|()| Already::Done);
@@ -155,7 +155,7 @@ impl View<'_> {
                 if !self.roster.contains(*new) {
                     return Ok(Already::No);
                 }
-                self.check_folder(*new)?;
+                self.check_directory(*new)?;
                 self.check_address(*new, address)?;
                 match joining.get(new) {
                     Some(replaced) if *replaced == Some(*old) => Already::UnderWay,
@@ -165,7 +165,7 @@ impl View<'_> {
             }
             Change::Rebuild { id } => {
                 self.check_known(*id)?;
-                if self.other_folder(*id).is_some() {
+                if self.other_directory(*id).is_some() {
                     Already::No
                 } else if joining.contains_key(id) {
                     Already::UnderWay
@@ -354,8 +354,8 @@ impl View<'_> {
     }
 
     /// An `add` of an existing member succeeds only if the member still has the same directory.
-    fn check_folder(&self, id: NodeId) -> Result<(), Refused> {
-        match self.other_folder(id) {
+    fn check_directory(&self, id: NodeId) -> Result<(), Refused> {
+        match self.other_directory(id) {
             None => Ok(()),
             Some(_) => Err(Refused::Never(format!(
                 "server {id} is a member, but now runs with another data directory: run `quorate members \
@@ -488,11 +488,11 @@ impl View<'_> {
         let is_voter = self.roster.voters.contains(&id);
         let is_there =
             self.waiting.contains_key(&id) || matches!(self.health(id), Health::Up | Health::Behind);
-        self.is_up(id) || is_there && (!is_voter || self.other_folder(id).is_some())
+        self.is_up(id) || is_there && (!is_voter || self.other_directory(id).is_some())
     }
 
     /// The new directory of a member that waits to be rebuilt.
-    fn other_folder(&self, id: NodeId) -> Option<Incarnation> {
+    fn other_directory(&self, id: NodeId) -> Option<Incarnation> {
         let waiting = self.waiting.get(&id)?.incarnation;
         let known = self.roster.infos.get(&id).map(|info| info.incarnation);
         (self.roster.contains(id) && known != Some(waiting)).then_some(waiting)

@@ -242,7 +242,7 @@ fn all_data_survives_a_restart_of_all_servers() {
 }
 
 #[test]
-fn a_member_with_an_empty_folder_is_refused_while_the_others_serve() {
+fn a_member_with_an_empty_directory_is_refused_while_the_others_serve() {
     let mut cluster = founded(3);
     assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
     cluster.servers.remove(&id(3));

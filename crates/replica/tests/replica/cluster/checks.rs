@@ -159,7 +159,7 @@ fn clients_of_a_server_that_stops_serving_learn_what_happened_to_their_requests(
 }
 
 #[test]
-fn reports_count_only_from_voters_with_their_right_folder() {
+fn reports_count_only_from_voters_with_their_right_directory() {
     let mut cluster = founded(3);
     cluster.run(CHECK_TICKS);
     let index = Index(checks(&cluster, id(1)).0);

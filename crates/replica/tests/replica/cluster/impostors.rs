@@ -115,7 +115,7 @@ fn is_allowed_from_non_members(message: &PeerMessage) -> bool {
 }
 
 #[test]
-fn messages_from_another_cluster_or_a_wrong_folder_have_no_effect() {
+fn messages_from_another_cluster_or_a_wrong_directory_have_no_effect() {
     let mut cluster = founded(3);
     assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
     cluster.run(10);

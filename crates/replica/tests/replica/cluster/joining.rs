@@ -51,7 +51,7 @@ fn until_it_votes(cluster: &mut Cluster, node: u64) {
 }
 
 #[test]
-fn a_member_with_an_empty_folder_joins_automatically_after_a_rebuild() {
+fn a_member_with_an_empty_directory_joins_automatically_after_a_rebuild() {
     let mut cluster = founded(3);
     assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
     cluster.servers.remove(&id(3));
@@ -188,7 +188,7 @@ fn a_server_that_was_removed_and_added_again_reads_its_log_to_the_end() {
 }
 
 #[test]
-fn a_server_on_an_old_copy_gets_a_new_folder_after_a_rebuild() {
+fn a_server_on_an_old_copy_gets_a_new_directory_after_a_rebuild() {
     let mut cluster = founded(3);
     assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
     cluster.run(20);
@@ -250,7 +250,7 @@ fn a_removed_leader_hands_over_before_it_leaves() {
 /// All founders have lost their directories and wait to be accepted. Together they must not found a second
 /// cluster with the same ids. (Found by the simulator with seed 270 and changing members.)
 #[test]
-fn members_with_new_folders_do_not_found_another_cluster() {
+fn members_with_new_directories_do_not_found_another_cluster() {
     let mut cluster = founded(3);
     cluster.run(200);
     for node in 1..=3 {

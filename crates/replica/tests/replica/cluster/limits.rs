@@ -241,7 +241,7 @@ fn the_memory_use_is_the_same_after_a_snapshot() {
 fn with_reserve() -> Cluster {
     let mut cluster = Cluster::configured(3, |config| {
         config.disk_reserve_bytes = 1_000;
-        config.folder = format!("/data/{}", config.id.get()).into();
+        config.directory = format!("/data/{}", config.id.get()).into();
     });
     cluster.run(100);
     assert_eq!(cluster.call(id(1), put("l", "")), Reply::OK);
@@ -257,7 +257,7 @@ fn see_room(cluster: &mut Cluster, node: NodeId, free_bytes: u64) {
 /// The server with the full disk that a reply mentions.
 fn server_in(reply: &Reply) -> Option<NodeId> {
     let Reply::Error(ReplyError::DiskFull(shortage)) = reply else { return None };
-    assert_eq!(*shortage.folder, format!("/data/{}", shortage.server.get()));
+    assert_eq!(*shortage.directory, format!("/data/{}", shortage.server.get()));
     Some(shortage.server)
 }
 
@@ -385,7 +385,7 @@ fn a_forwarded_write_is_refused_in_the_log_if_the_disk_is_full() {
 fn scripts_cannot_add_data_if_the_disk_is_full() {
     let mut cluster = Cluster::configured(1, |config| {
         config.disk_reserve_bytes = 1_000;
-        config.folder = "/data/1".into();
+        config.directory = "/data/1".into();
     });
     cluster.run(100);
     let eval = |script: &str| {
@@ -406,7 +406,7 @@ fn scripts_cannot_add_data_if_the_disk_is_full() {
 fn a_script_that_a_full_disk_refused_can_be_sent_again() {
     let mut cluster = Cluster::configured(1, |config| {
         config.disk_reserve_bytes = 1_000;
-        config.folder = "/data/1".into();
+        config.directory = "/data/1".into();
     });
     cluster.run(100);
     let session = open(&mut cluster, id(1));
@@ -434,7 +434,7 @@ fn a_snapshot_is_taken_early_if_the_disk_is_full() {
     let mut cluster = Cluster::configured(1, |config| {
         (config.log_bytes_max, config.log_tail_bytes) = (8_000, 4_000);
         config.disk_reserve_bytes = 1_000;
-        config.folder = "/data/1".into();
+        config.directory = "/data/1".into();
     });
     cluster.run(100);
     for number in 0..20 {

@@ -252,9 +252,9 @@ bugs! {
     /// a server treats its oldest open write as finished
     "gateway-floor": Clusters(conditions::light);
     /// a server that lost its data directory votes
-    "empty-folder-votes": Clusters(conditions::wiped_folders);
+    "empty-folder-votes": Clusters(conditions::wiped_directories);
     /// a server with an old copy of its data directory votes
-    "older-folder-votes": Clusters(conditions::older_folders);
+    "older-folder-votes": Clusters(conditions::older_directories);
     /// a server reports the digest of a later state
     "report-of-later-state": Clusters(conditions::comparisons);
     /// digests of different log positions are compared

@@ -104,8 +104,8 @@ fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause_needs_mounts() {
     let servers = cluster.addresses();
     succeeds(&["snapshot", "--servers", &servers, "--timeout", "60s"]);
     // The directory of the new server.
-    let folder = cluster.plans[0].data.with_file_name("joined-4");
-    let disk = Mounted::new(&folder, 16 << 20);
+    let directory = cluster.plans[0].data.with_file_name("joined-4");
+    let disk = Mounted::new(&directory, 16 << 20);
     let new = join(&mut cluster, 4);
     let (old, address) = ((cluster.other(leader) + 1).to_string(), cluster.plans[new].peer_address());
     let (code, out, err) = run(&["members", "replace", &old, "4", &address, "--servers", &servers], b"");

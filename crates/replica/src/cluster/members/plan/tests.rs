@@ -137,7 +137,7 @@ fn parse(text: &str) -> Change {
 }
 
 #[test]
-fn a_new_server_is_a_learner_first_and_has_the_folder_that_waits() {
+fn a_new_server_is_a_learner_first_and_has_the_directory_that_waits() {
     let (target, says) = Case::of(&[1, 2, 3]).waits(4, 44).target("add 4 h4:7");
     assert_eq!(target.voters, ids(&[1, 2, 3]));
     assert_eq!(target.learners, ids(&[4]));

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use expect_test::{Expect, expect};
 use quorate_raft::{Index, Position, Term};
 use quorate_storage::{
-    ClusterId, Disk, Folder, FolderError, Founder, Identity, Incarnation, SimDisk, SnapshotReader,
+    ClusterId, DataDirectory, DirectoryError, Disk, Founder, Identity, Incarnation, SimDisk, SnapshotReader,
     SnapshotWriter, StateError, identity,
 };
 
-use crate::support::{entry, folder_config, node, open_folder, segment, sentence, vote};
+use crate::support::{directory_config, entry, node, open_directory, segment, sentence, vote};
 
 fn members() -> Vec<Founder> {
     [(1, 11), (2, 22), (3, 33)]
@@ -20,44 +20,44 @@ fn members() -> Vec<Founder> {
 /// The directory of server 1 in a cluster, with one entry.
 fn founded() -> SimDisk {
     let disk = SimDisk::new();
-    let mut folder = open_folder(&disk, 1, 11).unwrap();
-    identity::store(&disk, &folder.identity.founded(&members())).unwrap();
-    folder.wal.append(Some(vote(1, 1)), &[entry(1, 1, "a")]).unwrap();
-    folder.wal.sync().unwrap();
-    drop(folder);
+    let mut directory = open_directory(&disk, 1, 11).unwrap();
+    identity::store(&disk, &directory.identity.founded(&members())).unwrap();
+    directory.wal.append(Some(vote(1, 1)), &[entry(1, 1, "a")]).unwrap();
+    directory.wal.sync().unwrap();
+    drop(directory);
     disk.crash_power(0);
     disk
 }
 
 fn refusal(disk: &SimDisk, id: u64, expected: &Expect) {
     let before: Vec<_> = disk.names().iter().map(|name| disk.content(name)).collect();
-    let error = open_folder(disk, id, 99).err().expect("refused");
+    let error = open_directory(disk, id, 99).err().expect("refused");
     expected.assert_eq(&sentence(&error));
     let after: Vec<_> = disk.names().iter().map(|name| disk.content(name)).collect();
     assert_eq!(before, after, "a refusal changes nothing");
 }
 
 #[test]
-fn a_folder_keeps_what_it_is() {
+fn a_directory_keeps_what_it_is() {
     let disk = SimDisk::new();
-    let folder = open_folder(&disk, 1, 11).unwrap();
-    assert_eq!(folder.identity, Identity::new(node(1), Incarnation(11)).booted(11));
-    drop(folder);
+    let directory = open_directory(&disk, 1, 11).unwrap();
+    assert_eq!(directory.identity, Identity::new(node(1), Incarnation(11)).booted(11));
+    drop(directory);
     disk.crash_power(0);
     // The incarnation stays, and the boot number increases even if the power fails.
-    let folder = open_folder(&disk, 1, 99).unwrap();
-    assert_eq!((folder.identity.incarnation, folder.identity.boot_number), (Incarnation(11), 2));
+    let directory = open_directory(&disk, 1, 99).unwrap();
+    assert_eq!((directory.identity.incarnation, directory.identity.boot_number), (Incarnation(11), 2));
 
-    let folder = open_folder(&founded(), 1, 99).unwrap();
-    assert_eq!(folder.identity.cluster(), Some(ClusterId::of(&members())));
-    assert_eq!(folder.identity.founding, members());
-    assert_eq!(folder.restored.entries, [entry(1, 1, "a")]);
+    let directory = open_directory(&founded(), 1, 99).unwrap();
+    assert_eq!(directory.identity.cluster(), Some(ClusterId::of(&members())));
+    assert_eq!(directory.identity.founding, members());
+    assert_eq!(directory.restored.entries, [entry(1, 1, "a")]);
 }
 
 #[test]
-fn two_servers_cannot_use_one_folder() {
+fn two_servers_cannot_use_one_directory() {
     let disk = founded();
-    let first = open_folder(&disk, 1, 0).unwrap();
+    let first = open_directory(&disk, 1, 0).unwrap();
     refusal(
         &disk,
         1,
@@ -67,13 +67,13 @@ fn two_servers_cannot_use_one_folder() {
     "#]],
     );
     drop(first);
-    let _held = open_folder(&disk, 1, 0).unwrap();
+    let _held = open_directory(&disk, 1, 0).unwrap();
     disk.crash_process();
-    open_folder(&disk, 1, 0).unwrap();
+    open_directory(&disk, 1, 0).unwrap();
 }
 
 #[test]
-fn a_folder_of_another_node_is_refused() {
+fn a_directory_of_another_node_is_refused() {
     refusal(
         &founded(),
         2,
@@ -85,7 +85,7 @@ fn a_folder_of_another_node_is_refused() {
 }
 
 #[test]
-fn a_founded_folder_without_its_log_is_refused() {
+fn a_founded_directory_without_its_log_is_refused() {
     let disk = founded();
     disk.plant(&segment(1), None);
     refusal(
@@ -98,7 +98,7 @@ fn a_founded_folder_without_its_log_is_refused() {
         "#]],
     );
     disk.plant(&segment(1), Some(vec![0; 1024]));
-    assert!(matches!(open_folder(&disk, 1, 0), Err(FolderError::Log(_))));
+    assert!(matches!(open_directory(&disk, 1, 0), Err(DirectoryError::Log(_))));
 }
 
 #[test]
@@ -123,14 +123,14 @@ fn every_flipped_bit_of_an_identity_is_refused() {
             let disk = disk.fork();
             disk.flip_bit("identity", offset as u64, bit);
             assert!(
-                matches!(open_folder(&disk, 1, 0), Err(FolderError::File(_))),
+                matches!(open_directory(&disk, 1, 0), Err(DirectoryError::File(_))),
                 "bit {bit} of byte {offset}"
             );
         }
     }
     for length in 0..bytes.len() {
         disk.plant("identity", Some(bytes[..length].to_vec()));
-        assert!(matches!(open_folder(&disk, 1, 0), Err(FolderError::File(_))), "cut to {length}");
+        assert!(matches!(open_directory(&disk, 1, 0), Err(DirectoryError::File(_))), "cut to {length}");
     }
     refusal(
         &disk,
@@ -162,9 +162,9 @@ fn a_newer_identity_is_refused() {
 /// The data directory of server 1 in a cluster, with entries 1 to 3 and two snapshots.
 fn with_snapshots() -> SimDisk {
     let disk = founded();
-    let mut folder = open_folder(&disk, 1, 0).unwrap();
-    folder.wal.append(None, &[entry(2, 1, "b"), entry(3, 1, "c")]).unwrap();
-    folder.wal.sync().unwrap();
+    let mut directory = open_directory(&disk, 1, 0).unwrap();
+    directory.wal.append(None, &[entry(2, 1, "b"), entry(3, 1, "c")]).unwrap();
+    directory.wal.sync().unwrap();
     for index in [1, 2] {
         let position = Position::new(Term(1), Index(index));
         let cluster = ClusterId::of(&members());
@@ -172,7 +172,7 @@ fn with_snapshots() -> SimDisk {
         writer.block(b"state").unwrap();
         writer.finish(index).unwrap();
     }
-    drop(folder);
+    drop(directory);
     disk.crash_power(0);
     disk
 }
@@ -181,7 +181,7 @@ const OLDER: &str = "snapshot-00000000000000000001-1.snap";
 const NEWEST: &str = "snapshot-00000000000000000002-1.snap";
 
 #[test]
-fn a_folder_is_opened_from_its_newest_snapshot() {
+fn a_directory_is_opened_from_its_newest_snapshot() {
     let disk = with_snapshots();
     for name in ["snapshot-00000000000000000009-1.tmp", "snapshot-00000000000000000002-1.part.tmp"] {
         disk.plant(name, Some(vec![1; 10]));
@@ -196,16 +196,21 @@ fn a_folder_is_opened_from_its_newest_snapshot() {
         Ok(())
     };
     let mut progress = |done, all| heard.push((done, all));
-    let folder =
-        Folder::open_loading(Arc::new(disk.clone()), &folder_config(1, 0), &mut load, &mut progress).unwrap();
-    let snapshot = folder.snapshot.expect("there is one");
+    let directory = DataDirectory::open_loading(
+        Arc::new(disk.clone()),
+        &directory_config(1, 0),
+        &mut load,
+        &mut progress,
+    )
+    .unwrap();
+    let snapshot = directory.snapshot.expect("there is one");
     assert_eq!(state, [b"state"], "it is read once");
     let total = snapshot.bytes() + disk.open(&segment(1)).unwrap().size().unwrap();
     assert!(heard.is_sorted() && heard.iter().all(|(_, all)| *all == total), "{heard:?}");
     assert_eq!(heard.last(), Some(&(total, total)));
     assert_eq!(snapshot.position(), Position::new(Term(1), Index(2)));
     assert_eq!(snapshot.reader().block().unwrap(), Some(&b"state"[..]));
-    assert_eq!(folder.restored.entries.len(), 3, "the log goes on as it is");
+    assert_eq!(directory.restored.entries.len(), 3, "the log goes on as it is");
     let names = disk.names();
     assert_eq!(names, ["identity", &segment(1), NEWEST, being_received, "start-reserve"]);
 }
@@ -217,10 +222,14 @@ fn a_snapshot_with_an_invalid_state_is_refused() {
     disk.plant("snapshot-00000000000000000009-1.tmp", Some(vec![1; 10]));
     let before = disk.names();
     let mut load = |_: &mut SnapshotReader<'_>| Err(StateError::Content("no state".into()));
-    let opened =
-        Folder::open_loading(Arc::new(disk.clone()), &folder_config(1, 0), &mut load, &mut |_, _| {});
+    let opened = DataDirectory::open_loading(
+        Arc::new(disk.clone()),
+        &directory_config(1, 0),
+        &mut load,
+        &mut |_, _| {},
+    );
     let Err(error) = opened else { panic!("it is refused") };
-    assert!(error.is_refusal() && matches!(error, FolderError::State(_)), "{error}");
+    assert!(error.is_refusal() && matches!(error, DirectoryError::State(_)), "{error}");
     assert_eq!(disk.names(), before);
 }
 
@@ -233,7 +242,7 @@ fn a_snapshot_must_be_read_to_its_end() {
         reader.block()?;
         Ok(())
     };
-    let _ = Folder::open_loading(Arc::new(disk), &folder_config(1, 0), &mut load, &mut |_, _| {});
+    let _ = DataDirectory::open_loading(Arc::new(disk), &directory_config(1, 0), &mut load, &mut |_, _| {});
 }
 
 /// An older snapshot must not be used, because the log between them may be gone.
@@ -241,7 +250,7 @@ fn a_snapshot_must_be_read_to_its_end() {
 fn a_damaged_newest_snapshot_is_refused() {
     let disk = with_snapshots();
     disk.flip_bit(OLDER, 90, 0);
-    assert!(open_folder(&disk, 1, 0).is_ok(), "the older one does not matter");
+    assert!(open_directory(&disk, 1, 0).is_ok(), "the older one does not matter");
     disk.crash_power(0);
     disk.flip_bit(NEWEST, 90, 0);
     refusal(
@@ -260,8 +269,8 @@ fn a_damaged_newest_snapshot_is_refused() {
     let newer = Position::new(Term(1), Index(9));
     let cluster = ClusterId::of(&members());
     SnapshotWriter::create(Arc::new(disk.clone()), cluster, newer).unwrap().finish(0).unwrap();
-    let folder = open_folder(&disk, 1, 0).unwrap();
-    assert_eq!((folder.restored.base, folder.restored.hard_state), (newer, vote(1, 1)));
+    let directory = open_directory(&disk, 1, 0).unwrap();
+    assert_eq!((directory.restored.base, directory.restored.hard_state), (newer, vote(1, 1)));
 }
 
 #[test]
@@ -282,7 +291,7 @@ fn a_snapshot_of_another_cluster_is_refused() {
     );
     // Nor is it accepted in a directory without a cluster or an identity.
     let not_founded = SimDisk::new();
-    drop(open_folder(&not_founded, 1, 11).unwrap());
+    drop(open_directory(&not_founded, 1, 11).unwrap());
     not_founded.plant(NEWEST, disk.content(NEWEST));
     refusal(
         &not_founded,
@@ -296,7 +305,7 @@ fn a_snapshot_of_another_cluster_is_refused() {
     );
     let nobodys = SimDisk::new();
     nobodys.plant(NEWEST, disk.content(NEWEST));
-    assert!(matches!(open_folder(&nobodys, 1, 11), Err(FolderError::IdentityMissing)));
+    assert!(matches!(open_directory(&nobodys, 1, 11), Err(DirectoryError::IdentityMissing)));
 }
 
 #[test]
@@ -321,14 +330,14 @@ fn a_server_cannot_change_its_cluster() {
 /// Two crashes, at any operation: the directory can always be opened, and the server is in the cluster once
 /// `store` has returned.
 #[test]
-fn creating_a_folder_and_a_cluster_survives_any_crash() {
+fn creating_a_directory_and_a_cluster_survives_any_crash() {
     let start = |disk: &SimDisk, fresh: u64| -> Option<Identity> {
-        let folder = open_folder(disk, 1, fresh).ok()?;
-        let incarnation = folder.identity.incarnation;
+        let directory = open_directory(disk, 1, fresh).ok()?;
+        let incarnation = directory.identity.incarnation;
         let mut list = members();
         list[0].incarnation = incarnation;
-        identity::store(disk, &folder.identity.founded(&list)).ok()?;
-        Some(folder.identity.founded(&list))
+        identity::store(disk, &directory.identity.founded(&list)).ok()?;
+        Some(directory.identity.founded(&list))
     };
     let whole = SimDisk::new();
     start(&whole, 1).unwrap();
@@ -342,14 +351,14 @@ fn creating_a_folder_and_a_cluster_survives_any_crash() {
                 disk.crash_at(disk.operations() + second, power);
                 let promised = start(&disk, 2).or(promised);
                 disk.crash_power(power + second * 8);
-                let folder = open_folder(&disk, 1, 3)
+                let directory = open_directory(&disk, 1, 3)
                     .unwrap_or_else(|error| panic!("{first} {second} {power}: {error}"));
                 if let Some(promised) = promised {
-                    let Identity { boot_number, ref nonces, .. } = folder.identity;
+                    let Identity { boot_number, ref nonces, .. } = directory.identity;
                     let nonces = nonces.clone();
                     assert!(boot_number > promised.boot_number, "{first} {second} {power}: given twice");
                     assert_eq!(
-                        folder.identity,
+                        directory.identity,
                         Identity { boot_number, nonces, ..promised },
                         "{first} {second} {power}"
                     );

@@ -33,7 +33,7 @@ fn refusal(cluster: &Cluster, node: NodeId) -> Option<String> {
 }
 
 #[test]
-fn a_server_on_an_old_copy_of_its_folder_is_refused() {
+fn a_server_on_an_old_copy_of_its_directory_is_refused() {
     let mut cluster = founded(3);
     assert_eq!(cluster.call(id(3), put("k", "v")), Reply::OK);
     cluster.run(10);
@@ -183,12 +183,12 @@ fn check_all_serve(cluster: &mut Cluster, key: &str) {
 }
 
 #[test]
-fn copies_of_all_folders_that_run_elsewhere_do_not_lock_out_the_originals() {
+fn copies_of_all_directories_that_run_elsewhere_do_not_lock_out_the_originals() {
     let mut cluster = founded(3);
-    let folders: Vec<_> = [1, 2, 3].map(|node| copy(&cluster, id(node))).into();
+    let directories: Vec<_> = [1, 2, 3].map(|node| copy(&cluster, id(node))).into();
     let start = |cluster: &Cluster, nonce| -> Vec<_> {
-        let copies = folders.iter().zip(nonce..);
-        copies.map(|(folder, nonce)| ElsewhereCopy::start(cluster, folder.clone(), nonce)).collect()
+        let copies = directories.iter().zip(nonce..);
+        copies.map(|(directory, nonce)| ElsewhereCopy::start(cluster, directory.clone(), nonce)).collect()
     };
     let mut copies = start(&cluster, 900);
     run_with(&mut cluster, &mut copies, 700);

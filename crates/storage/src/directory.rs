@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_raft::{NodeId, Position, Restored};
 
-use crate::disk::{Disk, DiskError, FolderLock};
+use crate::disk::{DirectoryLock, Disk, DiskError};
 use crate::force_recover;
 use crate::identity::{self, IDENTITY_FILE, Identity, Incarnation};
 use crate::known_boots::KnownBoots;
@@ -21,7 +21,7 @@ use crate::wal::{IfMissing, OpenError, Wal, WalConfig};
 
 /// How to open a data directory.
 #[derive(Clone, Debug)]
-pub struct FolderConfig {
+pub struct DirectoryConfig {
     /// The server that is starting.
     pub node: NodeId,
     /// A new random number for each boot. It identifies the boot, and becomes the incarnation of an empty
@@ -34,7 +34,7 @@ pub struct FolderConfig {
 }
 
 /// An open data directory.
-pub struct Folder {
+pub struct DataDirectory {
     /// The owner of the directory. When the cluster is founded, store the result of [`Identity::founded`]
     /// with [`identity::store`] before the first vote.
     pub identity: Identity,
@@ -49,12 +49,12 @@ pub struct Folder {
     /// The newest snapshot, which was read completely. The log continues after it.
     pub snapshot: Option<SnapshotFile>,
     /// Keep the lock as long as you use any part of the directory.
-    pub lock: Box<dyn FolderLock>,
+    pub lock: Box<dyn DirectoryLock>,
 }
 
 /// Why a data directory was not opened.
 #[derive(Debug, thiserror::Error)]
-pub enum FolderError {
+pub enum DirectoryError {
     /// Another process uses the directory.
     #[error(
         "the data directory is in use by another server: stop that server, or give this server a directory \
@@ -113,7 +113,7 @@ pub enum FolderError {
     Log(#[from] OpenError),
 }
 
-impl From<StateError> for FolderError {
+impl From<StateError> for DirectoryError {
     fn from(error: StateError) -> Self {
         match error {
             StateError::File(error) => Self::Snapshot(error),
@@ -122,7 +122,7 @@ impl From<StateError> for FolderError {
     }
 }
 
-impl FolderError {
+impl DirectoryError {
     /// Whether data that the directory held is lost. The server can then continue only with another data
     /// directory.
     pub fn is_damage(&self) -> bool {
@@ -157,10 +157,10 @@ impl FolderError {
     }
 }
 
-impl Folder {
+impl DataDirectory {
     /// Locks and opens the directory. An empty directory gets a new identity. Verifies the newest snapshot
     /// without keeping its state.
-    pub fn open(disk: Arc<dyn Disk>, config: &FolderConfig) -> Result<Self, FolderError> {
+    pub fn open(disk: Arc<dyn Disk>, config: &DirectoryConfig) -> Result<Self, DirectoryError> {
         let mut verify = |reader: &mut SnapshotReader<'_>| {
             while reader.block()?.is_some() {}
             Ok(())
@@ -173,24 +173,24 @@ impl Folder {
     /// receives the number of bytes read so far and in total.
     pub fn open_loading(
         disk: Arc<dyn Disk>,
-        config: &FolderConfig,
+        config: &DirectoryConfig,
         load: &mut LoadState<'_>,
         progress: &mut dyn FnMut(u64, u64),
-    ) -> Result<Self, FolderError> {
+    ) -> Result<Self, DirectoryError> {
         let lock = disk.lock().map_err(|error| match error.is_in_use() {
-            true => FolderError::InUse,
-            false => FolderError::Disk(error),
+            true => DirectoryError::InUse,
+            false => DirectoryError::Disk(error),
         })?;
         check_restored(&*disk)?;
         force_recover::finish_replacement(&*disk)?;
         reinit::execute(&disk)?;
         let identity = match identity::load(&*disk)? {
             Some(identity) if identity.node != config.node => {
-                return Err(FolderError::OtherNode { found: identity.node, expected: config.node });
+                return Err(DirectoryError::OtherNode { found: identity.node, expected: config.node });
             }
             Some(identity) => identity,
             None if !segments(&*disk)?.is_empty() || !snapshot::list(&*disk)?.is_empty() => {
-                return Err(FolderError::IdentityMissing);
+                return Err(DirectoryError::IdentityMissing);
             }
             None => {
                 let identity = Identity::new(config.node, config.fresh_incarnation);
@@ -235,16 +235,16 @@ impl Folder {
 }
 
 /// A directory in the middle of a restore must not be used.
-pub(crate) fn check_restored(disk: &dyn Disk) -> Result<(), FolderError> {
-    if disk.exists(RESTORING_FILE)? { Err(FolderError::RestoreUnfinished) } else { Ok(()) }
+pub(crate) fn check_restored(disk: &dyn Disk) -> Result<(), DirectoryError> {
+    if disk.exists(RESTORING_FILE)? { Err(DirectoryError::RestoreUnfinished) } else { Ok(()) }
 }
 
 /// Checks that a restored directory still has its backup, as long as the server is in no cluster. Later,
 /// recovery of the log checks whether a snapshot is missing.
-pub(crate) fn check_origin(identity: &Identity, has_snapshot: bool) -> Result<(), FolderError> {
+pub(crate) fn check_origin(identity: &Identity, has_snapshot: bool) -> Result<(), DirectoryError> {
     match identity.origin.filter(|_| !has_snapshot && identity.founding.is_empty()) {
         None => Ok(()),
-        Some(origin) => Err(FolderError::OriginMissing { origin }),
+        Some(origin) => Err(DirectoryError::OriginMissing { origin }),
     }
 }
 
