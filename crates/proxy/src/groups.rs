@@ -86,7 +86,7 @@ impl Groups {
             let upstream = Upstream { servers: servers.clone(), ..settings.upstream.clone() };
             let mut health = Health::new(upstream, Some(KnownGroup::new(group, count)));
             health.avoids_loopback = settings.avoids_loopback;
-            shared(health, metrics.for_lines())
+            shared(health, metrics.for_group_connections())
         };
         let all = match count {
             0 => vec![shared(Health::new(settings.upstream.clone(), None), metrics.clone())],

@@ -24,7 +24,7 @@ pub(crate) struct Metrics {
 impl Metrics {
     /// The metrics for group connections in a sharded cluster. These metrics leave out clients and commands,
     /// which are counted before routing.
-    pub(crate) fn for_lines(&self) -> Self {
+    pub(crate) fn for_group_connections(&self) -> Self {
         Self { clients: Gauge::default(), commands: Counter::default(), ..self.clone() }
     }
 

@@ -23,7 +23,7 @@ use crate::memory::Share;
 use crate::nodes::NodePort;
 
 /// The buffer size in each direction of a group connection.
-const LINE_BYTES: usize = 64 << 10;
+const CONNECTION_BYTES: usize = 64 << 10;
 /// How long a client that has closed its side of the connection is kept without an answer. A healthy group
 /// answers within this time.
 const CLOSED_WAIT: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ struct Client {
     /// With TLS, written bytes may stay in a buffer until they are flushed.
     is_flushed: bool,
     /// The connection to each group, which is opened for the first command to that group.
-    lines: Vec<Option<GroupConnection>>,
+    connections: Vec<Option<GroupConnection>>,
     commands: CommandDecoder,
     input: Input,
     share: Arc<Share>,
@@ -67,7 +67,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
         router: Router::new(groups.count(), first.serving, &groups.description, node),
         is_flushed: true,
         out: Output::default(),
-        lines: groups.all.iter().map(|_| None).collect(),
+        connections: groups.all.iter().map(|_| None).collect(),
         commands: CommandDecoder::new(CommandLimits::default()),
         input: Input::default(),
         share: groups.memory.share(),
@@ -112,7 +112,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
     }
     groups.waits.count(&mut stopwatch, Activity::Idle);
     // Close the group connections first, so that no blocking command takes an element for this client.
-    client.lines.clear();
+    client.connections.clear();
     if !client.share.is_evicted() {
         client
             .out
@@ -146,14 +146,14 @@ impl Client {
         let room = if self.groups.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX };
         let has_room = !self.is_leaving && pending_bytes < room;
         // Closing the group connection tells the server that the blocked client has left.
-        let ends_lines = has_closed && self.router.is_blocked();
+        let ends_connections = has_closed && self.router.is_blocked();
         tokio::select! {
             biased;
             sent = write(writer, &mut self.out.client), if !self.out.client.is_empty() || !self.is_flushed => {
                 self.is_deaf = sent.is_err();
                 self.is_flushed = sent.unwrap_or(true);
             }
-            (at, read) = poll_fn(|context| poll_lines(&mut self.lines, ends_lines, context)) => self.on_read(at, !matches!(read, Ok(1..))),
+            (at, read) = poll_fn(|context| poll_connections(&mut self.connections, ends_connections, context)) => self.on_read(at, !matches!(read, Ok(1..))),
             read = self.input.read(reader), if has_room => match read {
                 Ok(0) | Err(_) => self.is_leaving = true,
                 Ok(_) => self.on_commands(),
@@ -174,9 +174,9 @@ impl Client {
     /// Accounts for the memory that the proxy uses for this client, apart from the client's relays. Returns
     /// the bytes of the commands that no relay has taken yet.
     fn count_bytes(&mut self) -> Result<usize, Over> {
-        let lines = || self.lines.iter().flatten();
-        let unsent: usize = lines().map(|line| line.commands.len()).sum();
-        let unread: usize = lines().map(|line| line.input.bytes.capacity()).sum();
+        let connections = || self.connections.iter().flatten();
+        let unsent: usize = connections().map(|connection| connection.commands.len()).sum();
+        let unread: usize = connections().map(|connection| connection.input.bytes.capacity()).sum();
         let incomplete = self.input.bytes.capacity() + self.commands.memory_bytes();
         let bytes = self.router.memory_bytes() + unsent + unread + incomplete + self.out.client.len();
         // Other evicted clients are woken through `Memory::has_evicted`.
@@ -207,7 +207,7 @@ impl Client {
 
     fn on_read(&mut self, at: usize, mut has_ended: bool) {
         let group = at as u8 + 1;
-        while let Some(GroupConnection { replies, input, .. }) = &mut self.lines[at] {
+        while let Some(GroupConnection { replies, input, .. }) = &mut self.connections[at] {
             let reply = replies.decode(&mut input.bytes);
             has_ended |= reply.is_err();
             let Ok(Some(RawReply(reply))) = reply else { break };
@@ -215,7 +215,7 @@ impl Client {
             self.follow();
         }
         // If the group connection is already gone, the router has closed it.
-        if has_ended && self.lines[at].take().is_some() {
+        if has_ended && self.connections[at].take().is_some() {
             self.router.lost(group);
         }
     }
@@ -226,17 +226,17 @@ impl Client {
         if std::mem::take(&mut self.out.has_killed) {
             self.groups.wake_clients();
         }
-        for order in self.out.lines.drain(..) {
+        for order in self.out.to_groups.drain(..) {
             let (group, command) = match order {
                 ToGroups::Send(group, command) => (group, command),
                 ToGroups::Close(group) => {
-                    self.lines[usize::from(group - 1)] = None;
+                    self.connections[usize::from(group - 1)] = None;
                     continue;
                 }
             };
             let at = usize::from(group - 1);
-            let line = self.lines[at].get_or_insert_with(|| {
-                let (stream, theirs) = duplex(LINE_BYTES);
+            let connection = self.connections[at].get_or_insert_with(|| {
+                let (stream, theirs) = duplex(CONNECTION_BYTES);
                 tokio::spawn(client::serve(self.groups.all[at].clone(), Box::new(theirs)));
                 GroupConnection {
                     stream,
@@ -245,7 +245,7 @@ impl Client {
                     replies: RawReplies::default(),
                 }
             });
-            line.commands.extend_from_slice(&command);
+            connection.commands.extend_from_slice(&command);
         }
     }
 }
@@ -264,13 +264,13 @@ async fn write(writer: &mut WriteHalf<Box<dyn Socket>>, answers: &mut BytesMut) 
 
 /// Writes the commands of all group connections. `Ready` with the index of a group connection that has
 /// received bytes, or has ended.
-fn poll_lines(
-    lines: &mut [Option<GroupConnection>],
+fn poll_connections(
+    connections: &mut [Option<GroupConnection>],
     are_last: bool,
     context: &mut Context<'_>,
 ) -> Poll<(usize, io::Result<usize>)> {
-    for (at, line) in lines.iter_mut().enumerate() {
-        let Some(GroupConnection { stream, commands, input, .. }) = line else { continue };
+    for (at, connection) in connections.iter_mut().enumerate() {
+        let Some(GroupConnection { stream, commands, input, .. }) = connection else { continue };
         // If the other side has gone, reading shows that.
         while !commands.is_empty()
             && let Poll::Ready(Ok(bytes)) = Pin::new(&mut *stream).poll_write(context, commands)

@@ -1,10 +1,10 @@
 //! Makes a sharded cluster look like one Redis server to one client. A [`Router`] takes the commands of that
 //! client, and passes each command on to the group that has its keys.
 //!
-//! A router has a *group connection* to each group that it uses (`line` in identifiers). The router never
-//! fails over by itself: the relay at the other end of each group connection does that. So this crate retries
-//! no command, and has no socket and no clock. `quorate proxy` connects the router to real relays, and the
-//! simulator connects it to models.
+//! A router has a *group connection* to each group that it uses. The router never fails over by itself: the
+//! relay at the other end of each group connection does that. So this crate retries no command, and has no
+//! socket and no clock. `quorate proxy` connects the router to real relays, and the simulator connects it to
+//! models.
 //!
 //! Two more terms are used throughout:
 //!

@@ -53,7 +53,7 @@ const WORD_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub struct Output {
     /// Actions on the group connections, to be performed in this order.
-    pub lines: Vec<ToGroups>,
+    pub to_groups: Vec<ToGroups>,
     /// Bytes for the client.
     pub client: BytesMut,
     /// For the operator: the names of commands that were refused because their keys are in several slots.
@@ -476,7 +476,7 @@ impl Router {
             return false;
         }
         self.take_next();
-        (1..=self.groups).for_each(|group| self.close_line(group, out));
+        (1..=self.groups).for_each(|group| self.close_connection(group, out));
         let (waiting, waiting_bytes) = (std::mem::take(&mut self.waiting), self.waiting_bytes);
         let new = Self::described(self.groups, self.serving, self.description.clone(), self.node.take());
         let counts = self.subscriptions.counts.clone();

@@ -134,12 +134,12 @@ impl Session {
     }
 
     /// Records that no group connection uses the session any more.
-    pub(crate) fn forget_lines(&mut self) {
+    pub(crate) fn forget_connections(&mut self) {
         (self.counted, self.renewable) = Default::default();
     }
 
     /// Records that the connection to this group has ended.
-    pub(crate) fn forget_line(&mut self, group: u8) {
+    pub(crate) fn forget_connection(&mut self, group: u8) {
         self.counted[usize::from(group - 1)] = None;
         self.renewable.set(group, false);
     }

@@ -114,7 +114,7 @@ mod tests {
             let (mut router, mut out) =
                 (Router::new(3, (1..=3).collect(), "", Some(node)), Output::default());
             router.command(Ok(["EVAL_RO", "return 1", "0"].map(Bytes::from).into()), &mut out);
-            assert_eq!(out.lines, [ToGroups::Send(2, command(&["EVAL_RO", "return 1", count]))]);
+            assert_eq!(out.to_groups, [ToGroups::Send(2, command(&["EVAL_RO", "return 1", count]))]);
         }
     }
 }

@@ -76,10 +76,10 @@ impl Router {
     }
 
     /// Closes the connection to this group. The next connection to the group gets all settings again.
-    pub(super) fn close_line(&mut self, group: u8, out: &mut Output) {
-        out.lines.push(ToGroups::Close(group));
+    pub(super) fn close_connection(&mut self, group: u8, out: &mut Output) {
+        out.to_groups.push(ToGroups::Close(group));
         self.settings.forget(group);
-        self.session.iter_mut().for_each(|session| session.forget_line(group));
+        self.session.iter_mut().for_each(|session| session.forget_connection(group));
         while let Some(Aside { script, .. }) = self.take_aside(group) {
             script.iter().for_each(|text| self.scripts.missed(text, group));
         }
@@ -87,7 +87,7 @@ impl Router {
 
     pub(super) fn put(&mut self, group: u8, command: Bytes, out: &mut Output) {
         self.session.iter_mut().for_each(|session| session.count(group));
-        out.lines.push(ToGroups::Send(group, command));
+        out.to_groups.push(ToGroups::Send(group, command));
     }
 
     /// Removes the oldest command in flight. Returns what to do with its reply, and whether the client wants

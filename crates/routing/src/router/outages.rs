@@ -11,7 +11,7 @@ impl Router {
 
     /// Whether closing the connection to this group would lose a transaction, watched keys, invalidations or
     /// subscriptions.
-    fn needs_line(&self, group: u8) -> bool {
+    fn needs_connection(&self, group: u8) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.group == Some(group))
             || self.watched == Some(group)
             || self.settings.tracks
@@ -27,9 +27,9 @@ impl Router {
             if self.has_failed(group)
                 && self.has_aside(group)
                 && !self.is_busy(group)
-                && !self.needs_line(group)
+                && !self.needs_connection(group)
             {
-                self.close_line(group, out);
+                self.close_connection(group, out);
             }
         }
     }
@@ -45,11 +45,11 @@ impl Router {
             if !self.leave_subscriptions(group) {
                 return;
             }
-            self.close_line(group, out);
-        } else if !self.needs_line(group) {
+            self.close_connection(group, out);
+        } else if !self.needs_connection(group) {
             // Close the connection, because it is unknown which of the settings in flight will take effect.
-            self.close_line(group, out);
-        } else if self.sent.iter().any(|(expected, _)| expected.changes_line()) {
+            self.close_connection(group, out);
+        } else if self.sent.iter().any(|(expected, _)| expected.changes_connection()) {
             return;
         } else {
             self.asides.extend(self.sent.iter().map(|_| Aside { group, script: None }));
@@ -100,7 +100,7 @@ impl Router {
 
 impl Expected {
     /// Whether the router needs this reply to know the state of the group connection.
-    fn changes_line(&self) -> bool {
+    fn changes_connection(&self) -> bool {
         matches!(self, Self::Any(_, changes) if !changes.is_empty())
             || matches!(self, Self::Use | Self::Number)
     }

@@ -48,7 +48,7 @@ enum Expected {
 pub(super) struct Application {
     pub(super) router: Router,
     pub(super) out: Output,
-    pub(super) lines: Vec<GroupConnection>,
+    pub(super) connections: Vec<GroupConnection>,
     is_subscriber: bool,
     expected: VecDeque<Expected>,
     /// The database and the user, according to the answers that the application has received.
@@ -84,7 +84,7 @@ impl Application {
         Self {
             router,
             out: Output::default(),
-            lines: (0..groups).map(|_| GroupConnection::default()).collect(),
+            connections: (0..groups).map(|_| GroupConnection::default()).collect(),
             is_subscriber,
             expected: VecDeque::new(),
             database: 0,
@@ -138,13 +138,13 @@ impl Application {
     fn use_several_keys(&mut self, prng: &mut Prng, number: u64) {
         let keys: Vec<String> =
             (0..prng.between(1, 4)).map(|_| format!("m{}", prng.below(MSET_KEYS))).collect();
-        let (line, expected) = if prng.chance(0.7) {
+        let (text, expected) = if prng.chance(0.7) {
             let pairs: Vec<String> = keys.iter().map(|key| format!("{key} {number}.{key}")).collect();
             (format!("mset {}", pairs.join(" ")), Expected::Stored(number, keys))
         } else {
             (format!("mget {}", keys.join(" ")), Expected::Values(keys))
         };
-        self.say(expected, &line.split(' ').collect::<Vec<_>>());
+        self.say(expected, &text.split(' ').collect::<Vec<_>>());
     }
 
     /// Whether the proxy must refuse a command with these keys because of their slots.

@@ -75,32 +75,37 @@ impl Group {
     /// `SELECT`, `MULTI` and `MSET` get an error.
     pub(super) fn run(
         &mut self,
-        line: &mut GroupConnection,
+        connection: &mut GroupConnection,
         words: &[String],
         refuses: bool,
     ) -> (Bytes, Vec<Call>) {
         let answer = |text: &'static str| (text.into(), Vec::new());
         match words[0].as_str() {
             "auth" | "select" | "multi" | "mset" if refuses => return answer("-NOPERM not now\r\n"),
-            "auth" => line.user.clone_from(&words[1]),
-            "select" => line.database = words[1].parse().expect("a number"),
+            "auth" => connection.user.clone_from(&words[1]),
+            "select" => connection.database = words[1].parse().expect("a number"),
             "acl" => drop(self.users.insert(words[2].clone())),
             "script" | "ping" => {}
-            "multi" => line.transaction = Some(Vec::new()),
-            "exec" | "discard" if line.transaction.is_none() => return answer("-ERR without MULTI\r\n"),
-            "discard" => line.transaction = None,
+            "multi" => connection.transaction = Some(Vec::new()),
+            "exec" | "discard" if connection.transaction.is_none() => {
+                return answer("-ERR without MULTI\r\n");
+            }
+            "discard" => connection.transaction = None,
             "exec" => {
-                let commands = line.transaction.take().unwrap_or_default();
+                let commands = connection.transaction.take().unwrap_or_default();
                 return self
                     .write(&Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands })));
             }
             kind @ ("subscribe" | "unsubscribe") => {
-                line.listens = kind == "subscribe";
-                return (confirmation(kind, line.listens.into()), Vec::new());
+                connection.listens = kind == "subscribe";
+                return (confirmation(kind, connection.listens.into()), Vec::new());
             }
             _ => {
-                let call = Call::new(line.database, commands::find(words).expect("a command"), &words[1..]);
-                let Some(calls) = &mut line.transaction else { return self.write(&Command::Single(call)) };
+                let call =
+                    Call::new(connection.database, commands::find(words).expect("a command"), &words[1..]);
+                let Some(calls) = &mut connection.transaction else {
+                    return self.write(&Command::Single(call));
+                };
                 calls.push(call);
                 return answer(QUEUED);
             }

@@ -8,7 +8,7 @@
 //! | `faults` | the outages, and what "healthy" means |
 //! | `server`, `dispatch` | a real replica with the real `Clients` |
 //! | `uplink`, `health` | a real relay with its connection, and health checks |
-//! | `proxy`, `line` | a proxy with real routers, and a router's connection to one group |
+//! | `proxy`, `group_connection` | a proxy with real routers, and a router's connection to one group |
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
 //! | `workload` | the commands, and the check that each write runs once, in order and in the right database |
@@ -16,8 +16,8 @@
 mod application;
 mod dispatch;
 mod faults;
+mod group_connection;
 mod health;
-mod line;
 mod network;
 mod package;
 mod proxy;

@@ -7,7 +7,7 @@
 //! With parallel groups, only the writes of one group keep their order. Some proxies lack the setting, and
 //! some applications have a client library that does not know it.
 
-mod line;
+mod group_connection;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,7 +19,7 @@ use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router,
 
 use super::commands_in;
 use crate::world::prng::Prng;
-use line::{Group, GroupConnection, Ran};
+use group_connection::{Group, GroupConnection, Ran};
 
 const BEGIN_MS: u64 = 1_800_000_000_000;
 /// The number of events with faults. Together they last several times the TTL of a session.
@@ -50,7 +50,7 @@ struct Connection {
     router: Router,
     out: Output,
     commands: VecDeque<Vec<String>>,
-    lines: [GroupConnection; 2],
+    connections: [GroupConnection; 2],
     extended_ms: u64,
 }
 
@@ -152,10 +152,10 @@ impl Scenario {
         let (group, is_faulty) = (self.prng.below(2) as usize, self.events < FAULTY_EVENTS);
         match self.prng.below(1_000) {
             0..12 if is_faulty => self.disconnect(),
-            12..18 if is_faulty => self.end_line(group),
+            12..18 if is_faulty => self.end_group_connection(group),
             18..21 if is_faulty && self.is_rough => {
                 self.groups[group].is_up = false;
-                self.end_line(group);
+                self.end_group_connection(group);
             }
             21..26 if is_faulty && self.is_rough => self.groups[group].close_sessions(self.now_ms),
             26..46 => self.groups[group].is_up = true,
@@ -171,13 +171,13 @@ impl Scenario {
             }
             180..220 if !self.orphans.is_empty() => {
                 let at = self.prng.below(self.orphans.len() as u64) as usize;
-                let (group, line) = &mut self.orphans[at];
-                let (group, ran) = (*group, self.groups[*group].run_next(line, self.now_ms));
-                self.orphans.retain(|(_, line)| !line.commands.is_empty());
+                let (group, orphan) = &mut self.orphans[at];
+                let (group, ran) = (*group, self.groups[*group].run_next(orphan, self.now_ms));
+                self.orphans.retain(|(_, orphan)| !orphan.commands.is_empty());
                 self.application.has_run(group, ran)?;
             }
             220..280 if self.gives_up && !self.groups[group].is_up => {
-                self.application.connection.iter_mut().for_each(|it| it.lines[group].give_up());
+                self.application.connection.iter_mut().for_each(|it| it.connections[group].give_up());
             }
             280..320 if self.changes_passwords => {
                 self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.4);
@@ -186,7 +186,7 @@ impl Scenario {
                 // Take this group down and end the sessions of the other group, so that the next session is
                 // opened without this group.
                 self.groups[group].is_up = false;
-                self.end_line(group);
+                self.end_group_connection(group);
                 self.serving.set(group as u8 + 1, false);
                 self.groups[1 - group].close_sessions(self.now_ms);
             }
@@ -201,18 +201,19 @@ impl Scenario {
 
     fn disconnect(&mut self) {
         let Application { relay, out, connection, .. } = &mut self.application;
-        let Some(Connection { lines, .. }) = connection.take() else { return };
-        self.orphans.extend(lines.into_iter().enumerate().filter(|(_, line)| !line.commands.is_empty()));
+        let Some(Connection { connections, .. }) = connection.take() else { return };
+        self.orphans
+            .extend(connections.into_iter().enumerate().filter(|(_, orphan)| !orphan.commands.is_empty()));
         out.server.clear();
         if self.sees_crashes { relay.crashed(true, out) } else { relay.lost(false, out) }
     }
 
     /// Crashes a server of this group. The proxy's relay hides the crash from the router. But if the client
     /// numbers its commands itself, the router's connection to the group ends.
-    fn end_line(&mut self, group: usize) {
-        let Some(Connection { router, lines, .. }) = &mut self.application.connection else { return };
-        if lines[group].is_numbered() {
-            self.orphans.push((group, std::mem::take(&mut lines[group])));
+    fn end_group_connection(&mut self, group: usize) {
+        let Some(Connection { router, connections, .. }) = &mut self.application.connection else { return };
+        if connections[group].is_numbered() {
+            self.orphans.push((group, std::mem::take(&mut connections[group])));
             router.lost(group as u8 + 1);
         }
     }
@@ -221,7 +222,7 @@ impl Scenario {
     fn pass_on(&mut self, group: usize) -> Result<(), String> {
         let Application { relay, out, connection, library, .. } = &mut self.application;
         if relay.needs_connection() {
-            let (mut router, lines) = (Router::new(2, self.serving, "", None), Default::default());
+            let (mut router, connections) = (Router::new(2, self.serving, "", None), Default::default());
             if *library != Library::WithoutSetting && self.prng.chance(0.8) {
                 router.set_parallel_groups(ParallelGroups::On);
             }
@@ -229,12 +230,12 @@ impl Scenario {
                 router,
                 out: Output::default(),
                 commands: VecDeque::new(),
-                lines,
+                connections,
                 extended_ms: self.now_ms,
             });
             relay.connected(&[LOGIN], out);
         }
-        let Some(Connection { router, out: routed, commands, lines, extended_ms }) = connection else {
+        let Some(Connection { router, out: routed, commands, connections, extended_ms }) = connection else {
             return Ok(());
         };
         commands.extend(commands_in(&mut out.server).into_iter().map(|words| as_sent(words, *library)));
@@ -248,8 +249,8 @@ impl Scenario {
             1 => commands
                 .drain(..)
                 .for_each(|words| router.command(Ok(words.into_iter().map(Bytes::from).collect()), routed)),
-            2..5 => ran = self.groups[group].run_next(&mut lines[group], self.now_ms),
-            5 | 6 => lines[group]
+            2..5 => ran = self.groups[group].run_next(&mut connections[group], self.now_ms),
+            5 | 6 => connections[group]
                 .replies
                 .pop_front()
                 .into_iter()
@@ -267,12 +268,12 @@ impl Scenario {
                 leaves |= router.is_over();
             }
         }
-        for order in routed.lines.drain(..) {
+        for order in routed.to_groups.drain(..) {
             match order {
                 ToGroups::Send(group, command) => {
-                    lines[usize::from(group - 1)].commands.extend(commands_in(&mut command.into()));
+                    connections[usize::from(group - 1)].commands.extend(commands_in(&mut command.into()));
                 }
-                ToGroups::Close(group) => lines[usize::from(group - 1)] = GroupConnection::default(),
+                ToGroups::Close(group) => connections[usize::from(group - 1)] = GroupConnection::default(),
             }
         }
         if leaves {

@@ -94,8 +94,8 @@ impl Scenario {
             30..130 if is_faulty => self.applications[at].act(&mut self.prng, self.events),
             130..560 => self.deliver_command(at, group, is_faulty)?,
             _ => {
-                let Application { router, out, lines, .. } = &mut self.applications[at];
-                match lines[group].replies.pop_front() {
+                let Application { router, out, connections, .. } = &mut self.applications[at];
+                match connections[group].replies.pop_front() {
                     Some(Some(reply)) => router.received(group as u8 + 1, reply, out),
                     Some(None) => router.lost(group as u8 + 1),
                     None => {}
@@ -110,9 +110,14 @@ impl Scenario {
         // the proxies need to notice its return.
         (0..PROXIES).try_for_each(|proxy| self.look(proxy))?;
         self.groups[group].is_up = false;
-        for line in self.applications.iter_mut().map(|it| &mut it.lines[group]).filter(|line| line.listens) {
-            line.listens = false;
-            line.replies.push_back(None);
+        for connection in self
+            .applications
+            .iter_mut()
+            .map(|it| &mut it.connections[group])
+            .filter(|connection| connection.listens)
+        {
+            connection.listens = false;
+            connection.replies.push_back(None);
         }
         Ok(())
     }
@@ -129,22 +134,22 @@ impl Scenario {
     }
 
     fn deliver_command(&mut self, at: usize, group: usize, is_faulty: bool) -> Result<(), String> {
-        let (line, is_up) = (&mut self.applications[at].lines[group], self.groups[group].is_up);
+        let (connection, is_up) = (&mut self.applications[at].connections[group], self.groups[group].is_up);
         if !is_up && self.prng.chance(0.9) {
             return Ok(());
         }
-        let Some(words) = line.commands.pop_front() else { return Ok(()) };
-        let (reply, calls) = match line.own_answer(&words[0]) {
+        let Some(words) = connection.commands.pop_front() else { return Ok(()) };
+        let (reply, calls) = match connection.own_answer(&words[0]) {
             Some(answer) => (answer, Vec::new()),
-            None if !is_up => (line.give_up(&words[0]), Vec::new()),
-            None => self.groups[group].run(line, &words, is_faulty && self.prng.chance(0.05)),
+            None if !is_up => (connection.give_up(&words[0]), Vec::new()),
+            None => self.groups[group].run(connection, &words, is_faulty && self.prng.chance(0.05)),
         };
         // The relay gives up a command that has run, because the reply does not arrive.
         let is_in_doubt = words[0] == "mset" && is_faulty && self.prng.chance(0.05);
-        line.replies.push_back(Some(if is_in_doubt { "-INDOUBT no answer\r\n".into() } else { reply }));
+        connection.replies.push_back(Some(if is_in_doubt { "-INDOUBT no answer\r\n".into() } else { reply }));
         if ["set", "mset"].contains(&&*words[0]) && !calls.is_empty() && self.prng.chance(0.2) {
             let number = number_in(words[2].as_bytes());
-            line.replies.push_back(Some(format!(">2\r\n$10\r\ninvalidate\r\n:{number}\r\n").into()));
+            connection.replies.push_back(Some(format!(">2\r\n$10\r\ninvalidate\r\n:{number}\r\n").into()));
         }
         calls.iter().try_for_each(|call| self.has_run(at, group, call, words[0] == "exec"))
     }
@@ -157,9 +162,12 @@ impl Scenario {
         is_in_transaction: bool,
     ) -> Result<(), String> {
         let (application, arguments) = (&mut self.applications[at], call.arguments());
-        let line = &application.lines[group];
-        if (line.database, &line.user) != (application.database, &application.user) {
-            return Err(format!("{call:?} runs in database {} for user '{}'", line.database, line.user));
+        let connection = &application.connections[group];
+        if (connection.database, &connection.user) != (application.database, &application.user) {
+            return Err(format!(
+                "{call:?} runs in database {} for user '{}'",
+                connection.database, connection.user
+            ));
         }
         if call.spec.name == "publish" {
             if !is_in_transaction {
@@ -182,8 +190,8 @@ impl Scenario {
             format!("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n${}\r\n{}\r\n", message.len(), text(message));
         for application in &mut self.applications {
             application.published(message);
-            if application.lines[group].listens {
-                application.lines[group].replies.push_back(Some(encoded.clone().into()));
+            if application.connections[group].listens {
+                application.connections[group].replies.push_back(Some(encoded.clone().into()));
             }
         }
     }
@@ -191,13 +199,13 @@ impl Scenario {
     /// Performs the output of an application's router. If the application is disconnected, it reconnects.
     fn follow(&mut self, at: usize) -> Result<(), String> {
         let application = &mut self.applications[at];
-        for order in std::mem::take(&mut application.out.lines) {
+        for order in std::mem::take(&mut application.out.to_groups) {
             match order {
-                ToGroups::Send(group, command) => application.lines[usize::from(group - 1)]
+                ToGroups::Send(group, command) => application.connections[usize::from(group - 1)]
                     .commands
                     .extend(commands_in(&mut command.into())),
                 ToGroups::Close(group) => {
-                    application.lines[usize::from(group - 1)] = GroupConnection::default();
+                    application.connections[usize::from(group - 1)] = GroupConnection::default();
                 }
             }
         }

@@ -7,8 +7,8 @@ use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router,
 
 use super::Settings;
 use super::dispatch::SESSION_FACTOR;
+use super::group_connection::GroupConnection;
 use super::health::Health;
-use super::line::GroupConnection;
 use super::network::{Network, Process, Socket};
 use crate::world::schedule::{MS, Micros};
 
@@ -31,7 +31,7 @@ struct Client {
     /// `None` if there is only one group.
     router: Option<Router>,
     out: Output,
-    lines: Vec<Option<GroupConnection>>,
+    connections: Vec<Option<GroupConnection>>,
     extended_at: Micros,
     /// The client has no router, and its only group connection has ended.
     is_over: bool,
@@ -77,11 +77,11 @@ impl Proxy {
             }
             client.extend_session(network.now());
             let is_open = client.read_commands(network);
-            while client.work_on_lines(self.own, &mut self.health, self.settings, network) {}
+            while client.work_on_connections(self.own, &mut self.health, self.settings, network) {}
             network.send(client.socket, &mut client.out.client);
             let stays = is_open && !client.is_over && !client.router.as_ref().is_some_and(Router::is_over);
             if !stays {
-                client.lines.iter_mut().flatten().for_each(|line| line.close(network));
+                client.connections.iter_mut().flatten().for_each(|connection| connection.close(network));
                 network.close(client.socket);
             }
             stays
@@ -97,7 +97,7 @@ impl Client {
             decoder: CommandDecoder::new(CommandLimits::default()),
             router: (groups > 1).then(|| Router::new(groups, serving, "", None)),
             out: Output::default(),
-            lines: (0..groups).map(|_| None).collect(),
+            connections: (0..groups).map(|_| None).collect(),
             extended_at: now,
             is_over: false,
         }
@@ -123,7 +123,7 @@ impl Client {
             } else {
                 let mut bytes = BytesMut::new();
                 encode_command(&mut bytes, command.arguments());
-                self.out.lines.push(ToGroups::Send(1, bytes.freeze()));
+                self.out.to_groups.push(ToGroups::Send(1, bytes.freeze()));
             }
         }
         is_open
@@ -131,7 +131,7 @@ impl Client {
 
     /// Performs the router's output, and gives the router the replies. Returns whether there were any
     /// replies, which can cause more output.
-    fn work_on_lines(
+    fn work_on_connections(
         &mut self,
         proxy: Process,
         health: &mut [Health],
@@ -141,22 +141,22 @@ impl Client {
         self.follow(proxy, settings, network);
         let mut has_replies = false;
         for (at, health) in health.iter_mut().enumerate() {
-            let Some(line) = &mut self.lines[at] else { continue };
-            let (replies, group) = (line.work(health, network), at as u8 + 1);
-            let mut has_ended = line.is_over();
+            let Some(connection) = &mut self.connections[at] else { continue };
+            let (replies, group) = (connection.work(health, network), at as u8 + 1);
+            let mut has_ended = connection.is_over();
             for reply in replies {
                 has_replies = true;
                 self.received(group, reply);
                 // Further replies on a closed group connection must not reach the router.
-                let is_closed = self.out.lines.contains(&ToGroups::Close(group));
+                let is_closed = self.out.to_groups.contains(&ToGroups::Close(group));
                 self.follow(proxy, settings, network);
                 if is_closed {
                     has_ended = false;
                     break;
                 }
             }
-            if let Some(mut line) = self.lines[at].take_if(|_| has_ended) {
-                line.close(network);
+            if let Some(mut connection) = self.connections[at].take_if(|_| has_ended) {
+                connection.close(network);
                 match &mut self.router {
                     Some(router) => router.lost(group),
                     None => self.is_over = true,
@@ -174,15 +174,18 @@ impl Client {
     }
 
     fn follow(&mut self, proxy: Process, settings: Settings, network: &mut Network) {
-        for order in self.out.lines.drain(..) {
+        for order in self.out.to_groups.drain(..) {
             match order {
                 ToGroups::Send(group, command) => {
-                    self.lines[usize::from(group - 1)]
+                    self.connections[usize::from(group - 1)]
                         .get_or_insert_with(|| GroupConnection::new(proxy, settings, network))
                         .command(command);
                 }
                 ToGroups::Close(group) => {
-                    self.lines[usize::from(group - 1)].take().iter_mut().for_each(|line| line.close(network));
+                    self.connections[usize::from(group - 1)]
+                        .take()
+                        .iter_mut()
+                        .for_each(|connection| connection.close(network));
                 }
             }
         }

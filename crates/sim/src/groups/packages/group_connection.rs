@@ -79,10 +79,10 @@ impl Group {
     }
 
     /// Runs the next command of this group connection, if the group is up.
-    pub(super) fn run_next(&mut self, line: &mut GroupConnection, now_ms: u64) -> Option<Ran> {
-        let words = line.commands.pop_front_if(|_| self.is_up)?;
+    pub(super) fn run_next(&mut self, connection: &mut GroupConnection, now_ms: u64) -> Option<Ran> {
+        let words = connection.commands.pop_front_if(|_| self.is_up)?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let (before, was_watched, mut written) = (self.length, line.watches, None);
+        let (before, was_watched, mut written) = (self.length, connection.watches, None);
         let number = |word: &str| word.parse::<u64>().expect("a number");
         let mut reply = OK.to_owned();
         match words[..] {
@@ -102,53 +102,53 @@ impl Group {
                 ));
             }
             ["session", "use", id, first, _, ref rest @ ..] => {
-                line.numbering =
+                connection.numbering =
                     Some((self.sessions[number(id) as usize], number(first) - 1, number(first) - 1));
-                line.has_lost_watch |= !rest.is_empty();
+                connection.has_lost_watch |= !rest.is_empty();
             }
             ["session", "at", next] => {
-                line.numbering.iter_mut().for_each(|(_, _, own)| *own = number(next) - 1);
+                connection.numbering.iter_mut().for_each(|(_, _, own)| *own = number(next) - 1);
             }
             ["auth", _] if self.refuses_logins => "-WRONGPASS invalid password\r\n".clone_into(&mut reply),
-            ["auth", _] => line.has_login = true,
-            ["watch", _] => line.watches = true,
-            ["multi"] => line.transaction = Some(Vec::new()),
-            ["rpush", _, value] if let Some(queued) = &mut line.transaction => {
+            ["auth", _] => connection.has_login = true,
+            ["watch", _] => connection.watches = true,
+            ["multi"] => connection.transaction = Some(Vec::new()),
+            ["rpush", _, value] if let Some(queued) = &mut connection.transaction => {
                 queued.push(number(value));
                 "+QUEUED\r\n".clone_into(&mut reply);
             }
             ["rpush", _, value] => {
                 written = Some(number(value));
-                reply = self.write(line, written.map(|value| Command::Single(push(value))), now_ms);
+                reply = self.write(connection, written.map(|value| Command::Single(push(value))), now_ms);
             }
             // The group's part of a split command. The key is a tag, followed by the number of the write.
             ["del", key] => {
                 written = key.split_once('}').map(|(_, value)| number(value));
-                reply = self.write(line, written.map(|value| Command::Single(push(value))), now_ms);
+                reply = self.write(connection, written.map(|value| Command::Single(push(value))), now_ms);
                 reply = if reply.starts_with(':') { ONE.to_owned() } else { reply };
             }
             ["once", id, seq, _, ref wrapped @ ..] => {
                 reply = self.probe((self.sessions[number(id) as usize], Seq(number(seq))), wrapped, now_ms);
             }
             ["exec"] => {
-                written = line.transaction.take().and_then(|queued| queued.first().copied());
+                written = connection.transaction.take().and_then(|queued| queued.first().copied());
                 let transaction =
                     Transaction { watched: Vec::new(), commands: written.map(push).into_iter().collect() };
                 let command =
-                    Some(Command::Transaction(Box::new(transaction))).filter(|_| !line.has_lost_watch);
-                reply = self.write(line, command, now_ms);
-                (line.watches, line.has_lost_watch) = (false, false);
+                    Some(Command::Transaction(Box::new(transaction))).filter(|_| !connection.has_lost_watch);
+                reply = self.write(connection, command, now_ms);
+                (connection.watches, connection.has_lost_watch) = (false, false);
             }
-            ["unwatch"] => (line.watches, line.has_lost_watch) = (false, false),
+            ["unwatch"] => (connection.watches, connection.has_lost_watch) = (false, false),
             ["ping" | "dbsize"] | ["exists", _] => {}
             _ => reply = format!("-ERR {words:?}\r\n"),
         }
-        line.numbering.iter_mut().for_each(|(_, _, next)| *next += 1);
-        line.replies.push_back(reply.into());
+        connection.numbering.iter_mut().for_each(|(_, _, next)| *next += 1);
+        connection.replies.push_back(reply.into());
         written.filter(|_| self.length > before).map(|number| Ran {
             number,
             was_watched,
-            has_login: line.has_login,
+            has_login: connection.has_login,
         })
     }
 
@@ -170,8 +170,8 @@ impl Group {
 
     /// Runs a command under its sequence number. Without a command, makes sure that no command with this
     /// number runs. Returns the reply.
-    fn write(&mut self, line: &GroupConnection, command: Option<Command>, now_ms: u64) -> String {
-        let Some((session, acknowledged, seq)) = line.numbering else {
+    fn write(&mut self, connection: &GroupConnection, command: Option<Command>, now_ms: u64) -> String {
+        let Some((session, acknowledged, seq)) = connection.numbering else {
             return "-ERR a write without a number\r\n".to_owned();
         };
         let (seq, acknowledged, is_counted) = (Seq(seq), Seq(acknowledged), true);
