@@ -50,7 +50,7 @@ pub fn parse(text: &[u8], meter: Meter) -> Result<Parsed<'_>, JsonError> {
         names: Vec::new(),
         depth: 0,
         owed_ns: 0,
-        paid: 0,
+        charged_bytes: 0,
         meter,
     };
     if let Err(error) = std::str::from_utf8(text) {
@@ -64,7 +64,7 @@ pub fn parse(text: &[u8], meter: Meter) -> Result<Parsed<'_>, JsonError> {
     if parser.copied > 0 {
         parser.copy_to(parser.at);
     }
-    parser.pay()?;
+    parser.charge_owed()?;
     result?;
     let text = if parser.copied > 0 { Cow::Owned(parser.out) } else { Cow::Borrowed(text) };
     Ok(Parsed { text, depth: parser.depth })
@@ -81,7 +81,7 @@ struct Parser<'a> {
     depth: usize,
     owed_ns: u64,
     /// The bytes of `out` and `names` that were charged.
-    paid: usize,
+    charged_bytes: usize,
     meter: Meter,
 }
 
@@ -100,12 +100,12 @@ impl Parser<'_> {
     #[inline]
     fn owe(&mut self, work_ns: u64) -> Result<(), JsonError> {
         self.owed_ns += work_ns;
-        if self.owed_ns > OWED_NS_MAX { self.pay() } else { Ok(()) }
+        if self.owed_ns > OWED_NS_MAX { self.charge_owed() } else { Ok(()) }
     }
 
-    fn pay(&mut self) -> Result<(), JsonError> {
-        let used = self.paid.max(self.out.len() + self.names.len() * size_of::<u64>());
-        self.meter.allocate(used - std::mem::replace(&mut self.paid, used))?;
+    fn charge_owed(&mut self) -> Result<(), JsonError> {
+        let used = self.charged_bytes.max(self.out.len() + self.names.len() * size_of::<u64>());
+        self.meter.allocate(used - std::mem::replace(&mut self.charged_bytes, used))?;
         self.meter.charge(std::mem::take(&mut self.owed_ns))
     }
 

@@ -86,7 +86,7 @@ pub(crate) fn charge_for(work_ns: u64, bytes: usize) -> bool {
 
 /// Turns the result of a charge into the error that ends a command whose budget is exhausted.
 #[inline]
-pub(crate) fn paid(was_enough: bool) -> Result<(), CommandError> {
+pub(crate) fn charged(was_enough: bool) -> Result<(), CommandError> {
     if was_enough { Ok(()) } else { Err(ErrorText::TooMuchWork.into()) }
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn charge_arguments(spec: &Spec, arguments: &Args<'_>, bytes: usize) 
     if arguments.len() > FEW_ARGUMENTS {
         charge_for_keys(spec, arguments)?;
     }
-    paid(charge_ns(arguments.len() as u64 * ARGUMENT_NS + ns_to_read(bytes)))
+    charged(charge_ns(arguments.len() as u64 * ARGUMENT_NS + ns_to_read(bytes)))
 }
 
 #[cold]
@@ -106,12 +106,12 @@ fn charge_for_keys(spec: &Spec, arguments: &Args<'_>) -> Result<(), CommandError
     if spec.is_write() {
         require(keys * CHANGED_FAR_KEY_NS)?;
     }
-    paid(charge_ns(keys * FAR_KEY_NS))
+    charged(charge_ns(keys * FAR_KEY_NS))
 }
 
 /// Fails, and exhausts the budget, if less than `work_ns` is left. Otherwise charges nothing.
 pub(crate) fn require(work_ns: u64) -> Result<(), CommandError> {
-    paid(work_ns <= left_ns() || charge_ns(work_ns))
+    charged(work_ns <= left_ns() || charge_ns(work_ns))
 }
 
 /// The cost of reading these bytes once.
@@ -158,8 +158,9 @@ impl<'a> Iterator for Charged<'a> {
     fn next(&mut self) -> Option<Pair<'a>> {
         let (key, value) = self.pairs.next()?;
         let bytes = key.len() + value.len();
-        let is_paid = if self.is_huge { charge_ns(ns_to_check(1, bytes)) } else { charge_for_next(bytes) };
-        is_paid.then_some((key, value))
+        let is_within_budget =
+            if self.is_huge { charge_ns(ns_to_check(1, bytes)) } else { charge_for_next(bytes) };
+        is_within_budget.then_some((key, value))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

@@ -38,7 +38,7 @@ const QUICK_NS_MIN: u64 = 2_000_000;
 thread_local! {
     /// The charges of the command that runs on this thread. They are reset for each command, so they are not
     /// part of the replicated state.
-    static PAID: Count = const { Count::endless() };
+    static CHARGED: Count = const { Count::endless() };
 }
 
 /// The remaining budget. It is exhausted when `work_ns_left` is negative, so each charge is one subtraction
@@ -50,14 +50,14 @@ struct Count {
     bytes_max: Cell<i64>,
     /// For tests: the number of charges, and the number after which the budget counts as exhausted.
     #[cfg(test)]
-    payments: [Cell<u64>; 2],
+    charges: [Cell<u64>; 2],
 }
 
 /// The value for "no limit": more than any command can be charged.
 const ENDLESS: i64 = 1 << 62;
 /// A single charge is capped at this value, which exceeds every real limit. The counters then cannot overflow
 /// even after millions of such charges.
-const PAYMENT_MAX: u64 = 1 << 40;
+const CHARGE_MAX: u64 = 1 << 40;
 
 impl Count {
     const fn endless() -> Self {
@@ -67,36 +67,36 @@ impl Count {
             bytes_left: Cell::new(ENDLESS),
             bytes_max: Cell::new(ENDLESS),
             #[cfg(test)]
-            payments: [Cell::new(0), Cell::new(u64::MAX)],
+            charges: [Cell::new(0), Cell::new(u64::MAX)],
         }
     }
 
     #[inline]
     fn charge_ns(&self, work_ns: u64) -> bool {
-        let left = self.work_ns_left.get().wrapping_sub(work_ns.min(PAYMENT_MAX) as i64);
+        let left = self.work_ns_left.get().wrapping_sub(work_ns.min(CHARGE_MAX) as i64);
         self.work_ns_left.set(left);
-        self.note_payment();
+        self.note_charge();
         !self.is_exceeded()
     }
 
     #[inline]
     fn charge_bytes(&self, bytes: usize) -> bool {
-        let left = self.bytes_left.get().wrapping_sub((bytes as u64).min(PAYMENT_MAX) as i64);
+        let left = self.bytes_left.get().wrapping_sub((bytes as u64).min(CHARGE_MAX) as i64);
         self.bytes_left.set(left);
         if left < 0 {
             // Running out of memory exhausts the work, too, so that `is_exceeded` needs only one comparison.
             self.work_ns_left.set(self.work_ns_left.get().min(-1));
         }
-        self.note_payment();
+        self.note_charge();
         !self.is_exceeded()
     }
 
     /// Counts a charge, so that tests can exhaust the budget at any chosen charge.
     #[inline]
-    fn note_payment(&self) {
+    fn note_charge(&self) {
         #[cfg(test)]
         if self.work_ns_max.get() < ENDLESS {
-            let [count, max] = &self.payments;
+            let [count, max] = &self.charges;
             count.set(count.get() + 1);
             if count.get() > max.get() {
                 self.work_ns_left.set(-1);
@@ -111,9 +111,9 @@ impl Count {
 
     /// The nanoseconds and bytes that were charged.
     #[inline]
-    fn paid(&self) -> [u64; 2] {
-        let paid = |max: &Cell<i64>, left: &Cell<i64>| max.get().wrapping_sub(left.get()) as u64;
-        [paid(&self.work_ns_max, &self.work_ns_left), paid(&self.bytes_max, &self.bytes_left)]
+    fn charged(&self) -> [u64; 2] {
+        let charged = |max: &Cell<i64>, left: &Cell<i64>| max.get().wrapping_sub(left.get()) as u64;
+        [charged(&self.work_ns_max, &self.work_ns_left), charged(&self.bytes_max, &self.bytes_left)]
     }
 
     /// Starts a budget of `work_ns` nanoseconds and `bytes` bytes.
@@ -128,7 +128,7 @@ impl Count {
     /// Lifts the limits, but keeps the sums of the charges.
     #[inline]
     fn seal(&self) {
-        let [work_ns, bytes] = self.paid();
+        let [work_ns, bytes] = self.charged();
         self.work_ns_max.set(ENDLESS);
         self.work_ns_left.set(ENDLESS - work_ns as i64);
         self.bytes_max.set(ENDLESS);
@@ -140,37 +140,37 @@ impl Count {
 /// limit.
 #[inline]
 pub(crate) fn charge_ns(work_ns: u64) -> bool {
-    PAID.with(|paid| paid.charge_ns(work_ns))
+    CHARGED.with(|charged| charged.charge_ns(work_ns))
 }
 
 /// Charges for memory before it is used. Returns whether the budget sufficed.
 #[inline]
 pub(crate) fn charge_bytes(bytes: usize) -> bool {
-    PAID.with(|paid| paid.charge_bytes(bytes))
+    CHARGED.with(|charged| charged.charge_bytes(bytes))
 }
 
 /// The work that was charged to the command on this thread.
 #[inline]
 pub(crate) fn charged_ns() -> u64 {
-    PAID.with(|paid| paid.paid()[0])
+    CHARGED.with(|charged| charged.charged()[0])
 }
 
 /// The work that is left for the command on this thread.
 pub(crate) fn left_ns() -> u64 {
-    PAID.with(|paid| paid.work_ns_left.get().max(0) as u64)
+    CHARGED.with(|charged| charged.work_ns_left.get().max(0) as u64)
 }
 
 /// Whether the budget of the command on this thread is exhausted, so that the command must end.
 #[inline]
 pub(crate) fn is_exceeded() -> bool {
-    PAID.with(Count::is_exceeded)
+    CHARGED.with(Count::is_exceeded)
 }
 
 /// Lifts the limits for the rest of the command. The command must run to its end, because its changes cannot
 /// be undone.
 #[inline]
 pub(crate) fn seal() {
-    PAID.with(Count::seal);
+    CHARGED.with(Count::seal);
 }
 
 /// The limits for the work and memory of a command, and what the last command was charged.
@@ -179,7 +179,7 @@ pub(crate) struct DataBudget {
     work_ns_max: i64,
     bytes_max: i64,
     /// Work and bytes of the last command.
-    paid: Cell<[u64; 2]>,
+    charged: Cell<[u64; 2]>,
     is_exceeded: Cell<bool>,
 }
 
@@ -214,13 +214,13 @@ impl DataBudget {
 
     fn of(work_ns_max: u64, bytes_max: u64) -> Self {
         let [work_ns_max, bytes_max] = [work_ns_max, bytes_max].map(|max| max as i64);
-        Self { work_ns_max, bytes_max, paid: Cell::default(), is_exceeded: Cell::new(false) }
+        Self { work_ns_max, bytes_max, charged: Cell::default(), is_exceeded: Cell::new(false) }
     }
 
     /// Activates the budget for one command, until the guard is dropped.
     #[inline]
     pub(crate) fn light(&self) -> Lit<'_> {
-        PAID.with(|paid| paid.set([self.work_ns_max, self.bytes_max]));
+        CHARGED.with(|charged| charged.set([self.work_ns_max, self.bytes_max]));
         Lit(self)
     }
 
@@ -228,7 +228,7 @@ impl DataBudget {
     /// the budget sufficed. If not, the command ends and changes nothing.
     #[inline]
     #[allow(clippy::unused_self, reason = "only a command has a budget")]
-    pub(crate) fn pay(&self, work: u64, bytes: u64) -> bool {
+    pub(crate) fn charge(&self, work: u64, bytes: u64) -> bool {
         charge_ns(work.saturating_mul(WORK_NS)) && charge_bytes(bytes as usize)
     }
 
@@ -249,8 +249,8 @@ impl DataBudget {
     }
 
     /// The work, in the units of [`WORK_MAX`], and the bytes that the last command was charged.
-    pub(crate) fn paid(&self) -> (u64, u64) {
-        let [work_ns, bytes] = self.paid.get();
+    pub(crate) fn charged(&self) -> (u64, u64) {
+        let [work_ns, bytes] = self.charged.get();
         (work_ns / WORK_NS, bytes)
     }
 }
@@ -258,10 +258,10 @@ impl DataBudget {
 impl Drop for Lit<'_> {
     #[inline]
     fn drop(&mut self) {
-        PAID.with(|paid| {
-            self.0.paid.set(paid.paid());
-            self.0.is_exceeded.set(paid.is_exceeded());
-            paid.set([ENDLESS; 2]);
+        CHARGED.with(|charged| {
+            self.0.charged.set(charged.charged());
+            self.0.is_exceeded.set(charged.is_exceeded());
+            charged.set([ENDLESS; 2]);
         });
     }
 }

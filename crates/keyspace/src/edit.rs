@@ -18,7 +18,7 @@ use bytes::Bytes;
 use crate::KEY_TABLES;
 use crate::collection::{Kind, LARGE_BYTES};
 use crate::costs::{
-    CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, charge_for, charge_to_read, paid,
+    CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, charge_for, charge_to_read, charged,
 };
 use crate::data_budget::{charge_bytes, charge_ns, charged_ns, seal};
 use crate::database::{Database, Hashed, Removed, is_expired};
@@ -172,9 +172,9 @@ impl<'a> Edit<'a> {
     #[inline]
     fn prepare(&mut self, work_ns: u64, bytes: usize) -> Result<(), CommandError> {
         if self.undo.is_some() {
-            return paid(charge_ns(work_ns + UNDO_NS) && charge_bytes(UNDO_BYTES + bytes));
+            return charged(charge_ns(work_ns + UNDO_NS) && charge_bytes(UNDO_BYTES + bytes));
         }
-        paid(charge_ns(work_ns))?;
+        charged(charge_ns(work_ns))?;
         if self.has_changed {
             return Ok(());
         }
@@ -239,7 +239,7 @@ impl<'a> Edit<'a> {
         self.check_string(offset.saturating_add(bytes.len()))?;
         self.charge_change(key)?;
         // A small change needs at most the checksum and a copy of one chunk.
-        paid(charge_for(CHUNK_NS, bytes.len()))?;
+        charged(charge_for(CHUNK_NS, bytes.len()))?;
         if offset > SMALL_GAP {
             // Zeros that fill a gap count as if they had been sent.
             let length = self.string(key)?.map_or(0, Record::len);
@@ -253,14 +253,14 @@ impl<'a> Edit<'a> {
     /// command of a few bytes could otherwise exceed by the size of the largest string.
     fn charge_gap(&self, gap: usize) -> Result<(), CommandError> {
         if !self.context.is_long(gap) {
-            return paid(charge_to_read(gap) && charge_bytes(gap));
+            return charged(charge_to_read(gap) && charge_bytes(gap));
         }
         let limits = self.context.limits;
         let used = self.view().state()?.used_by(self.context) + limits.other_bytes + gap as u64;
         if limits.memory_bytes_max != 0 && used > limits.memory_bytes_max {
             return Err(CommandError::OutOfMemory { used, limit: limits.memory_bytes_max });
         }
-        paid(charge_to_read(gap) && charge_bytes(gap / LONG_GAP_PART))
+        charged(charge_to_read(gap) && charge_bytes(gap / LONG_GAP_PART))
     }
 
     /// Sets a key to the value of the key `from`. `deadline_ms` is 0 if the key never expires.
@@ -277,7 +277,7 @@ impl<'a> Edit<'a> {
         // Charges for copying the list of chunks, which a long string has.
         let length = if value.kind.is_some_and(Kind::is_collection) { 0 } else { value.len() };
         let bytes = length / CHUNK_LIST_PART;
-        paid(charge_for(bytes as u64 / 2, bytes) && charge_bytes(bytes))?;
+        charged(charge_for(bytes as u64 / 2, bytes) && charge_bytes(bytes))?;
         self.charge_to_share(value.record())?;
         self.change(key, |slot, version| {
             if is_copied(from, length) || is_copied(key, length) {
@@ -355,7 +355,7 @@ impl<'a> Edit<'a> {
     pub(crate) fn publish(&mut self, route: Route, channel: &[u8], text: &[u8]) -> Result<(), CommandError> {
         self.context.charge_bytes(text.len())?;
         let bytes = channel.len() + text.len();
-        paid(charge_for(MESSAGE_NS, bytes) && charge_bytes(MESSAGE_BYTES + bytes))?;
+        charged(charge_for(MESSAGE_NS, bytes) && charge_bytes(MESSAGE_BYTES + bytes))?;
         let [channel, text] = [channel, text].map(Bytes::copy_from_slice);
         self.state()?.news().published.messages.push(Message { route, channel, text });
         Ok(())
@@ -516,7 +516,7 @@ impl<'a> Edit<'a> {
             // The first change copies the list of chunks, and every change may copy one chunk.
             Some(old) if self.context.is_long(old.len()) => {
                 let list = if is_changed(old, state) { 0 } else { old.len() / CHUNK_LIST_PART };
-                paid(charge_for(CHUNK_BYTES as u64 / 4, list) && charge_bytes(list + CHUNK_BYTES))
+                charged(charge_for(CHUNK_BYTES as u64 / 4, list) && charge_bytes(list + CHUNK_BYTES))
             }
             Some(old) if !is_changed(old, state) => self.context.charge_bytes(old.len()),
             _ => Ok(()),

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::costs::paid;
+use crate::costs::charged;
 use crate::error::CommandError;
 use crate::levels::{LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_WORK};
 use crate::record::Record;
@@ -57,7 +57,7 @@ impl Context {
 
     /// A string in one piece. Fails before the copy if the string is longer than any command may copy.
     pub(crate) fn whole<'a>(&self, string: Record<'a>) -> Result<Cow<'a, [u8]>, CommandError> {
-        paid(!self.is_long(string.len()) || string.len() <= ESTIMATED_BYTES_MAX)?;
+        charged(!self.is_long(string.len()) || string.len() <= ESTIMATED_BYTES_MAX)?;
         Ok(string.to_bytes())
     }
 }

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use crate::costs::paid;
+use crate::costs::charged;
 use crate::data_budget::charge_ns;
 use crate::error::{CommandError, ErrorText};
 use crate::feed::Feed;
@@ -191,7 +191,7 @@ impl Touched {
 
     #[cold]
     fn key_of_several(&self, placement: Placement, database: u8, key: &[u8]) -> Result<(), CommandError> {
-        paid(database != 0 || charge_ns(key.len() as u64 * SLOT_NS_PER_BYTE))?;
+        charged(database != 0 || charge_ns(key.len() as u64 * SLOT_NS_PER_BYTE))?;
         if is_in_each_group(key) { Ok(()) } else { self.add(placement, Home::of(database, key)) }
     }
 

@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::collection::{Collection, Found, Kind, Portion};
-use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, paid};
+use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, charged};
 use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
@@ -259,16 +259,16 @@ impl Context {
 
     /// The charges of the last command or transaction to its data budget: work in the units of [`WORK_MAX`],
     /// and bytes of memory.
-    pub fn paid(&self) -> (u64, u64) {
-        self.data_budget.paid()
+    pub fn charged(&self) -> (u64, u64) {
+        self.data_budget.charged()
     }
 
     /// How much work the last command or transaction has done, in the units of [`WORK_MAX`].
     pub fn done(&self) -> u64 {
-        let paid = self.paid().0;
+        let charged = self.charged().0;
         let estimated = if self.has_level(LEVEL_OF_REAL_WORK) { 0 } else { self.work() };
         // A refused command has asked for more than the limit, but has not done that work.
-        paid.max(estimated).min(self.data_budget.work_max())
+        charged.max(estimated).min(self.data_budget.work_max())
     }
 
     /// Whether a command was refused because of its work.
@@ -280,7 +280,7 @@ impl Context {
     /// exhausted. Every result of a command passes through this function.
     #[inline]
     pub(crate) fn checked(&self, result: CommandResult) -> CommandResult {
-        let has_paid = match &result {
+        let is_within_budget = match &result {
             Ok(Reply::Array(items)) => charge_for_copies(items),
             _ => !is_exceeded(),
         };
@@ -288,7 +288,7 @@ impl Context {
         match &result {
             Err(error) if *error == too_much => {}
             Err(error) if error.undoes() => return result,
-            _ if has_paid => return result,
+            _ if is_within_budget => return result,
             _ => {}
         }
         Err(items.map_or(too_much, |[items, fitting]| CommandError::TooManyItems { items, fitting }))
@@ -314,7 +314,7 @@ impl Context {
         self.touched.check()?;
         // `checked` has already charged for the values in arrays.
         let values = replies.iter().filter(|reply| matches!(reply, Reply::Value(_)));
-        paid(charge_bytes(values.map(Reply::shared_bytes).sum()))?;
+        charged(charge_bytes(values.map(Reply::shared_bytes).sum()))?;
         Ok(Reply::Array(replies))
     }
 
@@ -345,7 +345,7 @@ impl Context {
 
     /// Charges for work that is free at format levels below [`LEVEL_OF_REAL_WORK`].
     pub(crate) fn charge_ns(&self, work_ns: u64) -> Result<(), CommandError> {
-        paid(!self.has_level(LEVEL_OF_REAL_WORK) || charge_ns(work_ns))
+        charged(!self.has_level(LEVEL_OF_REAL_WORK) || charge_ns(work_ns))
     }
 
     /// Whether the estimate exceeds half of [`WORK_MAX`].
@@ -358,7 +358,7 @@ impl Context {
     pub(crate) fn charge_bytes(&self, bytes: usize) -> Result<(), CommandError> {
         let sum = self.estimated_bytes.get().saturating_add(bytes);
         self.estimated_bytes.set(sum);
-        paid(sum <= ESTIMATED_BYTES_MAX || !self.has_level(LEVEL_OF_REAL_WORK))?;
+        charged(sum <= ESTIMATED_BYTES_MAX || !self.has_level(LEVEL_OF_REAL_WORK))?;
         self.charge((bytes / BYTES_PER_WORK) as u64 + 1)
     }
 }
@@ -413,7 +413,7 @@ impl<'a> View<'a> {
     #[inline(always)]
     fn get_hashed(&self, Hashed { bytes, hash }: Hashed<'_>) -> Result<Option<Record<'a>>, CommandError> {
         let state = self.state()?;
-        paid(charge_for(KEY_NS, bytes.len()))?;
+        charged(charge_for(KEY_NS, bytes.len()))?;
         self.touch(bytes)?;
         let found = state.database(self.database).find(hash, bytes);
         Ok(found.filter(|value| !is_expired(value.meta, state.now_ms())))
@@ -488,7 +488,7 @@ impl<'a> View<'a> {
     pub(crate) fn key_table(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
         let state = self.state()?;
         let Some(key_table) = self.data()?.key_table(number) else { return Ok(Vec::new()) };
-        paid(charge_ns(KEY_TABLE_NS + key_table.len() as u64 * SORTED_KEY_NS))?;
+        charged(charge_ns(KEY_TABLE_NS + key_table.len() as u64 * SORTED_KEY_NS))?;
         let is_alive = |value: &Record<'_>| !is_expired(value.meta, state.now_ms());
         let mut values: Vec<Record<'a>> = key_table.iter().filter(is_alive).collect();
         values.sort_unstable_by_key(|value| value.key());

@@ -129,7 +129,7 @@ fn is_freed_later(mut keyspace: Keyspace, lines: &[&str], freed_mib: usize) {
             "@evict" => assert!(keyspace.evict(0, b"k", keyspace.version())),
             line => assert!(!is_error(&run_in(&mut keyspace, line, &context)), "{line}"),
         }
-        assert!(context.paid().0 < 3_000, "{line}: {:?}", context.paid());
+        assert!(context.charged().0 < 3_000, "{line}: {:?}", context.charged());
     }
     assert!(MEMORY.current_usage() + MIB > before && keyspace.data_bytes() < MIB as u64, "{lines:?}");
     drop(keyspace.take_discarded());

@@ -283,7 +283,7 @@ impl Machine {
     /// The value of `redis`, if `name` is its other name `server`. That name is not in the table of globals,
     /// because all editions share the table, and scripts can see its order.
     pub(crate) fn aliased_global(&self, name: Value) -> Result<Option<Value>> {
-        let is_alias = matches!(name, Value::Text(name) if self.strings.unpaid(name) == b"server");
+        let is_alias = matches!(name, Value::Text(name) if self.strings.uncharged(name) == b"server");
         if !is_alias || self.edition < Edition::Extended {
             return Ok(None);
         }

@@ -84,13 +84,13 @@ impl Strings {
     /// The bytes, for functions that look at each of them once.
     pub(crate) fn get(&self, text: Text) -> Charged<&[u8]> {
         self.data_budget.burn((self.length(text) / READ_BYTES) as u64)?;
-        Ok(self.unpaid(text))
+        Ok(self.uncharged(text))
     }
 
     /// A part of the bytes, for functions that look at each of them once.
     pub(crate) fn get_part(&self, text: Text, part: Range<usize>) -> Charged<&[u8]> {
         self.data_budget.burn((part.len() / READ_BYTES) as u64)?;
-        Ok(&self.unpaid(text)[part])
+        Ok(&self.uncharged(text)[part])
     }
 
     /// The bytes, for functions that only copy them.
@@ -101,22 +101,22 @@ impl Strings {
     /// A part of the bytes, for functions that only copy them.
     pub(crate) fn copied_part(&self, text: Text, part: Range<usize>) -> Charged<&[u8]> {
         self.data_budget.burn((part.len() / COPIED_BYTES) as u64)?;
-        Ok(&self.unpaid(text)[part])
+        Ok(&self.uncharged(text)[part])
     }
 
     /// The bytes of a string of up to 15 bytes, without a charge. Empty for a longer string.
-    pub(crate) fn unpaid_start(&self, text: Text) -> &[u8] {
-        if self.length(text) <= 15 { self.unpaid(text) } else { &[] }
+    pub(crate) fn uncharged_start(&self, text: Text) -> &[u8] {
+        if self.length(text) <= 15 { self.uncharged(text) } else { &[] }
     }
 
     /// One byte.
     pub(crate) fn byte(&self, text: Text, at: usize) -> Option<u8> {
-        self.unpaid(text).get(at).copied()
+        self.uncharged(text).get(at).copied()
     }
 
     /// The bytes without a charge. Outside of this file, only the pattern matcher may call this, because it
     /// charges for each byte that it examines.
-    pub(crate) fn unpaid(&self, text: Text) -> &[u8] {
+    pub(crate) fn uncharged(&self, text: Text) -> &[u8] {
         let slot = self.slots[text.0 as usize];
         &self.bytes[slot.start as usize..(slot.start + slot.length) as usize]
     }
@@ -154,13 +154,13 @@ impl Strings {
 
     #[inline(never)]
     fn have_same_bytes(&self, left: Text, right: Text) -> Charged<bool> {
-        Ok(self.copied(left)? == self.unpaid(right))
+        Ok(self.copied(left)? == self.uncharged(right))
     }
 
     pub(crate) fn order(&self, left: Text, right: Text) -> Charged<Ordering> {
         let length = self.length(left).min(self.length(right));
         self.data_budget.burn((length / COPIED_BYTES) as u64)?;
-        Ok(self.unpaid(left).cmp(self.unpaid(right)))
+        Ok(self.uncharged(left).cmp(self.uncharged(right)))
     }
 
     pub(crate) fn mark(&self) -> Mark {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::hash::ItemHash;
 use super::{FILTER_HEAD_BYTES, Filter, LAYER_HEAD_BYTES, LAYERS_MAX, Layer, bytes_at};
-use crate::costs::{charge_for, paid};
+use crate::costs::{charge_for, charged};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::Flips;
 use crate::error::{CommandError, ErrorText};
@@ -62,7 +62,7 @@ impl<'a> OpenFilter<'a> {
     }
 
     fn byte(&self, at: usize) -> Result<u8, CommandError> {
-        paid(charge_ns(BIT_NS + if self.flips.is_empty() { 0 } else { SEARCH_NS }))?;
+        charged(charge_ns(BIT_NS + if self.flips.is_empty() { 0 } else { SEARCH_NS }))?;
         let stored = self.stored.and_then(|value| value.piece_at(at).first());
         Ok(stored.unwrap_or(&0) ^ self.flips.get(&at).unwrap_or(&0))
     }
@@ -82,7 +82,7 @@ impl<'a> OpenFilter<'a> {
         }
         for (at, mask) in hash.bits(&layer, self.filter.value_bytes() - layer.bytes as usize) {
             if self.byte(at)? & mask == 0 {
-                paid(charge_ns(SEARCH_NS) && charge_bytes(FLIP_BYTES))?;
+                charged(charge_ns(SEARCH_NS) && charge_bytes(FLIP_BYTES))?;
                 *self.flips.entry(at).or_default() |= mask;
             }
         }
@@ -123,7 +123,7 @@ impl<'a> OpenFilter<'a> {
 }
 
 fn charged_hash(item: &[u8]) -> Result<ItemHash, CommandError> {
-    paid(charge_for(ITEM_NS, item.len()) && charge_bytes(ITEM_BYTES))?;
+    charged(charge_for(ITEM_NS, item.len()) && charge_bytes(ITEM_BYTES))?;
     Ok(ItemHash::of(item))
 }
 

@@ -5,7 +5,7 @@ use quorate_resp::parse_integer;
 use super::{is_word, syntax};
 use crate::bloom::{DUMPED_BYTES_MAX, Filter, ITEM_BYTES, Layer, OpenFilter};
 use crate::collection::Kind;
-use crate::costs::paid;
+use crate::costs::charged;
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
@@ -218,7 +218,7 @@ fn insert(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 /// As in Redis, a key of another type has no items, and causes no error.
 fn look_for(view: &View<'_>, key: &[u8], items: &Args<'_>) -> Result<Vec<Reply>, CommandError> {
     let Some(value) = view.get(key)?.filter(|value| value.kind() == Some(Kind::Bloom)) else {
-        paid(charge_bytes(items.len() * ITEM_BYTES))?;
+        charged(charge_bytes(items.len() * ITEM_BYTES))?;
         return Ok(vec![Reply::Bool(false); items.len()]);
     };
     let open = OpenFilter::of(value)?;
@@ -243,7 +243,7 @@ fn info(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::ArgumentCount { command: INFO });
     }
     let (_, filter) = existing(view, args[0])?;
-    paid(charge_ns(NAMES_NS))?;
+    charged(charge_ns(NAMES_NS))?;
     let sum = |part: fn(&Layer) -> u64| filter.layers.iter().map(part).fold(0, u64::saturating_add);
     let expansion = if filter.scales() { count(filter.expansion.into()) } else { Reply::Nil };
     let fields = [
@@ -278,7 +278,7 @@ fn short_rate(rate: f64) -> String {
 
 fn debug(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let (_, filter) = existing(view, args[0])?;
-    paid(charge_ns(filter.layers.len() as u64 * DESCRIPTION_NS))?;
+    charged(charge_ns(filter.layers.len() as u64 * DESCRIPTION_NS))?;
     let describe = |Layer { bytes, bits, items, error_rate, hashes, capacity, .. }: &Layer| {
         let rate = short_rate(*error_rate);
         format!(
@@ -302,7 +302,7 @@ fn scandump(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let Some(rest) = rest else { return reply(0, b"") };
     let length = rest.len().min(DUMPED_BYTES_MAX);
     view.context.charge_bytes(length)?;
-    paid(charge_ns(length as u64 / 2))?;
+    charged(charge_ns(length as u64 / 2))?;
     reply(
         iterator + length as i64,
         &value.pieces(rest.start, rest.start + length).collect::<Vec<_>>().concat(),

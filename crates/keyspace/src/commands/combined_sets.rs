@@ -4,7 +4,7 @@ use super::collection_commands::{charge_names, common, counted_keys, not_negativ
 use super::sorted_sets::{Scored, number, store};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind, score_from_bytes};
-use crate::costs::{SORTED_KEY_NS, paid};
+use crate::costs::{SORTED_KEY_NS, charged};
 use crate::data_budget::is_exceeded;
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
@@ -234,7 +234,7 @@ fn combine(
         is_same
     });
     for (set, weight) in sets.iter().zip(&options.weights).skip(first) {
-        paid(!is_exceeded())?;
+        charged(!is_exceeded())?;
         scores.retain_mut(|(member, sum)| {
             let other = set.and_then(|set| score(set, member));
             match other {

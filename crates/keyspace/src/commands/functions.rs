@@ -115,7 +115,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 fn charge_for_texts(context: &Context, bytes: usize) -> Result<(), CommandError> {
     const BYTES_PER_WORK: usize = 25;
     let work = 1 + (bytes / BYTES_PER_WORK) as u64;
-    if context.data_budget().pay(work, 2 * bytes as u64) {
+    if context.data_budget().charge(work, 2 * bytes as u64) {
         Ok(())
     } else {
         Err(ErrorText::TooMuchWork.into())
@@ -140,7 +140,7 @@ fn library(context: &Context, text: &[u8]) -> Result<Result<Library, String>, Co
         return Err(CommandError::ScriptTooLarge { bytes, limit });
     }
     context.charge(bytes + 1)?;
-    if !context.data_budget().pay(LIBRARY_WORK + bytes, 0) {
+    if !context.data_budget().charge(LIBRARY_WORK + bytes, 0) {
         return Err(ErrorText::TooMuchWork.into());
     }
     let before = left_of(context);

@@ -1,7 +1,7 @@
 //! `LCS`: the longest common subsequence of two strings.
 
 use super::{integer, is_word, syntax};
-use crate::costs::paid;
+use crate::costs::charged;
 use crate::data_budget::charge_bytes;
 use crate::error::{CommandError, ErrorText};
 use crate::levels::LEVEL_OF_REAL_WORK;
@@ -98,7 +98,7 @@ fn lcs(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let cells = length(first).saturating_mul(length(second));
     view.context.compute(cells.saturating_mul(CELL_NS), cells / CELLS_PER_WORK)?;
     if view.context.has_level(LEVEL_OF_REAL_WORK) {
-        paid(charge_bytes(cells as usize * size_of::<u32>()))?;
+        charged(charge_bytes(cells as usize * size_of::<u32>()))?;
     }
     let text =
         |value: Option<Record<'_>>| value.map(|value| value.to_bytes().into_owned()).unwrap_or_default();

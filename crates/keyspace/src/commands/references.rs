@@ -9,7 +9,7 @@ use super::consumer_groups::{find_group, release};
 use super::streams::{find, id, write};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Group, Id, Kind};
-use crate::costs::{FOUND_NS, charge_for, paid, require};
+use crate::costs::{FOUND_NS, charge_for, charged, require};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
@@ -74,7 +74,7 @@ struct NamedGroup {
 
 impl NamedGroup {
     fn new((name, group): (&[u8], Group)) -> Result<Self, CommandError> {
-        paid(charge_for(GROUP_NS, name.len()) && charge_bytes(GROUP_BYTES + name.len()))?;
+        charged(charge_for(GROUP_NS, name.len()) && charge_bytes(GROUP_BYTES + name.len()))?;
         Ok(Self { name: name.to_vec(), group, forgotten: BTreeSet::new() })
     }
 

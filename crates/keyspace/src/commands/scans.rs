@@ -13,7 +13,7 @@ use super::collection_commands::{STEPS_PER_WORK, ScanOptions};
 use super::is_word;
 use super::keys::type_name;
 use crate::KEY_TABLES;
-use crate::costs::{KEY_TABLE_NS, PAGE_NS, SORTED_KEY_NS, charge_for, paid};
+use crate::costs::{KEY_TABLE_NS, PAGE_NS, SORTED_KEY_NS, charge_for, charged};
 use crate::data_budget::charge_ns;
 use crate::database::is_expired;
 use crate::error::CommandError;
@@ -51,7 +51,7 @@ fn whole_table<'a>(view: &View<'a>, key_table: usize) -> Result<Examined<'a>, Co
 /// A key table that is going to be read in the order of the positions. `None` if it is empty.
 fn open<'a>(view: &View<'a>, number: usize) -> Result<Option<&'a KeyTable>, CommandError> {
     let key_table = view.data()?.key_table(number).filter(|key_table| !key_table.is_empty());
-    paid(charge_ns(KEY_TABLE_NS + if key_table.is_some() { PAGE_NS } else { 0 }))?;
+    charged(charge_ns(KEY_TABLE_NS + if key_table.is_some() { PAGE_NS } else { 0 }))?;
     Ok(key_table)
 }
 
@@ -69,7 +69,7 @@ fn part_of_table<'a>(
             examined.next = Some(position);
             break;
         }
-        paid(charge_for(SORTED_KEY_NS, value.key().len()))?;
+        charged(charge_for(SORTED_KEY_NS, value.key().len()))?;
         (examined.count, last) = (examined.count + 1, Some(position));
         examined.values.extend((!is_expired(value.meta(), state.now_ms())).then_some(value));
     }
@@ -159,7 +159,7 @@ fn candidates<'a>(view: &View<'a>, number: usize, position: u64) -> Result<Vec<R
     let Some(key_table) = open(view, number)? else { return Ok(values) };
     let before = key_table.ordered_from(state.hasher(), 0).take_while(|(other, _)| *other < position);
     for (_, value) in key_table.ordered_from(state.hasher(), position).chain(before) {
-        paid(charge_for(SORTED_KEY_NS, value.key().len()))?;
+        charged(charge_for(SORTED_KEY_NS, value.key().len()))?;
         values.extend((!is_expired(value.meta(), state.now_ms())).then_some(value));
         if values.len() == CANDIDATES_MAX {
             break;

@@ -153,7 +153,7 @@ impl View<'_> {
         }
         // Every server charges for compiling, even if it has compiled the script already.
         self.context.charge_bytes(COMPILED_COST * text.len())?;
-        if !self.context.data_budget().pay(bytes, 0) {
+        if !self.context.data_budget().charge(bytes, 0) {
             return Err(ErrorText::TooMuchWork.into());
         }
         let (scripts, name) = (self.state()?.scripts(), name_of(text));

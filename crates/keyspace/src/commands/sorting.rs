@@ -7,7 +7,7 @@ use super::sorted_sets::number;
 use super::{integer, is_word, syntax};
 use crate::categories::Categories;
 use crate::collection::{Collection, Kind};
-use crate::costs::{ITEM_NS, paid};
+use crate::costs::{ITEM_NS, charged};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
@@ -221,7 +221,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
     view.context.compute(comparisons * COMPARED_NS, length * SORTED_WORK)?;
     view.context.charge_bytes(collection.bytes())?;
     if view.context.has_level(LEVEL_OF_REAL_WORK) {
-        paid(charge_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
+        charged(charge_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
     }
     let mut elements = elements(&collection);
     // A set has no order of its own. A command that goes through the log therefore sorts a set even if `BY`
@@ -240,7 +240,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
         }
         for pattern in &gets {
             // Charges for the item here, because nothing else charges for a missing value.
-            paid(charge_ns(ITEM_NS) && charge_bytes(size_of::<Reply>()))?;
+            charged(charge_ns(ITEM_NS) && charge_bytes(size_of::<Reply>()))?;
             found.push(resolve(view, *pattern, element)?.map_or(Reply::Nil, |value| Reply::bytes(&value)));
         }
     }

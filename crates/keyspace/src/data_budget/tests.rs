@@ -16,11 +16,13 @@ mod limits;
 fn a_blown_fuse_stays_blown() {
     let data_budget = DataBudget::of_old_write();
     let lit = data_budget.light();
-    assert!(data_budget.pay(WORK_MAX, BYTES_MAX) && !data_budget.is_exceeded());
-    assert!(!data_budget.pay(WORK_MAX, 0) && data_budget.is_exceeded() && !charge_ns(0) && !charge_bytes(0));
+    assert!(data_budget.charge(WORK_MAX, BYTES_MAX) && !data_budget.is_exceeded());
+    assert!(
+        !data_budget.charge(WORK_MAX, 0) && data_budget.is_exceeded() && !charge_ns(0) && !charge_bytes(0)
+    );
     drop(lit);
     assert!(data_budget.is_exceeded() && charge_ns(u64::MAX), "nothing is paid between two commands");
-    assert_eq!(data_budget.paid(), (2 * WORK_MAX, BYTES_MAX));
+    assert_eq!(data_budget.charged(), (2 * WORK_MAX, BYTES_MAX));
 }
 
 #[test]
@@ -31,9 +33,9 @@ fn an_endless_or_sealed_fuse_only_counts() {
         if is_sealed {
             seal();
         }
-        assert!(data_budget.pay(9 * WORK_MAX, 9 * BYTES_MAX) && !data_budget.is_exceeded());
+        assert!(data_budget.charge(9 * WORK_MAX, 9 * BYTES_MAX) && !data_budget.is_exceeded());
         drop(lit);
-        assert_eq!(data_budget.paid(), (9 * WORK_MAX, 9 * BYTES_MAX));
+        assert_eq!(data_budget.charged(), (9 * WORK_MAX, 9 * BYTES_MAX));
     }
 }
 

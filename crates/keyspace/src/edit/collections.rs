@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::{Edit, SEALED_WORK_MAX};
 use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind, Packed, Portion};
-use crate::costs::{KEY_NS, charge_for, paid};
+use crate::costs::{KEY_NS, charge_for, charged};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::database::Hashed;
 use crate::discarded::Discarded;
@@ -54,7 +54,7 @@ impl Edit<'_> {
     ) -> Result<Opened<'k>, CommandError> {
         let (key, found) = self.admitted(key, kind, added)?;
         // Every format level charges for two lookups of the key.
-        paid(charge_for(KEY_NS, key.bytes.len()))?;
+        charged(charge_for(KEY_NS, key.bytes.len()))?;
         self.charge_to_open(found).map(|()| Opened { key, kind })
     }
 
@@ -88,7 +88,7 @@ impl Edit<'_> {
     #[inline]
     fn charge_to_open(&self, found: Option<Record<'_>>) -> Result<(), CommandError> {
         let now_ms = self.view().state()?.now_ms();
-        paid(charge_ns(found.map_or(0, Record::opening_ns)))?;
+        charged(charge_ns(found.map_or(0, Record::opening_ns)))?;
         let found = found.and_then(Record::unpacked);
         self.context.charge(found.map_or(0, |found| found.due(now_ms)) as u64 * EXPIRED_WORK)?;
         if found.is_some_and(Collection::is_huge) && self.context.work() > SEALED_HUGE_WORK_MAX {
@@ -101,7 +101,7 @@ impl Edit<'_> {
     /// next change has to copy a path.
     pub(super) fn charge_to_share(&self, value: Record<'_>) -> Result<(), CommandError> {
         let is_charged = value.is_large_collection() && self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS);
-        paid(!is_charged || charge_ns(PATH_NS) && charge_bytes(PATH_BYTES))
+        charged(!is_charged || charge_ns(PATH_NS) && charge_bytes(PATH_BYTES))
     }
 
     /// Fails if a copy of a huge collection would exceed the memory limit. The copy shares its memory at

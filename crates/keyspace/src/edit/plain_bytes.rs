@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Edit;
 use crate::collection::Kind;
-use crate::costs::{CHUNK_NS, charge_for, paid};
+use crate::costs::{CHUNK_NS, charge_for, charged};
 use crate::data_budget::{charge_bytes, charge_ns, seal};
 use crate::error::CommandError;
 use crate::record::Record;
@@ -62,7 +62,7 @@ impl Edit<'_> {
             (key, old.map_or(0, Record::len))
         };
         self.charge_change(key.bytes)?;
-        paid(charge_for(CHUNK_NS, bytes.len()))?;
+        charged(charge_for(CHUNK_NS, bytes.len()))?;
         self.charge_gap(offset.saturating_sub(old))?;
         self.change_for(0, key, |slot, version| slot.write(Some(kind), offset, bytes, version))
     }
@@ -81,10 +81,10 @@ impl Edit<'_> {
         let chunks =
             flips.masks.keys().filter(|at| last.replace(*at / CHUNK_BYTES) != Some(*at / CHUNK_BYTES));
         let copied = chunks.count() * flips.length.min(CHUNK_BYTES);
-        paid(charge_ns(flips.masks.len() as u64 * FLIP_NS + (copied / COPIED_BYTES_PER_NS) as u64))?;
-        paid(!self.context.is_long(flips.length) || charge_bytes(copied))?;
+        charged(charge_ns(flips.masks.len() as u64 * FLIP_NS + (copied / COPIED_BYTES_PER_NS) as u64))?;
+        charged(!self.context.is_long(flips.length) || charge_bytes(copied))?;
         if self.undo.is_none() {
-            // Everything is paid for, so nothing can fail. With an undo record, each chunk would be copied.
+            // Everything is charged, so nothing can fail. With an undo record, each chunk would be copied.
             self.has_changed = true;
             seal();
         }

@@ -9,7 +9,7 @@ use super::scope::Scope;
 use super::trace;
 use crate::DATABASES;
 use crate::commands::{self, is_word};
-use crate::costs::{charge_for, paid};
+use crate::costs::{charge_for, charged};
 use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
@@ -149,17 +149,17 @@ impl Inside<'_, '_> {
     pub(super) fn count(&mut self, left: Left) -> Result<(), CommandError> {
         let before = std::mem::replace(&mut self.left, left);
         self.context.charge((before.steps - left.steps).div_ceil(STEPS_PER_WORK))?;
-        paid(run::charge_for(self.context, before, left))
+        charged(run::charge_for(self.context, before, left))
     }
 
     /// Charges for the words of a command by their length, because permissions are patterns that are compared
     /// with whole keys.
     fn charge_for_words(&self, words: &Args<'_>) -> Result<(), CommandError> {
         let bytes: usize = words.iter().map(|word| word.len()).sum();
-        paid(if self.context.has_level(LEVEL_OF_REAL_WORK) {
+        charged(if self.context.has_level(LEVEL_OF_REAL_WORK) {
             charge_for(CALL_NS + words.len() as u64 * WORD_NS, bytes)
         } else {
-            self.context.data_budget().pay(1 + (bytes / BYTES_PER_WORK) as u64, 0)
+            self.context.data_budget().charge(1 + (bytes / BYTES_PER_WORK) as u64, 0)
         })
     }
 

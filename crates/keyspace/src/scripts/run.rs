@@ -101,7 +101,7 @@ pub(crate) fn left_of(context: &Context) -> Left {
 pub(crate) fn charge_for(context: &Context, before: Left, after: Left) -> bool {
     let used =
         (before.steps - after.steps).saturating_add(before.data_budget.saturating_sub(after.data_budget));
-    context.data_budget().pay(used.div_ceil(STEPS_PER_WORK), 0)
+    context.data_budget().charge(used.div_ceil(STEPS_PER_WORK), 0)
 }
 
 /// Runs the text of a library to find its functions. Also returns the remaining budget.

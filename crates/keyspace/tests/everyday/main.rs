@@ -220,9 +220,9 @@ fn run(name: &str, keyspace: &mut Keyspace, command: &Command) -> Option<String>
     } else {
         None
     };
-    let (time, paid) = (time.as_secs_f64() * 1e3, context.paid().0 as f64 / 1e4);
+    let (time, charged) = (time.as_secs_f64() * 1e3, context.charged().0 as f64 / 1e4);
     let error_text = error.as_deref().unwrap_or_default();
-    println!("{name:26} {kind:5} {time:7.1} ms, {paid:7.1} ms paid, {:4} MiB {error_text}", memory / MIB);
+    println!("{name:26} {kind:5} {time:7.1} ms, {charged:7.1} ms paid, {:4} MiB {error_text}", memory / MIB);
     error
 }
 

@@ -164,7 +164,7 @@ fn ratio(cost: &Cost) -> f64 {
 }
 
 #[test]
-fn random_programs_pay_for_what_they_cost() {
+fn random_programs_are_charged_what_they_cost() {
     check_programs("random_programs_pay_for_what_they_cost", SEEDS, Program::of);
 }
 

@@ -248,7 +248,7 @@ fn below_their_format_level_the_commands_are_unknown_to_scripts() {
         let outcome = |name: &str, function: &str| {
             let (mut keyspace, context) = (Keyspace::new(7), Context::new(LIMITS, 1, 1).at_level(level));
             let line = format!("eval return(redis.{function}(ARGV[1],'f','1')) 0 {name}");
-            (keyspace.write(&command(&line), &context), context.paid(), keyspace.digest())
+            (keyspace.write(&command(&line), &context), context.charged(), keyspace.digest())
         };
         for function in ["call", "pcall", "acl_check_cmd"] {
             assert_eq!(outcome(spec.name, function), outcome(&spec.name.replace("bf.", "xx."), function));

@@ -40,7 +40,7 @@ impl Data {
     fn run(&mut self, command: &Command) -> (Reply, u64) {
         let context = Context::new(LIMITS, 0, 1).at_level(self.level);
         let reply = self.keyspace.write(command, &context);
-        (reply, context.paid().0)
+        (reply, context.charged().0)
     }
 
     fn must(&mut self, words: &Words) {
@@ -160,7 +160,7 @@ fn zeros_that_fill_a_gap_count() {
 /// After its first change, the budget cannot end a command that has no undo records. So its remaining work
 /// must be small.
 #[test]
-fn no_command_does_much_more_than_it_can_pay_for() {
+fn no_command_does_much_more_than_its_budget_allows() {
     let mut data = Data::new(LEVEL_OF_DATA_BUDGETS);
     let pair = |item: usize| vec![number(item), number(item)];
     let commands = [
@@ -188,9 +188,9 @@ fn no_command_does_much_more_than_it_can_pay_for() {
             100_000,
             |item| if fill.starts_with(['z', 'h']) { pair(item) } else { vec![number(item)] },
         );
-        let (reply, paid) = data.run(&Command::Single(call(&words(line))));
+        let (reply, charged) = data.run(&Command::Single(call(&words(line))));
         assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
-        assert!(paid < WORK_MAX, "{line}: {paid}");
+        assert!(charged < WORK_MAX, "{line}: {charged}");
     }
 }
 
@@ -200,9 +200,9 @@ fn in_an_older_log_every_command_runs_to_its_end() {
     let mut data = Data::new(LEVEL_OF_DATA_BUDGETS - 1);
     let mut many = words("mset");
     many.extend((0..200_000).flat_map(|key| [number(key), b"value".to_vec()]));
-    let (reply, paid) = data.run(&Command::Single(call(&many)));
+    let (reply, charged) = data.run(&Command::Single(call(&many)));
     assert_eq!((reply, data.keyspace.keys()), (Reply::Ok, 200_000));
-    assert!(paid > WORK_MAX / 2, "it is counted, too");
+    assert!(charged > WORK_MAX / 2, "it is counted, too");
 }
 
 /// The reply would need as much memory as all values together.
@@ -219,7 +219,7 @@ fn long_replies_count_although_they_share_their_values() {
 
 /// A script keeps each collection that it replaces, so that it can be undone.
 #[test]
-fn a_command_that_stores_a_collection_pays_for_its_memory() {
+fn a_command_that_stores_a_collection_is_charged_for_its_memory() {
     const MEMBERS: usize = 50;
     const MEMBER_BYTES: usize = 100_000;
     /// The memory that a script may use for each unit of work.

@@ -199,7 +199,7 @@ fn a_script_in_an_older_log_does_not_know_the_commands() {
         let [known, unknown] = [spec.name.to_owned(), spec.name.replace("json", "nosj")].map(|name| {
             let context = Context::new(LIMITS, 0, 1).at_level(LEVEL_OF_MODULE_TYPES - 1);
             let script = command(&format!("eval return(redis.pcall(unpack(ARGV))) 0 {name} k $ 1"));
-            (Keyspace::new(7).write(&script, &context), context.paid())
+            (Keyspace::new(7).write(&script, &context), context.charged())
         });
         assert!(text(&known.0).contains("Unknown Redis command"), "{spec:?}");
         assert_eq!(known, unknown, "{spec:?}");

@@ -99,7 +99,7 @@ fn lower_format_levels_know_no_modules() {
         let outcome = |content: &[u8]| {
             let (mut keyspace, context) = (Keyspace::new(7), Context::new(LIMITS, 1, 1).at_level(level));
             let command = Command::of(&[b"restore", b"k", b"0", &sealed(content)]).unwrap();
-            (keyspace.write(&command, &context), context.paid(), keyspace.keys())
+            (keyspace.write(&command, &context), context.charged(), keyspace.keys())
         };
         for content in [document(b"[1]"), FILTER.to_vec()] {
             let mut of_other_module = content.clone();

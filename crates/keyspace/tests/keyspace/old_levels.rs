@@ -194,7 +194,7 @@ fn replay(level: u16, lines: &[&str], limits: Limits, commands: u64) -> (u64, us
         let context = Context::new(limits, now_ms, now_ms).at_level(level);
         let reply = keyspace.write(&command, &context);
         refused += usize::from(matches!(reply, Reply::Error(CommandError::OutOfMemory { .. })));
-        let ((work, bytes), [data, overhead]) = (context.paid(), keyspace.used_bytes(level));
+        let ((work, bytes), [data, overhead]) = (context.charged(), keyspace.used_bytes(level));
         let facts = [reply.digest(), work, bytes, data, overhead, keyspace.digest()];
         digest = facts.into_iter().fold(digest, |digest, fact| mix(digest ^ fact));
     }

@@ -12,7 +12,7 @@ const LIMITS: Limits =
 fn run(keyspace: &mut Keyspace, line: &str, seed: u64) -> (Reply, u64) {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let context = Context::new(LIMITS, 0, seed).at_level(LEVEL_MAX);
-    (keyspace.write(&Command::of(&words).unwrap(), &context), context.paid().0)
+    (keyspace.write(&Command::of(&words).unwrap(), &context), context.charged().0)
 }
 
 fn text(reply: &Reply) -> String {

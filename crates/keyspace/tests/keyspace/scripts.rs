@@ -303,7 +303,7 @@ impl Permissions for OnlyGet {
 
 /// Comparing many keys with many patterns once crashed one server after the other.
 #[test]
-fn a_script_pays_for_the_permissions_of_its_user() {
+fn a_script_is_charged_for_the_permissions_of_its_user() {
     let script = "local k = ('k'):rep(1000) for i = 1, 1000 do redis.pcall('exists', k) end return 'end'";
     for (level, expected) in [(10, r#""end""#), (11, "(ERR the script takes")] {
         let context = Context::new(LIMITS, 0, 1).at_level(level).permitted(Some(Arc::new(OnlyGet)));

@@ -315,7 +315,7 @@ impl Machine {
         has_anchor: bool,
     ) -> Result<Option<Match>> {
         let strings = &self.strings;
-        let (text, pattern) = (strings.unpaid(text), strings.unpaid(pattern));
+        let (text, pattern) = (strings.uncharged(text), strings.uncharged(pattern));
         let (pattern, is_anchored) = match pattern.strip_prefix(b"^") {
             Some(rest) if has_anchor => (rest, true),
             _ => (pattern, false),

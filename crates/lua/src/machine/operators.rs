@@ -68,7 +68,7 @@ impl Machine {
             Value::Number(number) => Ok(Some(number)),
             Value::Text(text) => {
                 // A fast path: most numbers in arguments and replies of commands are short.
-                if let Some(number) = number::parse_digits(self.strings.unpaid_start(text)) {
+                if let Some(number) = number::parse_digits(self.strings.uncharged_start(text)) {
                     return Ok(Some(number));
                 }
                 self.burn(number::parse_cost(self.strings.length(text)))?;

@@ -9,7 +9,7 @@ use super::replies::{Format, array, push, string, type_name};
 use super::{Failure, JsonResult, METER, NO_KEY, document, key_and_path};
 use crate::collection::Kind;
 use crate::commands::{integer, is_word};
-use crate::costs::{charge_for, paid};
+use crate::costs::{charge_for, charged};
 use crate::error::{CommandError, ErrorText};
 use crate::record::Record;
 use crate::reply::Reply;
@@ -58,7 +58,7 @@ pub(super) fn get(view: &View<'_>, args: &Args<'_>) -> JsonResult {
 fn by_path(paths: &Args<'_>, text_at: &dyn Fn(&[u8]) -> JsonResult<Vec<u8>>) -> JsonResult<Vec<u8>> {
     let (mut seen, mut members) = (BTreeSet::new(), Vec::new());
     for path in paths {
-        paid(charge_for(PATH_NS, path.len()))?;
+        charged(charge_for(PATH_NS, path.len()))?;
         if seen.insert(path) {
             let text = text_at(path)?;
             members

@@ -4,7 +4,7 @@ use quorate_json::{JsonType, Node, Number};
 
 use super::{Failure, JsonResult, METER};
 use crate::commands::is_word;
-use crate::costs::{ITEM_NS, paid};
+use crate::costs::{ITEM_NS, charged};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::reply::Reply;
 
@@ -66,7 +66,7 @@ impl Format {
 /// Charges for an item of an array, and adds it.
 pub(super) fn push(items: &mut Vec<Reply>, item: Reply) -> JsonResult<()> {
     // The first item makes room for four.
-    paid(charge_ns(ITEM_NS) && charge_bytes(if items.is_empty() { 2 * ITEM_BYTES } else { ITEM_BYTES }))?;
+    charged(charge_ns(ITEM_NS) && charge_bytes(if items.is_empty() { 2 * ITEM_BYTES } else { ITEM_BYTES }))?;
     items.push(item);
     Ok(())
 }
@@ -79,7 +79,7 @@ pub(super) fn array<T>(all: &[T], mut reply: impl FnMut(&T) -> JsonResult) -> Js
 }
 
 fn status(text: &[u8]) -> JsonResult {
-    paid(charge_bytes(ITEM_BYTES))?;
+    charged(charge_bytes(ITEM_BYTES))?;
     Ok(Reply::other_status(text))
 }
 

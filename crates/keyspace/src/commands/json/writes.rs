@@ -11,7 +11,7 @@ use super::replies::{Format, array, type_name};
 use super::{Failure, JsonResult, METER, NO_KEY, document, key_and_path, no_match_text};
 use crate::collection::Kind;
 use crate::commands::{integer, is_word, syntax};
-use crate::costs::{charge_for, paid};
+use crate::costs::{charge_for, charged};
 use crate::data_budget::charge_bytes;
 use crate::edit::Edit;
 use crate::reply::Reply;
@@ -146,7 +146,7 @@ pub(super) fn mset(edit: &mut Edit<'_>, args: &Args<'_>) -> JsonResult {
     let mut texts: BTreeMap<&[u8], NewText<'_>> = BTreeMap::new();
     let mut is_complete = true;
     for triple @ [key, path, text] in triples {
-        paid(charge_for(EARLIER_KEY_NS, 2 * key.len()) && charge_bytes(3 * VALUE_BYTES))?;
+        charged(charge_for(EARLIER_KEY_NS, 2 * key.len()) && charge_bytes(3 * VALUE_BYTES))?;
         let new = match texts.get(key) {
             Some(earlier) => put(edit.context, earlier.bytes(), [path, text], Mode::Set)?,
             None => put_in(edit, triple, Mode::Set)?,
@@ -272,7 +272,7 @@ pub(super) fn strappend(edit: &mut Edit<'_>, args: &Args<'_>) -> JsonResult {
 
 fn insert(edit: &mut Edit<'_>, [key, path]: [&[u8]; 2], index: Option<i64>, texts: &Args<'_>) -> JsonResult {
     require_key(edit, key)?;
-    paid(charge_for(texts.len() as u64 * VALUE_NS, 0) && charge_bytes(texts.len() * VALUE_BYTES))?;
+    charged(charge_for(texts.len() as u64 * VALUE_NS, 0) && charge_bytes(texts.len() * VALUE_BYTES))?;
     let values = texts.iter().map(|text| value(edit.context, text)).collect::<JsonResult<Vec<_>>>()?;
     change_each(edit, [key, path], (Change::Insert(index, &values), "an array"), &as_text)
 }

@@ -8,9 +8,9 @@ use crate::value::mix;
 use crate::{Transaction, Value};
 
 /// The number of initial charges at each of which the test exhausts the budget.
-const FIRST_PAYMENTS: u64 = 24;
+const FIRST_CHARGES: u64 = 24;
 /// The number of randomly chosen later charges at which the test also exhausts the budget.
-const LATER_PAYMENTS: u64 = 12;
+const LATER_CHARGES: u64 = 12;
 
 /// `%` stands for many items, and `%%` for pairs of them.
 const DATA: &[&str] = &[
@@ -307,9 +307,9 @@ fn run(keyspace: &mut Keyspace, command: &Command, context: &Context) -> Reply {
 
 fn ends_well(before: &Keyspace, old: &[(u8, Vec<u8>, u64)], command: &Command, place: u64, normal: &Reply) {
     let mut keyspace = before.clone();
-    PAID.with(|paid| paid.payments[1].set(place));
+    CHARGED.with(|charged| charged.charges[1].set(place));
     let reply = run(&mut keyspace, command, &context());
-    PAID.with(|paid| paid.payments[1].set(u64::MAX));
+    CHARGED.with(|charged| charged.charges[1].set(u64::MAX));
     let is_refused = |reply: &Reply| {
         let errors = [ErrorText::TooMuchWork, ErrorText::ScriptSteps, ErrorText::ScriptBytes];
         errors.into_iter().any(|error| *reply == Reply::Error(error.into()))
@@ -331,34 +331,34 @@ fn a_command_ends_well_wherever_its_fuse_blows() {
     let commands = COMMANDS.iter().flat_map(|line| forms(line)).chain(restores(&before));
     for (number, command) in (0u64..).zip(commands) {
         let mut after = before.clone();
-        PAID.with(|paid| paid.payments[0].set(0));
+        CHARGED.with(|charged| charged.charges[0].set(0));
         let normal = run(&mut after, &command, &context());
         content(&after);
         // Charges after a change that cannot be undone are not counted.
-        let payments = PAID.with(|paid| paid.payments[0].replace(0));
-        let later = (0..LATER_PAYMENTS).map(|place| mix(number << 32 | place) % payments.max(1));
-        for place in (0..payments.min(FIRST_PAYMENTS)).chain(later.filter(|place| *place >= FIRST_PAYMENTS)) {
+        let charges = CHARGED.with(|charged| charged.charges[0].replace(0));
+        let later = (0..LATER_CHARGES).map(|place| mix(number << 32 | place) % charges.max(1));
+        for place in (0..charges.min(FIRST_CHARGES)).chain(later.filter(|place| *place >= FIRST_CHARGES)) {
             ends_well(&before, &old, &command, place, &normal);
-            PAID.with(|paid| paid.payments[0].set(0));
+            CHARGED.with(|charged| charged.charges[0].set(0));
         }
     }
 }
 
 /// If costs depended on clients or on history, a command could be refused on some servers only.
 #[test]
-fn clients_and_the_past_do_not_change_what_a_command_pays() {
+fn clients_and_the_past_do_not_change_what_a_command_is_charged() {
     let before = with_data();
     let mut watched = before.clone();
     watched.want(Wanted { changes: true, scripts: false, events: Events::DEFAULT });
     watched.take_changed();
     watched.history_mut().limit(0);
     for command in COMMANDS.iter().flat_map(|line| forms(line)).chain(restores(&before)) {
-        let paid = |keyspace: &Keyspace| {
+        let charged = |keyspace: &Keyspace| {
             let (mut keyspace, context) = (keyspace.clone(), context());
             run(&mut keyspace, &command, &context);
-            context.data_budget().paid.get()
+            context.data_budget().charged.get()
         };
-        assert_eq!(paid(&before), paid(&watched), "{command:?}");
+        assert_eq!(charged(&before), charged(&watched), "{command:?}");
     }
 }
 
@@ -388,11 +388,11 @@ fn a_sorted_set_costs_the_same_after_a_restart() {
         "zrem z 1 2",
         "zpopmin z 5",
     ] {
-        let paid = |keyspace: &Keyspace| {
+        let charged = |keyspace: &Keyspace| {
             let (mut keyspace, context) = (keyspace.clone(), context());
             run(&mut keyspace, &Command::Single(call(line)), &context);
-            context.data_budget().paid.get()
+            context.data_budget().charged.get()
         };
-        assert_eq!(paid(&old), paid(&loaded), "{line}");
+        assert_eq!(charged(&old), charged(&loaded), "{line}");
     }
 }

@@ -74,7 +74,7 @@ fn many_names_are_compared_with_many_patterns_at_once() {
 
 /// If these comparisons were not charged, such a script would take down one server after the other.
 #[test]
-fn a_script_pays_for_the_comparison_with_each_pattern_of_its_user() {
+fn a_script_is_charged_for_the_comparison_with_each_pattern_of_its_user() {
     let many: Vec<String> = (0..3_800).map(|number| format!("~{number:x}")).collect();
     let script = "local t = {} for i = 1, 7000 do t[i] = ('k'):rep(100) end \
                   for i = 1, 20 do redis.pcall('exists', unpack(t)) end return 1";
