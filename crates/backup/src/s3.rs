@@ -46,7 +46,7 @@ const STYLE: &str = "QUORATE_S3_STYLE";
 /// The XML namespace of all answers, except for lists of Google Cloud Storage.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// How long a signature is valid. The store checks the signature only when the request begins.
-const SIGNATURE_LIFETIME: Duration = Duration::from_secs(15 * 60);
+const SIGNATURE_TTL: Duration = Duration::from_secs(15 * 60);
 
 /// A directory in a bucket, such as `s3://backups/orders`.
 pub(super) struct Location {
@@ -343,7 +343,7 @@ fn signed_with<'a, A: S3Action<'a>>(mut action: A, headers: &[(&'static str, &st
     for (name, value) in &headers {
         action.headers_mut().insert(*name, value.clone());
     }
-    SignedRequest { method: A::METHOD, url: action.sign(SIGNATURE_LIFETIME).into(), headers }
+    SignedRequest { method: A::METHOD, url: action.sign(SIGNATURE_TTL).into(), headers }
 }
 
 /// Replaces the XML namespace of a reply by that of S3, because other stores use their own.

@@ -74,8 +74,8 @@ impl Collection {
     pub(crate) fn sent(&self, producer: &[u8], given: &[u8], now_ms: u64) -> Option<Id> {
         let value = self.known(&of_producer(SENT, producer, given))?;
         let [_, ms, seq, sent_ms] = decode_numbers(value);
-        let lifetime_ms = self.producers().unwrap_or_default().seconds * 1_000;
-        (now_ms < sent_ms + lifetime_ms).then_some(Id { ms, seq })
+        let ttl_ms = self.producers().unwrap_or_default().seconds * 1_000;
+        (now_ms < sent_ms + ttl_ms).then_some(Id { ms, seq })
     }
 
     /// Counts an entry that a producer has sent again.

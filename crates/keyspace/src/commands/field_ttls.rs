@@ -59,7 +59,7 @@ enum FieldTtl {
 struct Options<'a> {
     /// The fields. For `HSETEX`, each field is followed by its value.
     fields: &'a Args<'a>,
-    lifetime: FieldTtl,
+    ttl: FieldTtl,
     /// `Some(true)` if all fields must exist (`FXX`), and `Some(false)` if no field may exist (`FNX`).
     must_exist: Option<bool>,
     /// `Some(true)` if the key must exist (`XX`), and `Some(false)` if it must not (`NX`).
@@ -73,7 +73,7 @@ impl<'a> Options<'a> {
             _ => ("persist", 1, ErrorText::SeveralTtls),
         };
         let mut options =
-            Self { fields: &[], lifetime: FieldTtl::Default, must_exist: None, key_must_exist: None };
+            Self { fields: &[], ttl: FieldTtl::Default, must_exist: None, key_must_exist: None };
         while let [option, after @ ..] = rest {
             rest = after;
             if is_word(option, "fields") {
@@ -89,13 +89,13 @@ impl<'a> Options<'a> {
             }
             let unit = Unit::of(option);
             if unit.is_some() || is_word(option, word) {
-                if options.lifetime != FieldTtl::Default {
+                if options.ttl != FieldTtl::Default {
                     return Err(contradiction.into());
                 }
-                options.lifetime = FieldTtl::Word;
+                options.ttl = FieldTtl::Word;
                 if let Some(unit) = unit {
                     let [time, after @ ..] = after else { return Err(ErrorText::ExpireTimeMissing.into()) };
-                    options.lifetime = FieldTtl::Until(deadline(edit, command, unit, time)?);
+                    options.ttl = FieldTtl::Until(deadline(edit, command, unit, time)?);
                     rest = after;
                 }
             } else if command == HSETEX && (is_word(option, "fxx") || is_word(option, "fnx")) {
@@ -126,7 +126,7 @@ fn deadline(edit: &Edit<'_>, command: u16, unit: Unit, time: &[u8]) -> Result<u6
 }
 
 fn hsetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let Options { fields: pairs, lifetime, must_exist, key_must_exist } =
+    let Options { fields: pairs, ttl, must_exist, key_must_exist } =
         Options::parse(edit, HSETEX, &args[1..])?;
     edit.admit(args[0], Kind::Hash, pairs)?;
     edit.context.charge(pairs.len() as u64 * ITEM_WORK)?;
@@ -142,10 +142,10 @@ fn hsetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
             return Ok(Reply::Integer(0));
         }
     }
-    let is_past = matches!(lifetime, FieldTtl::Until(due) if edit.is_past(due));
+    let is_past = matches!(ttl, FieldTtl::Until(due) if edit.is_past(due));
     edit.collection(args[0], Kind::Hash, |hash| {
         for pair in pairs.chunks_exact(2) {
-            match lifetime {
+            match ttl {
                 FieldTtl::Until(due) if !is_past => {
                     hash.set(pair[0], pair[1]);
                     hash.set_deadline(pair[0], Some(due));
@@ -168,7 +168,7 @@ fn hsetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
                 hash.remove(field);
             }
         })?;
-    } else if matches!(lifetime, FieldTtl::Until(_)) {
+    } else if matches!(ttl, FieldTtl::Until(_)) {
         edit.changes(args[0], "hexpire")?;
     }
     Ok(Reply::Integer(1))
@@ -210,14 +210,14 @@ fn hgetdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn hgetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let Options { fields, lifetime, .. } = Options::parse(edit, HGETEX, &args[1..])?;
-    let new = match lifetime {
+    let Options { fields, ttl, .. } = Options::parse(edit, HGETEX, &args[1..])?;
+    let new = match ttl {
         FieldTtl::Until(due) if edit.is_past(due) => return take(edit, args[0], fields),
         FieldTtl::Until(due) => Some(due),
         FieldTtl::Default | FieldTtl::Word => None,
     };
     let values = values(edit, args[0], fields, false)?;
-    let changes = |hash: &Collection, field: &[u8]| match lifetime {
+    let changes = |hash: &Collection, field: &[u8]| match ttl {
         FieldTtl::Default => false,
         FieldTtl::Word => hash.deadline(field).is_some(),
         FieldTtl::Until(_) => hash.contains(field),

@@ -194,10 +194,10 @@ impl Condition<'_> {
 }
 
 /// The deadline that `SET` and `MSETEX` give to a key. `command` is the number of the command.
-fn new_deadline(edit: &Edit<'_>, command: u16, lifetime: &Ttl<'_>) -> Result<Deadline, CommandError> {
-    Ok(match lifetime.deadline(edit, command)? {
+fn new_deadline(edit: &Edit<'_>, command: u16, ttl: &Ttl<'_>) -> Result<Deadline, CommandError> {
+    Ok(match ttl.deadline(edit, command)? {
         Some(due) => Deadline::At(due),
-        None if lifetime.has_word => Deadline::Keep,
+        None if ttl.has_word => Deadline::Keep,
         None => Deadline::Never,
     })
 }
@@ -209,7 +209,7 @@ fn set(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(Reply::Ok);
     }
     let mut condition = Condition::Always;
-    let mut lifetime = Ttl::default();
+    let mut ttl = Ttl::default();
     let mut returns_old = false;
     let mut rest = options;
     while let [option, after @ ..] = rest {
@@ -221,11 +221,11 @@ fn set(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         {
             condition = Condition::If(comparison);
             rest = after;
-        } else if !condition.take(option) && !lifetime.take(option, "keepttl", &mut rest) {
+        } else if !condition.take(option) && !ttl.take(option, "keepttl", &mut rest) {
             return syntax();
         }
     }
-    let new_deadline = new_deadline(edit, SET, &lifetime)?;
+    let new_deadline = new_deadline(edit, SET, &ttl)?;
     let needs_string = returns_old || matches!(condition, Condition::If(_));
     let old = if needs_string { edit.string(key)? } else { edit.view().get(key)? };
     let is_met = match condition {
@@ -301,14 +301,14 @@ fn msetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let count = integer(args[0]).ok().and_then(|count| i32::try_from(count).ok()).filter(|count| *count > 0);
     let count = count.ok_or(ErrorText::InvalidNumkeys)? as usize;
     let (pairs, mut rest) = args[1..].split_at_checked(2 * count).ok_or(ErrorText::PairCount)?;
-    let (mut condition, mut lifetime) = (Condition::Always, Ttl::default());
+    let (mut condition, mut ttl) = (Condition::Always, Ttl::default());
     while let [option, after @ ..] = rest {
         rest = after;
-        if !condition.take(option) && !lifetime.take(option, "keepttl", &mut rest) {
+        if !condition.take(option) && !ttl.take(option, "keepttl", &mut rest) {
             return syntax();
         }
     }
-    let deadline = new_deadline(edit, MSETEX, &lifetime)?;
+    let deadline = new_deadline(edit, MSETEX, &ttl)?;
     if condition != Condition::Always {
         for key in pairs.iter().step_by(2) {
             if edit.view().get(key)?.is_some() != (condition == Condition::IfPresent) {
@@ -333,11 +333,11 @@ fn getdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn getex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let mut lifetime = Ttl::default();
+    let mut ttl = Ttl::default();
     let mut rest = &args[1..];
     while let [option, after @ ..] = rest {
         rest = after;
-        if !lifetime.take(option, "persist", &mut rest) {
+        if !ttl.take(option, "persist", &mut rest) {
             return syntax();
         }
     }
@@ -345,12 +345,12 @@ fn getex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     if found == Reply::Nil {
         return Ok(found);
     }
-    match lifetime.deadline(edit, GETEX)? {
+    match ttl.deadline(edit, GETEX)? {
         // The deadline has passed, so the key is deleted, as with `EXPIRE`.
         Some(due) if edit.is_past(due) && edit.context.is_corrected() => drop(edit.remove(args[0])?),
         Some(due) => edit.set_deadline(args[0], due)?,
-        None if lifetime.has_word && edit.context.is_corrected() => drop(persist(edit, args)?),
-        None if lifetime.has_word => edit.set_deadline(args[0], 0)?,
+        None if ttl.has_word && edit.context.is_corrected() => drop(persist(edit, args)?),
+        None if ttl.has_word => edit.set_deadline(args[0], 0)?,
         None => {}
     }
     Ok(found)

@@ -57,7 +57,7 @@ fn fields_expire_as_in_redis() {
 }
 
 #[test]
-fn fields_are_set_read_and_deleted_with_their_lifetimes() {
+fn fields_are_set_read_and_deleted_with_their_ttls() {
     check(
         r#"
         @1000
@@ -109,7 +109,7 @@ fn fields_are_set_read_and_deleted_with_their_lifetimes() {
 }
 
 #[test]
-fn several_keys_are_set_with_one_lifetime() {
+fn several_keys_are_set_with_one_ttl() {
     check(
         r#"
         @1000

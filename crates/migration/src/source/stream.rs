@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_count_from_the_old_server() {
+    fn ttls_count_from_the_old_server() {
         for (sent, runs) in [
             ("SETEX k 10 v", "SET k v PXAT 10005"),
             ("psetex k 10 v", "SET k v PXAT 15"),

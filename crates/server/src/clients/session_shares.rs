@@ -55,8 +55,8 @@ fn is_crowd(count: f64) -> bool {
 
 impl Opened {
     fn count(self, now: Instant) -> f64 {
-        let lifetime = Duration::from_millis(StateLimits::default().session_ttl_ms);
-        let forgotten = share() as f64 * (now - self.at).as_secs_f64() / lifetime.as_secs_f64();
+        let ttl = Duration::from_millis(StateLimits::default().session_ttl_ms);
+        let forgotten = share() as f64 * (now - self.at).as_secs_f64() / ttl.as_secs_f64();
         (self.count - forgotten).max(0.0)
     }
 }

@@ -35,7 +35,7 @@ const PIECE_BYTES_MAX: u64 = 8 << 10;
 /// The probability that the archiver switches to another server.
 const MOVES_ON: f64 = 0.1;
 /// Each run chooses one of these values as the longest time until the operator ends the archive.
-const LIFETIMES_MAX: [Micros; 2] = [SECOND, 30 * SECOND];
+const DURATIONS_MAX: [Micros; 2] = [SECOND, 30 * SECOND];
 /// The longest time from the end of the archive until the archiver resumes.
 const ENDED_MAX: Micros = SECOND;
 
@@ -50,7 +50,7 @@ pub struct Archivist {
     connection: Option<u64>,
     asked: Option<Asked>,
     reports: Reports,
-    lifetime_max: Micros,
+    duration_max: Micros,
     /// When the operator ends the archive next.
     ends_at: Micros,
     /// The cluster has forgotten the archive, and the archiver sends nothing until this time.
@@ -79,8 +79,8 @@ struct Asked {
 impl Archivist {
     pub fn new(client: ClientIndex, options: &Options, mut prng: Prng) -> Self {
         let (last, chain) = (Position::ZERO, Chain::EMPTY);
-        let lifetime_max = LIFETIMES_MAX[prng.below(2) as usize];
-        let (ends_at, reports) = (prng.between(MS, lifetime_max), Reports::default());
+        let duration_max = DURATIONS_MAX[prng.below(2) as usize];
+        let (ends_at, reports) = (prng.between(MS, duration_max), Reports::default());
         Self {
             client,
             prng,
@@ -90,7 +90,7 @@ impl Archivist {
             connection: None,
             asked: None,
             reports,
-            lifetime_max,
+            duration_max,
             ends_at,
             silent_until: None,
         }
@@ -162,7 +162,7 @@ impl Archivist {
     /// `BACKUP FORGET`, or begins a round, which checks that the report arrives (see `reports.rs`).
     fn follow_report(&mut self, world: &mut World, connection: u64) {
         if world.now() >= self.ends_at {
-            self.ends_at = world.now() + self.prng.between(MS, self.lifetime_max);
+            self.ends_at = world.now() + self.prng.between(MS, self.duration_max);
             // If the command goes through another server, it can overtake the report.
             world.hang_up(connection);
             self.connection = None;

@@ -32,7 +32,7 @@ use crate::world::{ClientIndex, Phase, SimEvent, World};
 /// How long the client waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
 /// The longest TTL of a lease or a cached value, in milliseconds.
-const LIFETIME_MS_MAX: u64 = 1_500;
+const TTL_MS_MAX: u64 = 1_500;
 /// The number of keys in the cache. Its values fill the memory, so that keys must be evicted.
 const CACHE_KEYS: u64 = 50;
 
@@ -173,26 +173,26 @@ impl TransactionClient {
             7 => {
                 self.tokens += 1;
                 let token = format!("{}.{}", self.client, self.tokens);
-                let lifetime_ms = self.prng.between(1, LIFETIME_MS_MAX).to_string();
-                let set = call(&["set", LEASE, &token, "nx", "px", &lifetime_ms]);
+                let ttl_ms = self.prng.between(1, TTL_MS_MAX).to_string();
+                let set = call(&["set", LEASE, &token, "nx", "px", &ttl_ms]);
                 let write = Operation::Write(LoggedWrite::Plain(Command::Single(set)));
                 self.ask(world, Question::Acquire(token.into()), write);
             }
             8 => {
                 let key = format!("fields.{}", self.prng.below(4));
                 let field = self.prng.below(CACHE_KEYS).to_string();
-                let lifetime_ms = self.prng.between(1, LIFETIME_MS_MAX).to_string();
+                let ttl_ms = self.prng.between(1, TTL_MS_MAX).to_string();
                 let commands = vec![
                     call(&["hset", &key, &field, "-"]),
-                    call(&["hpexpire", &key, &lifetime_ms, "fields", "1", &field]),
+                    call(&["hpexpire", &key, &ttl_ms, "fields", "1", &field]),
                 ];
                 self.write(world, transaction(Vec::new(), commands));
             }
             _ => {
                 let key = format!("cache.{}", self.prng.below(CACHE_KEYS));
                 let value = "-".repeat(self.prng.between(0, 300) as usize);
-                let lifetime_ms = self.prng.between(1, LIFETIME_MS_MAX).to_string();
-                self.write(world, Command::Single(call(&["set", &key, &value, "px", &lifetime_ms])));
+                let ttl_ms = self.prng.between(1, TTL_MS_MAX).to_string();
+                self.write(world, Command::Single(call(&["set", &key, &value, "px", &ttl_ms])));
             }
         }
     }

@@ -169,7 +169,7 @@ scripts! {
     session_opens_and_closes
     session_use_continues_on_another_connection
     set_with_conditions
-    set_with_lifetimes
+    set_with_ttls
     stored_distances_are_those_of_redis
     transactions
     unknown_commands_are_quoted

@@ -135,7 +135,7 @@ fn a_short_session_survives_a_leader_change_on_an_idle_cluster() {
 }
 
 #[test]
-fn a_session_with_a_too_long_lifetime_is_not_opened() {
+fn a_session_with_a_too_long_ttl_is_not_opened() {
     let mut cluster = founded(3);
     let open = |ttl_ms| Operation::Write(LoggedWrite::OpenSession { ttl_ms: Some(ttl_ms) });
     let day_ms = StateLimits::default().session_ttl_ms_max;

@@ -9,9 +9,9 @@ const SECOND_MS: u64 = 1_000;
 const HOUR_MS: u64 = 3_600 * SECOND_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-fn lock(owner: &str, lifetime_ms: u64) -> Operation {
-    let lifetime = lifetime_ms.to_string();
-    plain(Command::of(&[b"set", b"lock", owner.as_bytes(), b"nx", b"px", lifetime.as_bytes()]).unwrap())
+fn lock(owner: &str, ttl_ms: u64) -> Operation {
+    let ttl = ttl_ms.to_string();
+    plain(Command::of(&[b"set", b"lock", owner.as_bytes(), b"nx", b"px", ttl.as_bytes()]).unwrap())
 }
 
 /// Three servers whose clocks are this many milliseconds ahead.
@@ -54,7 +54,7 @@ fn restart(cluster: &mut Cluster, (identity, log): (Identity, Restored)) {
 }
 
 /// How long a lock lives that is set on `node` now. `meanwhile` happens right after that.
-fn lifetime(cluster: &mut Cluster, node: NodeId, ms: u64, meanwhile: impl FnOnce(&mut Cluster)) -> u64 {
+fn measured_ttl(cluster: &mut Cluster, node: NodeId, ms: u64, meanwhile: impl FnOnce(&mut Cluster)) -> u64 {
     assert_eq!(cluster.call(node, lock("alice", ms)), Reply::OK);
     let set_ms = cluster.now_ms;
     meanwhile(cluster);
@@ -87,7 +87,7 @@ fn a_lock_does_not_end_early_when_a_server_returns() {
     let mut cluster = with_clocks([-10_000, 0, 0]);
     let stopped = stop(&mut cluster, id(3));
     cluster.run(1_100);
-    let measured_ms = lifetime(&mut cluster, id(2), 10_000, |cluster| restart(cluster, stopped));
+    let measured_ms = measured_ttl(&mut cluster, id(2), 10_000, |cluster| restart(cluster, stopped));
     is_right(measured_ms, 10_000);
 }
 
@@ -96,7 +96,7 @@ fn a_lock_ends_in_time_although_the_clock_of_a_remaining_server_is_behind() {
     let mut cluster = with_clocks([-60_000, 0, 0]);
     stop(&mut cluster, id(3));
     cluster.run(100);
-    is_right(lifetime(&mut cluster, id(2), 1_000, |_| {}), 1_000);
+    is_right(measured_ttl(&mut cluster, id(2), 1_000, |_| {}), 1_000);
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn locks_end_in_time_while_all_clocks_are_corrected() {
         let correct = |cluster: &mut Cluster| {
             cluster.ahead_ms.clear();
         };
-        is_right(lifetime(&mut cluster, id(1), 5_000, correct), 5_000);
+        is_right(measured_ttl(&mut cluster, id(1), 5_000, correct), 5_000);
         assert_eq!(cluster.call(id(1), delete("lock")), Reply::integer(1));
-        is_right(lifetime(&mut cluster, id(1), 1_000, |_| {}), 1_000);
+        is_right(measured_ttl(&mut cluster, id(1), 1_000, |_| {}), 1_000);
     }
 }
 
@@ -119,7 +119,7 @@ fn a_new_leader_that_has_just_started_asks_the_others_for_the_time() {
         let mut cluster = with_clocks([-HOUR_MS.cast_signed(), HOUR_MS.cast_signed(), HOUR_MS.cast_signed()]);
         let old = cluster.leader();
         let others: Vec<NodeId> = (1..=3).map(id).filter(|other| *other != old).collect();
-        let measured_ms = lifetime(&mut cluster, others[0], 10_000, |cluster| {
+        let measured_ms = measured_ttl(&mut cluster, others[0], 10_000, |cluster| {
             cluster.run(10);
             let stopped = stop(cluster, others[1]);
             // Until it has heard from a leader, it knows only the time in its log.
@@ -151,7 +151,7 @@ fn a_leader_that_returns_does_not_continue_at_the_time_of_its_lost_writes() {
         restart(&mut cluster, server);
     }
     cluster.run(200);
-    let measured_ms = lifetime(&mut cluster, others[0], 60_000, |cluster| {
+    let measured_ms = measured_ttl(&mut cluster, others[0], 60_000, |cluster| {
         cluster.cut.clear();
         cluster.run(100);
         while cluster.leader() != old {
