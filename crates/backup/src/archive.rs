@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_needed_for_later_moments_stays() {
+    fn what_is_needed_for_later_points_in_time_stays() {
         for ahead in [0, -10_000] {
             let (_directory, place) = month(ahead);
             prune(&place, 10 * DAY, now_ms()).unwrap();

@@ -296,9 +296,9 @@ impl Watcher for LatestWrite {
     }
 }
 
-/// Describes the first command that a restore to `moment` leaves out.
-pub fn first_write(entry: &Entry, moment: PointInTime) -> Option<String> {
-    let first = match moment {
+/// Describes the first command that a restore to `point` leaves out.
+pub fn first_write(entry: &Entry, point: PointInTime) -> Option<String> {
+    let first = match point {
         PointInTime::Before(place) => place.ordinal,
         PointInTime::At(_) | PointInTime::Latest => 1,
     };

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_shown_in_utc() {
+    fn a_point_in_time_is_shown_in_utc() {
         assert_eq!(utc(1_795_391_943_120), "2026-11-22T23:59:03.120Z");
         assert_eq!(utc(u64::MAX), "9999-12-31T23:59:59.999Z");
     }

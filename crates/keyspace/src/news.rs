@@ -211,7 +211,7 @@ mod tests {
 
     /// A script can change a key with a long name thousands of times.
     #[test]
-    fn news_of_one_moment_need_limited_memory() {
+    fn news_of_one_instant_need_limited_memory() {
         let mut news = News {
             wanted: Wanted { changes: true, scripts: false, events: Events::DEFAULT },
             ..News::default()

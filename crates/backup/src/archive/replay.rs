@@ -53,23 +53,23 @@ pub struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Begins with the newest snapshot that is not later than `moment`. Fails if the archive begins later.
-    pub fn begin(place: &'a Archive, moment: PointInTime) -> anyhow::Result<Self> {
-        let replay = Self::near(place, moment)?;
-        if !replay.is_before(moment) {
+    /// Begins with the newest snapshot that is not later than `point`. Fails if the archive begins later.
+    pub fn begin(place: &'a Archive, point: PointInTime) -> anyhow::Result<Self> {
+        let replay = Self::near(place, point)?;
+        if !replay.is_before(point) {
             bail!("{place} begins at {}: choose a later point in time", describe(&replay.machine));
         }
         Ok(replay)
     }
 
-    /// Begins with the newest snapshot that is not later than `moment`, or at the beginning of the archive if
+    /// Begins with the newest snapshot that is not later than `point`, or at the beginning of the archive if
     /// that is later.
-    pub(crate) fn near(place: &'a Archive, moment: PointInTime) -> anyhow::Result<Self> {
+    pub(crate) fn near(place: &'a Archive, point: PointInTime) -> anyhow::Result<Self> {
         let contents = Contents::of(&place.place)?;
         if contents.is_empty() {
             bail!("{place} is not an archive: `quorate backup --continuous --to {place}` makes one");
         }
-        let is_before = |snapshot: &&SnapshotName| match moment {
+        let is_before = |snapshot: &&SnapshotName| match point {
             PointInTime::At(ms) => u64::try_from(snapshot.taken_s).is_ok_and(|taken_s| taken_s * 1_000 <= ms),
             PointInTime::Before(place) => snapshot.index.0 < place.index.0,
             PointInTime::Latest => true,
@@ -88,7 +88,7 @@ impl<'a> Replay<'a> {
             let replay = Self { place, contents: contents.clone(), machine, until_ms };
             // The state in a snapshot is a little older than the time in the snapshot's name, unless the
             // clocks differ.
-            if replay.is_before(moment) {
+            if replay.is_before(point) {
                 complain_of(damage);
                 return Ok(replay);
             }
@@ -102,8 +102,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn is_before(&self, moment: PointInTime) -> bool {
-        match moment {
+    fn is_before(&self, point: PointInTime) -> bool {
+        match point {
             PointInTime::At(ms) => self.machine.now_ms() <= ms,
             PointInTime::Before(place) => self.machine.applied().0 < place.index.0,
             PointInTime::Latest => true,
@@ -142,12 +142,8 @@ impl<'a> Replay<'a> {
         Ok(true)
     }
 
-    /// Applies the log up to `moment`. Returns the first entry that was not applied, if there is one.
-    pub fn go_to(
-        &mut self,
-        moment: PointInTime,
-        watcher: &mut impl Watcher,
-    ) -> anyhow::Result<Option<Entry>> {
+    /// Applies the log up to `point`. Returns the first entry that was not applied, if there is one.
+    pub fn go_to(&mut self, point: PointInTime, watcher: &mut impl Watcher) -> anyhow::Result<Option<Entry>> {
         let step = format!("applying the log in {}", self.place);
         let mut progress = Progress::new(step.clone(), &complain);
         let logs = self.next_logs();
@@ -162,7 +158,7 @@ impl<'a> Replay<'a> {
                 let (part, entries) = part.map_err(|error| {
                     anyhow!("{error:#}. The latest point in time before it is {}", describe(&self.machine))
                 })?;
-                let later = self.apply(&part, entries, moment, watcher).with_context(|| log.name.clone())?;
+                let later = self.apply(&part, entries, point, watcher).with_context(|| log.name.clone())?;
                 if later.is_some() {
                     return Ok(later);
                 }
@@ -172,7 +168,7 @@ impl<'a> Replay<'a> {
         if later.is_some() {
             return Ok(later);
         }
-        let is_there = match moment {
+        let is_there = match point {
             PointInTime::At(ms) => ms <= self.until_ms,
             PointInTime::Before(_) => false,
             PointInTime::Latest => self.gap().is_none(),
@@ -184,7 +180,7 @@ impl<'a> Replay<'a> {
     pub fn go_on(
         &mut self,
         target: &Target,
-        moment: PointInTime,
+        point: PointInTime,
         watcher: &mut impl Watcher,
     ) -> anyhow::Result<Option<Entry>> {
         let mut reader = LogReader::new(&target.access, target.timeout);
@@ -205,22 +201,22 @@ impl<'a> Replay<'a> {
                 Piece::Gone { .. } => bail!("the servers have no entries after {after} any more"),
             };
             let is_complete = part.digest.is_some();
-            if let Some(later) = self.apply(&part, part.parse_entries()?, moment, watcher)? {
+            if let Some(later) = self.apply(&part, part.parse_entries()?, point, watcher)? {
                 return Ok(Some(later));
             }
             if is_complete {
-                let is_there = matches!(moment, PointInTime::At(ms) if ms <= self.until_ms);
+                let is_there = matches!(point, PointInTime::At(ms) if ms <= self.until_ms);
                 return if is_there { Ok(None) } else { Err(self.too_late()) };
             }
         }
     }
 
-    /// Applies entries up to `moment`. Returns the first entry that was not applied, if there is one.
+    /// Applies entries up to `point`. Returns the first entry that was not applied, if there is one.
     fn apply(
         &mut self,
         part: &Part,
         entries: Vec<Entry>,
-        moment: PointInTime,
+        point: PointInTime,
         watcher: &mut impl Watcher,
     ) -> anyhow::Result<Option<Entry>> {
         if part.cluster != self.machine.cluster() {
@@ -235,7 +231,7 @@ impl<'a> Replay<'a> {
             if !watcher.goes_on() {
                 return Ok(Some(entry));
             }
-            match moment {
+            match point {
                 PointInTime::At(ms) if stamp_ms(&entry).is_some_and(|stamp_ms| stamp_ms > ms) => {
                     return Ok(Some(entry));
                 }
@@ -346,8 +342,8 @@ pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
         let from = describe(&replay.machine);
         let ended = replay.go_to(PointInTime::Latest, &mut NoObserver);
         let to = describe(&replay.machine);
-        let moments = if from == to { to } else { format!("every point in time from {from}, to {to}") };
-        text.push_str(&format!("{place}: {moments} can be restored\n"));
+        let points = if from == to { to } else { format!("every point in time from {from}, to {to}") };
+        text.push_str(&format!("{place}: {points} can be restored\n"));
         if let Err(error) = &ended {
             // A gap does not count as damage, and was reported when it arose. Any other error means that a
             // file cannot be applied.

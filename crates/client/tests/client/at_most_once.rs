@@ -118,7 +118,7 @@ struct World {
     requests: Vec<Message>,
     events: Vec<Event>,
     fates: BTreeMap<u64, Fate>,
-    moment: usize,
+    instant: usize,
     trace: Vec<Actions>,
 }
 
@@ -133,13 +133,13 @@ impl World {
             requests: Vec::new(),
             events: Vec::new(),
             fates: BTreeMap::new(),
-            moment: 0,
+            instant: 0,
             trace: Vec::new(),
         }
     }
 
     fn step(&mut self, event: Event) {
-        self.moment += 1;
+        self.instant += 1;
         let actions = self.clerk.step(self.now_ms, event);
         self.trace.push(actions.clone());
         self.wake_at_ms = actions.wake_at_ms;
@@ -153,7 +153,7 @@ impl World {
                     let fate = self.fates.get_mut(&call).expect("a call that was begun");
                     assert!(fate.outcome.is_none(), "a call ends once");
                     fate.outcome = Some(outcome);
-                    fate.ended_at = Some(self.moment);
+                    fate.ended_at = Some(self.instant);
                 }
             }
         }
@@ -195,7 +195,7 @@ impl World {
             _ => Operation::Read(Query::Get { key }),
         };
         let is_write = matches!(operation, Operation::Write(_));
-        self.fates.insert(call, Fate { begun_at: self.moment + 1, ended_at: None, outcome: None, is_write });
+        self.fates.insert(call, Fate { begun_at: self.instant + 1, ended_at: None, outcome: None, is_write });
         let deadline_ms = self.now_ms + [5, 500, 5_000, 50_000][how / 6 % 4];
         self.step(Event::Call { call: CallId(call), operation, deadline_ms });
     }

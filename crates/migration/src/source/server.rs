@@ -445,7 +445,8 @@ impl Questions {
             [_, _, ..] if self.is_clustered => keys.chunks(1).collect(),
             keys => vec![keys],
         };
-        let commands: Vec<_> = parts.iter().flat_map(|keys| at_one_moment(keys, &["DUMP", "PTTL"])).collect();
+        let commands: Vec<_> =
+            parts.iter().flat_map(|keys| at_one_instant(keys, &["DUMP", "PTTL"])).collect();
         let answers = match (self.ask_all(&commands), keys) {
             // Quorate limits the work of a transaction, so read each half separately.
             (Err(_), [_, _, ..]) if self.is_quorate => {
@@ -525,7 +526,7 @@ impl Questions {
 }
 
 /// A transaction that reads the position of the stream and the time, and asks these questions about each key.
-fn at_one_moment(keys: &[Name], questions: &[&'static str]) -> Vec<Words> {
+fn at_one_instant(keys: &[Name], questions: &[&'static str]) -> Vec<Words> {
     let mut commands = vec![words([b"MULTI"]), words([b"INFO", b"replication"]), words([b"TIME"])];
     commands.extend(keys::about(keys, questions));
     commands.push(words([b"EXEC"]));

@@ -158,15 +158,15 @@ impl Part<'_> {
 fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
     let (args, from) = (part.args, part.args.from.to_string_lossy());
     let from = part.group.map_or_else(|| from.to_string(), |(group, _)| groups::place_of(group, &from));
-    let moment =
+    let point =
         args.at.map(PointInTime::At).or(args.before.map(PointInTime::Before)).unwrap_or(PointInTime::Latest);
     let place = Archive::open(&from, args.decrypt.as_ref())?;
-    let mut replay = Replay::begin(&place, moment)?;
+    let mut replay = Replay::begin(&place, point)?;
     let mut latest = LatestWrite::default();
-    let next = match replay.go_to(moment, &mut latest) {
+    let next = match replay.go_to(point, &mut latest) {
         Err(error) if args.has_servers && replay.is_at_end() => {
             complain(&format!("{error:#}. The rest comes from the cluster"));
-            replay.go_on(&part.target, moment, &mut latest)?
+            replay.go_on(&part.target, point, &mut latest)?
         }
         reached => reached?,
     };
@@ -178,7 +178,7 @@ fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
     if let Some(write) = latest.describe() {
         text.push_str(&format!("last command: {write}\n"));
     }
-    if let Some(write) = next.as_ref().and_then(|entry| first_write(entry, moment)) {
+    if let Some(write) = next.as_ref().and_then(|entry| first_write(entry, point)) {
         text.push_str(&format!("not included: {write}\n"));
     }
     print(text)?;

@@ -8,7 +8,7 @@ use quorate_keyspace::Kind;
 use quorate_keyspace::dump::{ModuleType, of_document};
 use quorate_resp::Frame;
 
-use super::{Found, Questions, at_one_moment};
+use super::{Found, Questions, at_one_instant};
 use crate::keys::{self, Content, Name, Value, error_in};
 
 /// The first version of Redis with binary documents.
@@ -54,7 +54,7 @@ impl Questions {
             return Ok(());
         }
         let transaction =
-            |place: &usize| at_one_moment(&names[*place..=*place], &["DUMP", "PTTL", "JSON.GET"]);
+            |place: &usize| at_one_instant(&names[*place..=*place], &["DUMP", "PTTL", "JSON.GET"]);
         let commands: Vec<_> = places.iter().flat_map(transaction).collect();
         let answers =
             commands.iter().zip(self.ask_all(&commands)?).filter(|(command, _)| command[0] == "EXEC");

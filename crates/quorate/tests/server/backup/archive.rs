@@ -67,10 +67,10 @@ pub(crate) fn position(line: &str) -> String {
 }
 
 /// A cluster that is restored to a point in time.
-fn restored(archive: &str, directory: &TempDir, moment: &[&str]) -> Cluster {
+fn restored(archive: &str, directory: &TempDir, point: &[&str]) -> Cluster {
     let backup = directory.path().join("backup");
     let backup = backup.to_str().unwrap();
-    succeeds(&[&["restore", "--from", archive, "--out", backup], moment].concat());
+    succeeds(&[&["restore", "--from", archive, "--out", backup], point].concat());
     let mut cluster = Cluster::plan(3, &[]);
     for at in 0..3 {
         let (id, data) =
@@ -192,7 +192,7 @@ fn history_names_what_has_really_changed() {
 }
 
 #[test]
-fn errors_name_the_latest_moment_that_can_be_restored() {
+fn errors_name_the_latest_point_in_time_that_can_be_restored() {
     let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let keeper = Keeper::start(directory.path(), &cluster.addresses());
@@ -203,8 +203,8 @@ fn errors_name_the_latest_moment_that_can_be_restored() {
     }
     drop(keeper);
     let out = directory.path().join("out");
-    let restore = |moment: &[&str]| {
-        let arguments = [&["restore", "--from", &archive, "--out", out.to_str().unwrap()], moment].concat();
+    let restore = |point: &[&str]| {
+        let arguments = [&["restore", "--from", &archive, "--out", out.to_str().unwrap()], point].concat();
         let (status, _, err) = run(&arguments, b"");
         assert_eq!((status, out.exists()), (1, false), "{err}");
         err
@@ -265,9 +265,9 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     assert!(status == 1 && error.contains("--decrypt"), "{error}");
     let position = position(&mistake);
     let restore = |flags: &[&str]| {
-        let moment =
+        let point =
             ["restore", "--from", &archive, "--before", &position, "--only", "user:*", "--servers", &servers];
-        succeeds(&[&moment, &decrypts[..], flags].concat())
+        succeeds(&[&point, &decrypts[..], flags].concat())
     };
     let shown = restore(&[]);
     for line in [

@@ -42,9 +42,9 @@ fn two_parts_wait(directory: &TempDir) {
 }
 
 /// Restores a point in time. Returns the exit code, and all output.
-fn restore(archive: &str, directory: &Path, moment: &[&str]) -> (i32, String) {
+fn restore(archive: &str, directory: &Path, point: &[&str]) -> (i32, String) {
     let out = directory.join("out").display().to_string();
-    let (status, said, err) = run(&[&["restore", "--from", archive, "--out", &out], moment].concat(), b"");
+    let (status, said, err) = run(&[&["restore", "--from", archive, "--out", &out], point].concat(), b"");
     (status, said + &err)
 }
 
@@ -319,7 +319,7 @@ fn what_is_not_in_the_archive_yet_comes_from_the_cluster() {
 
 /// The archiver was far behind, and then its machine was lost.
 #[test]
-fn a_moment_is_only_there_if_everything_before_it_is() {
+fn a_point_in_time_is_only_there_if_everything_before_it_is() {
     let (directory, archive) = directory();
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();

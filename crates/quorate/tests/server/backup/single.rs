@@ -233,7 +233,7 @@ struct Writer {
 /// that was acknowledged before the backup, no write that was sent after it, and a prefix of each writer's
 /// writes without a gap. The restored state equals the backup bit for bit.
 #[test]
-fn a_backup_under_load_is_a_state_of_one_moment() {
+fn a_backup_under_load_is_a_state_of_one_point_in_time() {
     let mut cluster = Cluster::start_with(3, &["--log-max", "1MiB"]);
     let addresses = cluster.addresses();
     let servers: Vec<&str> = addresses.split(',').collect();

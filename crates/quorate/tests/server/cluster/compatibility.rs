@@ -258,9 +258,9 @@ fn an_archive_of_format_1_opens() {
 
     let append = history.lines().last().unwrap().split("  ").nth(1).unwrap();
     let backup = path.join("restored.snap").display().to_string();
-    for (moment, text) in [(&["--before", append][..], "hello"), (&[], "hello after the snapshot")] {
+    for (point, text) in [(&["--before", append][..], "hello"), (&[], "hello after the snapshot")] {
         let (status, out, err) =
-            run(&[&["restore", "--from", &archive, "--out", &backup], moment].concat(), b"");
+            run(&[&["restore", "--from", &archive, "--out", &backup], point].concat(), b"");
         assert!(status == 0 && out.contains(": 12 keys"), "{out}{err}");
         let directory = TempDir::new().unwrap();
         let plan = Plan::alone(&directory.path().join("data"));

@@ -95,8 +95,8 @@ fn all_groups_go_back_to_one_second() {
     let _keeper = Keeper::start_as(&mut quorate(), machines.directory.path(), &flags);
     let mut client = proxy.client();
     answers(&mut client, &[("set a 1", "+OK"), ("set b 2 ex 1000", "+OK")]);
-    let moment_ms = (now_ms() / 1_000 + 1) * 1_000;
-    wait_for("the next second", || (now_ms() > moment_ms + 200).then_some(()));
+    let point_ms = (now_ms() / 1_000 + 1) * 1_000;
+    wait_for("the next second", || (now_ms() > point_ms + 200).then_some(()));
     answers(
         &mut client,
         &[("flushall", "+OK"), ("set d 3", "+OK"), ("set {d}2 3", "+OK"), ("set x 3", "+OK")],
@@ -105,7 +105,7 @@ fn all_groups_go_back_to_one_second() {
         (history(&archive, &["--command", "FLUSHALL"]).matches("FLUSHALL").count() == 2).then_some(())
     });
 
-    let at = utc(moment_ms);
+    let at = utc(point_ms);
     machines.succeeds(&["restore", "--from", &archive, "--at", &at, "--out", &backup]);
     let copy = restored(&backup);
     answers(&mut copy.proxy(&[]).client(), &[("get a", "$1 1"), ("get b", "$1 2"), ("dbsize", ":2")]);

@@ -351,7 +351,7 @@ fn the_number_of_voters_is_limited() {
 }
 
 #[test]
-fn a_new_leader_refuses_only_for_a_moment_if_servers_seem_down() {
+fn a_new_leader_refuses_only_briefly_if_servers_seem_down() {
     let mut new = Case::of(&[1, 2, 3]).but(2, Health::Behind);
     new.is_new = true;
     for change in ["add 4 h4:7", "remove 3", "rebuild 3", "transfer 2"] {
