@@ -243,7 +243,7 @@ impl World {
             | Client::Transactions(_)
             | Client::Guests(_)
             | Client::Mover(_)
-            | Client::Archivist(_)
+            | Client::Archiver(_)
             | Client::Visitor(_)
             | Client::Regular(_)
             | Client::Relayed(_)

@@ -15,11 +15,11 @@
 //! | `relayed`, `relayed_connection` | an application behind the proxy, and its connection |
 //! | `messages` | the check of the messages that a subscriber receives |
 //! | `backups` | downloads of backups |
-//! | `archivists` | an archiver that fetches the log |
+//! | `archivers` | an archiver that fetches the log |
 //! | `movers` | an import, and an application that writes too early |
 //! | `probes` | repeated writes that show whether a server serves |
 
-pub mod archivists;
+pub mod archivers;
 pub mod backups;
 pub mod clerks;
 mod extensions;
@@ -39,7 +39,7 @@ pub mod workload;
 
 use quorate_replica::command::Reply;
 
-use crate::clients::archivists::Archivist;
+use crate::clients::archivers::Archiver;
 use crate::clients::backups::BackupTaker;
 use crate::clients::clerks::ClerkClient;
 use crate::clients::guests::GuestClient;
@@ -66,7 +66,7 @@ pub enum Client {
     Regular(Box<Regular>),
     Relayed(Box<Relayed>),
     Mover(Mover),
-    Archivist(Archivist),
+    Archiver(Archiver),
     Probe(ProbeClient),
     /// A placeholder while the client acts on the world.
     Acting,
@@ -111,7 +111,7 @@ impl Client {
             clients.push(Self::Mover(Mover::new(clients.len(), options, prng.fork())));
         }
         if options.workload.archives {
-            clients.push(Self::Archivist(Archivist::new(clients.len(), options, prng.fork())));
+            clients.push(Self::Archiver(Archiver::new(clients.len(), options, prng.fork())));
         }
         if options.faults.ailment.is_some() {
             clients.push(Self::Probe(ProbeClient::new(clients.len())));
@@ -130,7 +130,7 @@ impl Client {
             Self::Regular(client) => client.wake(world),
             Self::Relayed(client) => client.wake(world),
             Self::Mover(client) => client.wake(world),
-            Self::Archivist(client) => client.wake(world),
+            Self::Archiver(client) => client.wake(world),
             Self::Probe(client) => client.wake(world),
             Self::Acting => {}
         }
@@ -149,7 +149,7 @@ impl Client {
             Self::Regular(_)
             | Self::Relayed(_)
             | Self::Mover(_)
-            | Self::Archivist(_)
+            | Self::Archiver(_)
             | Self::Probe(_)
             | Self::Acting => {}
         }
@@ -172,7 +172,7 @@ impl Client {
             Self::Transactions(client) => client.answered(world, connection, tag, reply),
             Self::Guests(client) => client.answered(world, connection, tag, reply),
             Self::Mover(client) => client.answered(connection, tag, reply),
-            Self::Archivist(client) => client.answered(world, connection, tag, reply),
+            Self::Archiver(client) => client.answered(world, connection, tag, reply),
             Self::Probe(client) => {
                 client.answered(world, connection, reply);
                 Ok(())
@@ -194,7 +194,7 @@ impl Client {
             | Self::Transactions(_)
             | Self::Guests(_)
             | Self::Mover(_)
-            | Self::Archivist(_)
+            | Self::Archiver(_)
             | Self::Probe(_)
             | Self::Acting => Ok(()),
         }
@@ -212,7 +212,7 @@ impl Client {
             Self::Regular(client) => client.lost(connection),
             Self::Relayed(client) => client.lost(world, connection),
             Self::Mover(client) => client.lost(connection),
-            Self::Archivist(client) => client.lost(connection),
+            Self::Archiver(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
         }
@@ -229,7 +229,7 @@ impl Client {
             Self::Regular(client) => client.lost(connection),
             Self::Relayed(client) => client.lost(world, connection),
             Self::Mover(client) => client.lost(connection),
-            Self::Archivist(client) => client.lost(connection),
+            Self::Archiver(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
         }
@@ -246,7 +246,7 @@ impl Client {
             | Self::Guests(_)
             | Self::Visitor(_)
             | Self::Mover(_)
-            | Self::Archivist(_)
+            | Self::Archiver(_)
             | Self::Probe(_) => true,
             Self::Regular(client) => client.is_idle(),
             Self::Relayed(client) => client.is_idle(),

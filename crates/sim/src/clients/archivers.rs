@@ -2,8 +2,8 @@
 //! pieces together are the committed log. A reply that reaches the end of the log must include everything
 //! that was committed before the request.
 //!
-//! The archiver (`Archivist` in the code) also tells the server with each request how much it has stored (a
-//! *report*). Now and then it stops, and the operator tells the cluster to forget the archive.
+//! The archiver also tells the server with each request how much it has stored (a *report*). Now and then it
+//! stops, and the operator tells the cluster to forget the archive.
 //!
 //! A *round* is an ordinary write that follows a report on the same connection. Once that write is
 //! acknowledged, the report must be in the log.
@@ -40,7 +40,7 @@ const DURATIONS_MAX: [Micros; 2] = [SECOND, 30 * SECOND];
 const ENDED_MAX: Micros = SECOND;
 
 #[derive(Debug)]
-pub struct Archivist {
+pub struct Archiver {
     client: ClientIndex,
     prng: Prng,
     hosts: u64,
@@ -76,7 +76,7 @@ struct Asked {
     committed: Index,
 }
 
-impl Archivist {
+impl Archiver {
     pub fn new(client: ClientIndex, options: &Options, mut prng: Prng) -> Self {
         let (last, chain) = (Position::ZERO, Chain::EMPTY);
         let duration_max = DURATIONS_MAX[prng.below(2) as usize];
