@@ -3,6 +3,7 @@
 //! | module | checks |
 //! |---|---|
 //! | `prose` | the manual and the comments use no retired phrase, and comments are wrapped |
+//! | `names` | the identifiers use no retired word |
 //! | `links` | every link leads to a file and a heading, in the repository and in the installed manual |
 //! | `reference` | the reference names every setting, metric, `INFO` field and error class |
 //! | `determinism` | every deterministic crate has a `clippy.toml` that rejects clocks and random orders |
@@ -70,6 +71,8 @@ mod determinism;
 mod layers;
 #[cfg(test)]
 mod links;
+#[cfg(test)]
+mod names;
 #[cfg(test)]
 mod prose;
 #[cfg(test)]
