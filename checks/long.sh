@@ -3,8 +3,7 @@
 
 deny_version=0.20.2
 
-parts=(release packaging kubernetes frameworks scripts costs bugs seeds faults fuzzing mutations licenses)
-
+# Each part has a function `part_NAME`.
 describe_parts() {
     cat <<'END'
   release      the tests with servers, against the static binary that scripts/release builds
@@ -16,14 +15,18 @@ describe_parts() {
   bugs         a search for every deliberate bug
   seeds        all numbered seeds, and QUORATE_LONG_SEEDS fresh ones (500) from QUORATE_LONG_SEEDS_FROM (random)
   faults       QUORATE_FAULT_RUNS runs (34) of the fault test for each way to reach Quorate
-  fuzzing      libFuzzer, for QUORATE_FUZZ_SECONDS (240) with each target
+  fuzzing      libFuzzer, for QUORATE_FUZZ_SECONDS_PER_TARGET (240)
   mutations    random changes of the fuzz targets' inputs, for QUORATE_FUZZ_SECONDS (2400) with all targets at once
   licenses     the licenses, sources and advisories of all dependencies
 END
 }
 
+list_parts() {
+    describe_parts | awk '{ print $1 }'
+}
+
 is_part() {
-    [[ " ${parts[*]} " == *" $1 "* && $1 != *" "* ]]
+    declare -F "part_$1" >/dev/null
 }
 
 # Builds the files of a release around the static binary. The Debian package is not tested here, and gets the same binary
@@ -117,7 +120,7 @@ part_faults() {
 part_fuzzing() {
     install_commands g++
     step "libFuzzer"
-    scripts/fuzz "${QUORATE_FUZZ_SECONDS:-240}"
+    scripts/fuzz "${QUORATE_FUZZ_SECONDS_PER_TARGET:-240}"
 }
 
 part_mutations() {
@@ -136,9 +139,9 @@ part_licenses() {
 }
 
 check_long() {
-    local part
-    if [ $# = 0 ]; then set -- "${parts[@]}"; fi
-    for part; do "part_$part"; done
+    local part parts=("$@")
+    if [ $# = 0 ]; then mapfile -t parts < <(list_parts); fi
+    for part in "${parts[@]}"; do "part_$part"; done
     print_times
-    echo "These parts have passed: $*"
+    echo "These parts have passed: ${parts[*]}"
 }

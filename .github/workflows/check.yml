@@ -1,4 +1,4 @@
-# What a change must pass. The quick check answers first; the full check runs every test.
+# What a change must pass. The quick check answers first; then come the linters and the tests.
 name: check
 
 on:
@@ -29,7 +29,7 @@ jobs:
 
   full:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     # The tests use Debian's packages, and create network namespaces.
     container:
       image: rust:1.95-bookworm
@@ -41,4 +41,4 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: cargo install --locked cargo-nextest@0.9.143
-      - run: ./check
+      - run: bash .ci/run

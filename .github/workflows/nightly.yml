@@ -1,4 +1,4 @@
-# Searches for bugs with inputs that no earlier run has had.
+# Every part of ./check --long. The searches run longer here than they do by default.
 name: nightly
 
 on:
@@ -10,57 +10,59 @@ permissions:
   contents: read
 
 jobs:
-  seeds:
+  parts:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    outputs:
+      names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: scripts/seeds 5000
+      - id: list
+        run: echo "names=$(./check --parts | jq --raw-input . | jq --slurp --compact-output .)" >>"$GITHUB_OUTPUT"
 
-  faults:
+  long:
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    # Each server gets a network namespace.
+    timeout-minutes: 340
+    # The tests use Debian's packages, and create network namespaces.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
+    env:
+      QUORATE_LONG_SEEDS: 5000
+      QUORATE_FUZZ_SECONDS_PER_TARGET: 600
     steps:
+      # The scripts build the last release, so they need the history.
       - uses: actions/checkout@v5
         with:
+          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: cargo build --profile quick --locked -p quorate -p quorate-faults
-      - name: Quorate has no violation
-        run: target/quick/quorate-faults run quorate quorate-proxy quorate-sharded --runs 34 --seed "$GITHUB_RUN_ID"
-      - name: The deliberate bug is found
-        run: |
-          status=0
-          target/quick/quorate-faults run quorate-with-bug --runs 6 || status=$?
-          test "$status" = 1
-      - if: failure()
-        uses: actions/upload-artifact@v5
+      - if: matrix.part == 'kubernetes' || matrix.part == 'scripts'
+        uses: mamba-org/setup-micromamba@v2
         with:
-          name: timelines
-          path: target/faults/
-
-  fuzz:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 180
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       # Each night continues from the inputs that the earlier nights have found.
-      - uses: actions/cache@v4
+      - if: matrix.part == 'fuzzing'
+        uses: actions/cache@v4
         with:
           path: target/fuzz/corpus
           key: corpus-${{ github.run_id }}
           restore-keys: corpus-
-      - run: scripts/fuzz 600
+      - run: ./check --long "$PART"
+        env:
+          PART: ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v5
         with:
-          name: failing-inputs
-          path: fuzz/artifacts/
+          name: failures-${{ matrix.part }}
+          if-no-files-found: ignore
+          path: |
+            target/faults/
+            fuzz/artifacts/

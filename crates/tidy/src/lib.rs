@@ -16,7 +16,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Extensions of the files that people read.
-const TEXT: [&str; 9] = ["cjs", "html", "js", "md", "ts", "py", "rs", "toml", "txt"];
+const TEXT: [&str; 10] = ["cjs", "html", "js", "md", "ts", "py", "rs", "sh", "toml", "txt"];
 
 /// Directories with files that tools write, and this crate, which quotes what it rejects.
 const SKIPPED: [&str; 5] = ["build", "corpus", "node_modules", "target", "tidy"];
@@ -35,7 +35,7 @@ pub fn text_files() -> Vec<TextFile> {
     let mut files = Vec::new();
     for name in ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"]
         .into_iter()
-        .chain(["clients", "crates", "docs", "fuzz", "scripts"])
+        .chain(["checks", "clients", "crates", "docs", "fuzz", "scripts"])
     {
         collect(&root, &root.join(name), &mut files);
     }
@@ -94,7 +94,7 @@ mod tests {
 
     /// Runs this function of `./check`, and returns the status and what it writes to standard error.
     fn check(function: &str, command: &str) -> (Option<i32>, String) {
-        let script = fs::read_to_string(root().join("check")).unwrap();
+        let script = fs::read_to_string(root().join("checks/steps.sh")).unwrap();
         let begin = script.find(&format!("\n{function}() {{")).expect("the function");
         let end = begin + script[begin..].find("\n}\n").unwrap() + 3;
         // The pauses would only make the test slow.
