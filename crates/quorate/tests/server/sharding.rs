@@ -239,8 +239,9 @@ fn each_payment_counts_once_while_servers_and_a_whole_group_die() {
         }
         let troubles = scope.spawn(|| {
             let go_on = |down: u8| {
+                let before = paid.each_ref().map(|count| count.load(Ordering::Relaxed));
                 for at in (0..keys.len()).filter(|at| group_of(*at) != down) {
-                    let enough = paid[at].load(Ordering::Relaxed) + 20;
+                    let enough = before[at] + 20;
                     wait_for("more payments", || (paid[at].load(Ordering::Relaxed) >= enough).then_some(()));
                 }
             };

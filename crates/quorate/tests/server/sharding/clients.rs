@@ -34,26 +34,28 @@ const TAGS: [&str; 3] = ["b", "c", "a"];
 
 /// Waits until all applications have come further in these groups.
 fn go_on(machines: &Machines, groups: &[u8], programs: &mut [Child]) {
-    for (group, name) in groups
-        .iter()
-        .flat_map(|group| ["paid", "worked", "scored", "counted"].map(|name| (usize::from(group - 1), name)))
-    {
-        let (mut client, key) = (machines.groups[group][0].client(), format!("{{{}}}{name}", TAGS[group]));
-        let mut count = || {
-            client
-                .call(&["GET", &key])
-                .as_text()
-                .and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok())
-        };
-        let first = wait_for(&key, &mut count);
+    let mut counters = Vec::new();
+    for group in groups.iter().map(|group| usize::from(group - 1)) {
+        for name in ["paid", "worked", "scored", "counted"] {
+            let (mut client, key) =
+                (machines.groups[group][0].client(), format!("{{{}}}{name}", TAGS[group]));
+            let first = wait_for(&key, || count(&mut client, &key));
+            counters.push((client, key, first));
+        }
+    }
+    for (mut client, key, first) in counters {
         wait_for(&key, || {
             assert!(
                 programs.iter_mut().all(|program| program.try_wait().unwrap().is_none()),
                 "a program has failed"
             );
-            count().filter(|count| *count > first + 2)
+            count(&mut client, &key).filter(|count| *count > first + 2)
         });
     }
+}
+
+fn count(client: &mut Client, key: &str) -> Option<u64> {
+    std::str::from_utf8(client.call(&["GET", key]).as_text()?).ok()?.parse().ok()
 }
 
 #[test]
