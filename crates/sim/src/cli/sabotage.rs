@@ -21,13 +21,14 @@ impl Search {
     /// Prints the seed that finds the bug.
     fn find(self, out: &mut impl Write, sabotage: &Sabotage) -> io::Result<Option<Found>> {
         let (name, simulation) = (sabotage.name, sabotage.simulation.subcommand());
-        let (from, recorded) = (self.from.unwrap_or(1), sabotage.seed.filter(|_| self.from.is_none()));
+        let (from, recorded) =
+            (self.from.unwrap_or(1), sabotage.seed.number().filter(|_| self.from.is_none()));
         let found = sabotage.hunt(recorded.into_iter().chain(from..from.saturating_add(self.seeds)));
         match &found {
             Some(Found { seed, by, void }) => {
                 writeln!(out, "{name} ({simulation}): found by seed {seed}: {by}")?;
-                if let Some(recorded) = recorded.filter(|recorded| recorded != seed) {
-                    writeln!(out, "  record seed {seed} in the catalogue, instead of seed {recorded}")?;
+                if self.from.is_none() && recorded != Some(*seed) {
+                    writeln!(out, "  record seed {seed} in the catalogue")?;
                 }
                 for (seed, violation) in void {
                     writeln!(out, "  seed {seed} also fails without the bug: {violation}")?;

@@ -4,12 +4,12 @@
 //!   database in brackets.
 //! - The name, and the [`Simulation`] that must find the bug.
 //! - After `disk`, the bug that the simulated disk imitates. Otherwise the code under test asks for the name.
-//! - After `seed`, a seed that finds the bug; `quorate-sim sabotage NAME` prints one. The tests leave out a
-//!   row without a seed.
+//! - After `seed`, a seed that finds the bug; `quorate-sim sabotage NAME` prints one. The tests run these
+//!   rows. They leave a row with `long seed`, or without a seed, to `./check --long bugs`.
 
 use std::sync::LazyLock;
 
-use super::{Bug, Sabotage, Simulation};
+use super::{Bug, Sabotage, Seed, Simulation};
 
 /// The optional value if there is one, and otherwise the default.
 macro_rules! or_default {
@@ -25,14 +25,17 @@ macro_rules! or_default {
 macro_rules! bugs {
     ($(
         $(#[doc = $about:literal])+
-        $name:literal: $simulation:ident $(($with:expr))? $(, disk $disk:expr)? $(, seed $seed:literal)?;
+        $name:literal: $simulation:ident $(($with:expr))? $(, disk $disk:expr)?
+        $(, seed $seed:literal)? $(, long seed $long:literal)?;
     )*) => {
-        pub(super) const BUGS: &[super::Sabotage] = &[$(super::Sabotage {
+        use super::{Bug, Sabotage, Seed, Simulation};
+
+        pub(super) const BUGS: &[Sabotage] = &[$(Sabotage {
             name: $name,
             about: concat!($($about),+).trim_ascii_start(),
-            bug: or_default!(super::Bug::Named $(, super::Bug::Disk($disk))?),
-            simulation: super::Simulation::$simulation $(($with))?,
-            seed: or_default!(None $(, Some($seed))?),
+            bug: or_default!(Bug::Named $(, Bug::Disk($disk))?),
+            simulation: Simulation::$simulation $(($with))?,
+            seed: or_default!(Seed::Unknown $(, Seed::Tested($seed))? $(, Seed::Long($long))?),
         }),*];
     };
 }

@@ -55,6 +55,25 @@ impl Simulation {
     }
 }
 
+/// The recorded seed, which has found a bug before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seed {
+    /// The tests run this seed.
+    Tested(u64),
+    /// Only `quorate-sim sabotage` runs this seed.
+    Long(u64),
+    Unknown,
+}
+
+impl Seed {
+    pub fn number(self) -> Option<u64> {
+        match self {
+            Self::Tested(seed) | Self::Long(seed) => Some(seed),
+            Self::Unknown => None,
+        }
+    }
+}
+
 /// A deliberate bug.
 #[derive(Clone, Copy)]
 pub struct Sabotage {
@@ -63,8 +82,7 @@ pub struct Sabotage {
     pub about: &'static str,
     pub bug: Bug,
     pub simulation: Simulation,
-    /// The recorded seed, which has found the bug before.
-    pub seed: Option<u64>,
+    pub seed: Seed,
 }
 
 #[derive(Debug)]

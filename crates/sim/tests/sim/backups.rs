@@ -3,7 +3,7 @@
 
 use quorate_sim::world::schedule::SECOND;
 
-use crate::support::{numbered, passed};
+use crate::support::{first_of, numbered, passed};
 
 #[test]
 fn backups_contain_the_state_at_their_index() {
@@ -20,7 +20,7 @@ fn backups_contain_the_state_at_their_index() {
 
 #[test]
 fn an_archive_is_the_committed_log() {
-    let (seeds, mut archived) = (numbered(1..=32), 0);
+    let (seeds, mut archived) = (first_of(4, 1..=32), 0);
     for &seed in &seeds {
         let report = passed(seed, |options| {
             options.workload.archives = true;

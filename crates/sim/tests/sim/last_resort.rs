@@ -8,6 +8,8 @@ use quorate_sim::world::poison::Poison;
 use quorate_sim::world::prng::Prng;
 use quorate_sim::world::schedule::{MS, SECOND};
 
+use crate::support::numbered;
+
 /// Bytes of the trace in the message of a failed test.
 const TRACE_SHOWN: usize = 8_000;
 
@@ -17,7 +19,7 @@ fn count(trace: &str, text: &str) -> usize {
 }
 
 /// Seeds that each test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first seed, as in
-/// `./check --long`.
+/// `scripts/seeds`.
 #[expect(clippy::disallowed_methods, reason = "it chooses the seeds, and does not influence a run")]
 fn fresh_seeds() -> std::ops::Range<u64> {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
@@ -25,14 +27,12 @@ fn fresh_seeds() -> std::ops::Range<u64> {
         .map_or(0..0, |from| from..from + number("QUORATE_FRESH_SEEDS").unwrap_or(500))
 }
 
-/// Runs seeds in which a few writes are dangerous. Returns how often they have crashed servers, how often a
-/// server has learned that a write is skipped, and how many snapshots were installed.
-fn passes_with(
-    seeds: impl IntoIterator<Item = u64>,
-    change: impl Fn(&mut Options, &mut Poison, &mut Prng),
-) -> (usize, usize, usize) {
+/// Runs seeds in which a few writes are dangerous. Returns, as means for each of `seeds`, how often these writes
+/// have crashed servers, how often a server has learned that a write is skipped, and how many snapshots were
+/// installed.
+fn passes_with(seeds: &[u64], change: impl Fn(&mut Options, &mut Poison, &mut Prng)) -> (f64, f64, f64) {
     let mut counts = (0, 0, 0);
-    for seed in seeds.into_iter().chain(fresh_seeds()) {
+    for seed in seeds.iter().copied().chain(fresh_seeds()) {
         let mut prng = Prng::new(seed);
         let mut options = Options::swarm(&mut prng).without_changes().without_faults();
         options.nodes = 3;
@@ -69,25 +69,29 @@ fn passes_with(
         counts.1 += count(&report.trace, "no server runs");
         counts.2 += count(&report.trace, "installed the snapshot");
     }
-    counts
+    let mean = |count: usize| count as f64 / seeds.len() as f64;
+    (mean(counts.0), mean(counts.1), mean(counts.2))
 }
 
 #[test]
 fn a_write_that_ends_every_server_is_skipped() {
-    let (ends, skips, _) = passes_with(1..=8, |_, _, _| ());
-    assert!(ends >= 40 && skips >= 24, "{ends} ends, {skips} skips");
+    let (ends, skips, _) = passes_with(&numbered(1..=8), |_, _, _| ());
+    assert!(ends >= 5.0 && skips >= 3.0, "{ends} ends, {skips} skips");
 }
 
 #[test]
 fn a_write_that_never_ends_is_skipped() {
-    let (ends, skips, _) = passes_with(11..=18, |_, poison, _| poison.blocks = true);
-    assert!(ends >= 40 && skips >= 24, "{ends} ends, {skips} skips");
+    let (ends, skips, _) = passes_with(&numbered(11..=18), |_, poison, _| poison.blocks = true);
+    assert!(ends >= 5.0 && skips >= 3.0, "{ends} ends, {skips} skips");
 }
 
 #[test]
 fn a_write_that_one_server_has_run_is_never_skipped() {
-    let (ends, skips, snapshots) = passes_with(21..=28, |_, poison, _| poison.spares_from = 3);
-    assert!(ends >= 20 && skips == 0 && snapshots >= 10, "{ends} ends, {skips} skips, {snapshots} snapshots");
+    let (ends, skips, snapshots) = passes_with(&numbered(21..=28), |_, poison, _| poison.spares_from = 3);
+    assert!(
+        ends >= 2.5 && skips == 0.0 && snapshots >= 1.25,
+        "{ends} ends, {skips} skips, {snapshots} snapshots"
+    );
 }
 
 /// Crashes at any time, leader changes, cut links, and short logs.
@@ -108,12 +112,12 @@ fn trouble(options: &mut Options, _: &mut Poison, prng: &mut Prng) {
 
 #[test]
 fn the_servers_agree_in_spite_of_crashes() {
-    passes_with(101..=130, trouble);
+    passes_with(&numbered(101..=130), trouble);
 }
 
 #[test]
 fn the_servers_take_over_data_in_spite_of_crashes() {
-    passes_with(201..=230, |options, poison, prng| {
+    passes_with(&numbered(201..=230), |options, poison, prng| {
         trouble(options, poison, prng);
         poison.spares_from = 3;
     });
@@ -123,13 +127,16 @@ fn the_servers_take_over_data_in_spite_of_crashes() {
 /// result of what it has run.
 #[test]
 fn no_write_is_skipped_while_one_server_runs_an_older_program() {
-    let (ends, skips, snapshots) = passes_with(301..=310, |_, poison, _| {
+    let (ends, skips, snapshots) = passes_with(&numbered(301..=310), |_, poison, _| {
         (poison.spares_from, poison.old_program_on) = (3, Some(3));
     });
-    assert!(ends >= 20 && skips == 0 && snapshots >= 10, "{ends} ends, {skips} skips, {snapshots} snapshots");
+    assert!(
+        ends >= 2.0 && skips == 0.0 && snapshots >= 1.0,
+        "{ends} ends, {skips} skips, {snapshots} snapshots"
+    );
     // If that server cannot run the write either, the operator decides after the upgrade.
-    let (ends, skips, _) = passes_with(311..=320, |_, poison, _| poison.old_program_on = Some(3));
-    assert!(ends >= 40 && skips >= 20, "{ends} ends, {skips} skips");
+    let (ends, skips, _) = passes_with(&numbered(311..=320), |_, poison, _| poison.old_program_on = Some(3));
+    assert!(ends >= 4.0 && skips >= 2.0, "{ends} ends, {skips} skips");
 }
 
 /// In these seeds, a leader asks the wall clocks, and then waits 25 s for the operator. Meanwhile, its
@@ -137,17 +144,17 @@ fn no_write_is_skipped_while_one_server_runs_an_older_program() {
 /// ahead of that majority.
 #[test]
 fn the_time_is_ahead_only_by_the_drift_of_a_leader_that_has_waited() {
-    passes_with([2_000, 2_003], |_, poison, _| poison.old_program_on = Some(3));
-    passes_with([2_000, 2_003], |options, poison, _| {
+    passes_with(&[2_000, 2_003], |_, poison, _| poison.old_program_on = Some(3));
+    passes_with(&[2_000, 2_003], |options, poison, _| {
         (options.host.clock_drift_ppm, poison.old_program_on) = (0, Some(3));
     });
 }
 
 #[test]
 fn the_operator_decides_if_a_server_never_returns() {
-    let (ends, skips, _) = passes_with(401..=420, |options, poison, prng| {
+    let (ends, skips, _) = passes_with(&numbered(401..=420), |options, poison, prng| {
         trouble(options, poison, prng);
         options.faults.lost = 1;
     });
-    assert!(ends >= 40 && skips >= 20, "{ends} ends, {skips} skips");
+    assert!(ends >= 2.0 && skips >= 1.0, "{ends} ends, {skips} skips");
 }

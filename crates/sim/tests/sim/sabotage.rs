@@ -1,11 +1,13 @@
-//! The simulator finds each deliberate bug that has a recorded seed, and the product contains no such bug.
+//! The simulator finds deliberate bugs with their recorded seeds, and the product contains no such bug.
 
 #![allow(clippy::print_stdout, reason = "the results are printed")]
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use quorate_sim::sabotage::{Bug, SABOTAGES, SEEDS, Sabotage, Simulation};
+use quorate_sim::sabotage::{Bug, SABOTAGES, SEEDS, Sabotage, Seed, Simulation};
+
+use crate::support::numbered;
 
 /// How many seeds of the main simulation a test searches. They take much longer than those of the others.
 const CLUSTER_SEEDS: u64 = 100;
@@ -26,7 +28,8 @@ fn is_found(sabotage: &Sabotage, recorded: u64) -> bool {
 /// Finds the bugs of the simulation with this subcommand. They are divided into `parts`, counted from 1.
 fn find(subcommand: &str, part: usize, parts: usize) {
     let own = SABOTAGES.iter().filter(|sabotage| sabotage.simulation.subcommand() == subcommand);
-    let bugs: Vec<_> = own.filter_map(|it| Some((it, it.seed?))).skip(part - 1).step_by(parts).collect();
+    let tested = own.filter_map(|it| if let Seed::Tested(seed) = it.seed { Some((it, seed)) } else { None });
+    let bugs: Vec<_> = tested.skip(part - 1).step_by(parts).collect();
     assert!(!bugs.is_empty(), "this test looks for no bug");
     let missed: Vec<&str> =
         bugs.iter().filter(|(it, seed)| !is_found(it, *seed)).map(|(it, _)| it.name).collect();
@@ -62,7 +65,7 @@ fn pass_under_the_conditions_of(bug: &str, seeds: impl IntoIterator<Item = u64>)
 
 #[test]
 fn collections_that_span_many_blocks_survive_snapshots() {
-    pass_under_the_conditions_of("value-cut-at-block", 2..=4);
+    pass_under_the_conditions_of("value-cut-at-block", numbered(2..=4));
 }
 
 #[test]
@@ -79,8 +82,8 @@ fn names_are_unique() {
     }
 }
 
-/// The code asks for a bug by its name, so a misspelled bug would never be on. If a bug has a seed, the tests
-/// above notice that.
+/// The code asks for a bug by its name, so a misspelled bug would never be on. The tests above notice that
+/// only for the bugs that they run.
 #[test]
 fn the_code_knows_every_bug_by_name() {
     let code = concat!(
@@ -95,7 +98,9 @@ fn the_code_knows_every_bug_by_name() {
         include_str!("../../src/clients/relayed.rs"),
         include_str!("../../src/world/long_write.rs"),
     );
-    let named = SABOTAGES.iter().filter(|sabotage| sabotage.bug == Bug::Named && sabotage.seed.is_none());
+    let named = SABOTAGES
+        .iter()
+        .filter(|sabotage| sabotage.bug == Bug::Named && !matches!(sabotage.seed, Seed::Tested(_)));
     let unknown: Vec<&str> = named
         .map(|sabotage| sabotage.name)
         .filter(|name| !code.contains(&format!("is_on(\"{name}\")")))

@@ -7,15 +7,17 @@ use quorate_sim::run::options::Options;
 use quorate_sim::run::{Report, run_with};
 use quorate_sim::world::prng::Prng;
 
-/// The first fifth of these seeds, or all of them with `QUORATE_ALL_SEEDS=1`. This is not for regression
+/// The first `count` of these seeds, or all of them with `QUORATE_ALL_SEEDS=1`. This is not for regression
 /// tests, which need each of their seeds.
 #[expect(clippy::disallowed_methods, reason = "it chooses the seeds, and does not influence a run")]
+pub(crate) fn first_of(count: usize, seeds: RangeInclusive<u64>) -> Vec<u64> {
+    let wants_all = std::env::var("QUORATE_ALL_SEEDS").is_ok_and(|value| value == "1");
+    seeds.take(if wants_all { usize::MAX } else { count }).collect()
+}
+
+/// Like [`first_of`], with a fifth of the seeds.
 pub(crate) fn numbered(seeds: RangeInclusive<u64>) -> Vec<u64> {
-    let mut seeds: Vec<u64> = seeds.collect();
-    if !std::env::var("QUORATE_ALL_SEEDS").is_ok_and(|value| value == "1") {
-        seeds.truncate(seeds.len().div_ceil(5));
-    }
-    seeds
+    first_of(seeds.clone().count().div_ceil(5), seeds)
 }
 
 /// Runs a seed of the main simulation with changed options. Fails if the run violates anything.

@@ -2,35 +2,35 @@
 
 bugs! {
     /// machines that have lost their disks create a second, empty group
-    "founded-twice": Machines;
+    "founded-twice": Machines, seed 1;
     /// a stranger at the address of a former member gets a password
-    "learned-address-trusted": Machines;
+    "learned-address-trusted": Machines, seed 2;
     /// a proxy behind NAT loses a group that it could reach
-    "given-addresses-dropped": Machines;
+    "given-addresses-dropped": Machines, seed 1;
     /// a proxy writes to a group and to its recovered copy
-    "cluster-id-replaced": Machines;
+    "cluster-id-replaced": Machines, seed 1;
     /// an outdated map makes a voter set its data aside
-    "released-by-old-map": Machines;
+    "released-by-old-map": Machines, seed 4;
     /// a voter sets its data aside for a removal that is then lost
-    "map-before-commit": Machines;
+    "map-before-commit": Machines, seed 1;
     /// two commands each remove the same spare copy of a group
-    "step-without-index": Machines;
+    "step-without-index": Machines, seed 20;
     /// a healthy voter is removed while another voter is missing
-    "removed-without-spare-copy": Machines;
+    "removed-without-spare-copy": Machines, seed 29;
     /// two moves overfill one machine
-    "two-groups-incoming": Machines;
+    "two-groups-incoming": Machines, seed 5;
     /// a move that was planned earlier overfills a machine
-    "admitted-without-room": Machines;
+    "admitted-without-room": Machines, seed 211;
     /// a machine gets a group after `remove` has said that it can be switched off
-    "leaving-machine-refilled": Machines;
+    "leaving-machine-refilled": Machines, seed 199;
     /// after `balance`, the loss of one zone stops a group
-    "zones-ignored": Machines;
+    "zones-ignored": Machines, seed 1;
     /// one group that keeps crashing takes the other groups down
-    "failing-group-restarts-machine": Machines;
+    "failing-group-restarts-machine": Machines, seed 7;
     /// clients get errors during a rolling restart
-    "proxy-stops-first": Machines;
+    "proxy-stops-first": Machines, seed 1;
     /// a rollout stops the next machine while the previous one still loads
-    "ready-while-loading": Machines;
+    "ready-while-loading": Machines, seed 1;
     /// a rollout stops the next machine although the previous one has lost its disk
-    "ready-without-data": Machines;
+    "ready-without-data": Machines, seed 5;
 }

@@ -8,27 +8,27 @@ bugs! {
     /// a server sends messages before its start is recorded on disk
     "start-not-synced": Clusters(conditions::power_cuts);
     /// the log continues in a new file before the old one is synced
-    "segment-not-synced": Clusters(conditions::power_cuts);
+    "segment-not-synced": Clusters(conditions::power_cuts), seed 1;
     /// a directory is not synced after a rename (databend#19438)
     "folder-not-synced": Clusters(conditions::power_cuts), disk DiskBug::SkipsFolderSyncs;
     /// a failed sync is treated as successful (the fsync problems of 2018)
-    "sync-error-ignored": Clusters(conditions::failing_syncs), disk DiskBug::HidesSyncErrors;
+    "sync-error-ignored": Clusters(conditions::failing_syncs), disk DiskBug::HidesSyncErrors, seed 1;
     /// the remains of a torn record are not overwritten
     "cut-record-stays": Clusters(conditions::power_cuts), disk DiskBug::ForgetsZeros;
     /// recovery trusts bytes that were never synced
     "unsynced-bytes-trusted": Clusters(conditions::power_cuts), disk DiskBug::TrustsWhatItReads;
     /// a snapshot lacks the sessions
-    "snapshot-without-sessions": Clusters(conditions::snapshots);
+    "snapshot-without-sessions": Clusters(conditions::snapshots), seed 1;
     /// a value loses a byte between two blocks
-    "value-cut-at-block": Clusters(conditions::long_collections);
+    "value-cut-at-block": Clusters(conditions::long_collections), seed 1;
     /// a snapshot lacks the keys and values (NodeDB#162)
-    "snapshot-without-data": Clusters(conditions::snapshots);
+    "snapshot-without-data": Clusters(conditions::snapshots), seed 1;
     /// a snapshot replaces a newer state (NodeDB#162)
     "snapshot-over-newer": Clusters(conditions::overtaken_snapshots);
     /// entries leave the memory before they are on disk
     "forget-before-sync": Clusters(conditions::short_logs);
     /// no snapshot is made for a follower that needs a damaged entry
-    "no-snapshot-for-laggards": Clusters(conditions::rotten_logs);
+    "no-snapshot-for-laggards": Clusters(conditions::rotten_logs), seed 7;
     /// an entry is read back without its checksum
     "damaged-entry-read": Clusters(conditions::rotten_logs);
     /// a damaged entry is read again and again
@@ -46,17 +46,17 @@ bugs! {
     /// an entry from the disk is sent with its skipped write
     "skipped-write-read-back": Clusters(costly_writes::poison_on_disk);
     /// a leader sends from a log that no longer reaches back far enough (openraft#1828)
-    "purged-log-to-send": Clusters(conditions::snapshots);
+    "purged-log-to-send": Clusters(conditions::snapshots), seed 1;
     /// the log does not match the snapshot after a crash between the two (RedisRaft#43)
     "snapshot-and-log-disagree": Clusters(conditions::slow_transfers);
     /// a snapshot is renamed before its content is synced
-    "snapshot-content-not-synced": Clusters(conditions::snapshots);
+    "snapshot-content-not-synced": Clusters(conditions::snapshots), seed 1;
     /// the log is deleted before the snapshot's new name is synced
     "snapshot-name-not-synced": Clusters(conditions::snapshots);
     /// log files are deleted before the vote in them is stored elsewhere
     "segments-before-header": Clusters(conditions::snapshots);
     /// a backup starts from an outdated state
-    "backup-without-round": Clusters(conditions::backups);
+    "backup-without-round": Clusters(conditions::backups), seed 3;
     /// a damaged snapshot is sent to other servers
     "rotten-snapshot-served": Clusters(conditions::rotten_snapshots);
 }
