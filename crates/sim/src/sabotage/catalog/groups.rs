@@ -4,115 +4,115 @@ use crate::groups::{PARALLEL_ROUTING, ROUTING, import, outages, packages, restor
 
 bugs! {
     /// SUBSCRIBE and SUNSUBSCRIBE hang the connection
-    "subscription-kinds-mixed": Groups(outages::run);
+    "subscription-kinds-mixed": Groups(outages::run), seed 1;
     /// a time limit never ends while servers are frozen
-    "silence-is-no-failure": Groups(outages::run);
+    "silence-is-no-failure": Groups(outages::run), seed 1;
     /// --wait never ends while servers are frozen
-    "proxy-waits-for-frozen-servers": Groups(outages::run);
+    "proxy-waits-for-frozen-servers": Groups(outages::run), seed 1;
     /// retry_for never ends while servers are frozen
-    "package-waits-for-frozen-servers": Groups(outages::run);
+    "package-waits-for-frozen-servers": Groups(outages::run), seed 3;
     /// a write gets SESSIONEXPIRED although it was never sent
-    "idle-connection-trusted": Groups(outages::run);
+    "idle-connection-trusted": Groups(outages::run), seed 1;
     /// a retry finds that its session had expired before the first attempt
-    "old-session-kept": Groups(outages::run);
+    "old-session-kept": Groups(outages::run), seed 579;
     /// one failed group makes all proxies look dead
-    "health-check-names-key": Groups(outages::run);
+    "health-check-names-key": Groups(outages::run), seed 98;
     /// after an outage, a write is answered with QUEUED
-    "once-exec-ends-nothing": Groups(outages::run);
+    "once-exec-ends-nothing": Groups(outages::run), seed 30;
     /// ONCE with a closed session is sent until the time ends
-    "closed-session-resent": Groups(outages::run);
+    "closed-session-resent": Groups(outages::run), seed 2;
     /// after an outage, writes land in database 0
-    "given-up-setting-forgotten": Groups(outages::run);
+    "given-up-setting-forgotten": Groups(outages::run), seed 16;
     /// a write for a healthy group waits behind SESSION OPEN
-    "round-waits-for-failed-group": Groups(outages::run);
+    "round-waits-for-failed-group": Groups(outages::run), seed 72;
     /// FLUSHALL runs in some groups, although all are healthy
-    "flush-without-a-part": Groups(outages::run);
+    "flush-without-a-part": Groups(outages::run), seed 743;
     /// EVALSHA fails in another group than EVAL
-    "script-in-one-group": Groups(outages::run);
+    "script-in-one-group": Groups(outages::run), seed 3;
     /// EVALSHA fails in a group that was down during EVAL
-    "script-missed-for-good": Groups(outages::run);
+    "script-missed-for-good": Groups(outages::run), seed 25;
     /// a restored group answers for the wrong keys
-    "group-of-settings": Groups(restores::run);
+    "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it
-    "declared-keys-only": Groups(ROUTING);
+    "declared-keys-only": Groups(ROUTING), seed 1;
     /// a script takes the keys of its group for all keys
-    "script-counts-one-group": Groups(ROUTING);
+    "script-counts-one-group": Groups(ROUTING), seed 2;
     /// a worker finds a job without its data
-    "next-group-at-once": Groups(ROUTING);
+    "next-group-at-once": Groups(ROUTING), seed 1;
     /// a command runs with the permissions of another user
-    "login-in-one-group": Groups(ROUTING);
+    "login-in-one-group": Groups(ROUTING), seed 1;
     /// a command runs in another database
-    "database-in-one-group": Groups(ROUTING);
+    "database-in-one-group": Groups(ROUTING), seed 2;
     /// the commands of a transaction run one by one
-    "transaction-without-multi": Groups(ROUTING);
+    "transaction-without-multi": Groups(ROUTING), seed 1;
     /// after an outage, commands run in another database
-    "on-after-given-up-setting": Groups(ROUTING);
+    "on-after-given-up-setting": Groups(ROUTING), seed 4;
     /// a retried write has another number, and runs twice
-    "numbers-of-one-group": Groups(packages::run);
+    "numbers-of-one-group": Groups(packages::run), seed 1;
     /// a later write runs, and again in the next session
-    "on-after-expiry": Groups(packages::run);
+    "on-after-expiry": Groups(packages::run), seed 10;
     /// a write behind a refused login runs, and again in the next session
-    "on-after-refusal": Groups(packages::run);
+    "on-after-refusal": Groups(packages::run), seed 10;
     /// a retry finds no session, and the application gets an error
-    "used-session-extended": Groups(packages::run);
+    "used-session-extended": Groups(packages::run), seed 1;
     /// a transaction runs although no one has watched its keys
-    "lost-watch-untold": Groups(packages::run);
+    "lost-watch-untold": Groups(packages::run), seed 3;
     /// a write runs on a connection that has missed its login
-    "unsent-is-an-answer": Groups(packages::run);
+    "unsent-is-an-answer": Groups(packages::run), seed 10;
     /// a write that has run is reported as not sent
-    "repeat-called-unsent": Groups(packages::run);
+    "repeat-called-unsent": Groups(packages::run), seed 9;
     /// a write that has run gets WRONGPASS
-    "retry-called-refused": Groups(packages::run);
+    "retry-called-refused": Groups(packages::run), seed 10;
     /// a subscriber misses the messages of a group
-    "first-subscription-counts": Groups(ROUTING);
+    "first-subscription-counts": Groups(ROUTING), seed 1;
     /// a subscriber misses the messages of a group that was down
-    "returned-group-unheard": Groups(ROUTING);
+    "returned-group-unheard": Groups(ROUTING), seed 1;
     /// a revoked user still writes in another group
-    "first-change-counts": Groups(ROUTING);
+    "first-change-counts": Groups(ROUTING), seed 1;
     /// a revoked user still writes in a group that was down
-    "change-without-a-group": Groups(ROUTING);
+    "change-without-a-group": Groups(ROUTING), seed 1;
     /// MSET works or fails depending on the number of groups
-    "slots-left-to-the-group": Groups(ROUTING);
+    "slots-left-to-the-group": Groups(ROUTING), seed 1;
     /// a message is published before the write that it announces
-    "publish-overtakes": Groups(PARALLEL_ROUTING);
+    "publish-overtakes": Groups(PARALLEL_ROUTING), seed 1;
     /// a write runs before the transaction that was sent first
-    "transaction-overtaken": Groups(PARALLEL_ROUTING);
+    "transaction-overtaken": Groups(PARALLEL_ROUTING), seed 1;
     /// a command gets the answer of another command
-    "answers-as-they-come": Groups(PARALLEL_ROUTING);
+    "answers-as-they-come": Groups(PARALLEL_ROUTING), seed 1;
     /// a client caches an old value for good
-    "invalidation-overtakes": Groups(PARALLEL_ROUTING);
+    "invalidation-overtakes": Groups(PARALLEL_ROUTING), seed 1;
     /// a part of MSET runs as another user
-    "part-without-settings": Groups(PARALLEL_ROUTING);
+    "part-without-settings": Groups(PARALLEL_ROUTING), seed 1;
     /// an MSET that has run in one group is reported as refused
-    "partial-called-refused": Groups(PARALLEL_ROUTING);
+    "partial-called-refused": Groups(PARALLEL_ROUTING), seed 1;
     /// an MSET that may have run is reported as refused
-    "first-error-counts": Groups(PARALLEL_ROUTING);
+    "first-error-counts": Groups(PARALLEL_ROUTING), seed 92;
     /// during an upgrade, healthy groups run half of an MSET
-    "split-before-upgrade": Groups(PARALLEL_ROUTING);
+    "split-before-upgrade": Groups(PARALLEL_ROUTING), seed 4;
     /// a write that has not run gets the next answer
-    "answers-after-a-gap": Groups(packages::run_parallel);
+    "answers-after-a-gap": Groups(packages::run_parallel), seed 48;
     /// the writes of an older client library run out of order
-    "parallel-unannounced": Groups(packages::run_parallel);
+    "parallel-unannounced": Groups(packages::run_parallel), seed 21;
     /// a DEL that has run gets CROSSSLOT from another proxy
-    "retry-not-split": Groups(packages::run_parallel);
+    "retry-not-split": Groups(packages::run_parallel), seed 5;
     /// a write runs in one group, and again in the next session
-    "overtaking-untold": Groups(packages::run_parallel);
+    "overtaking-untold": Groups(packages::run_parallel), seed 32;
     /// a write runs in one group, and again in the next session
-    "overtaken-resent": Groups(packages::run_parallel);
+    "overtaken-resent": Groups(packages::run_parallel), seed 32;
     /// a DEL gets the count of only one group
-    "split-command-probed": Groups(packages::run_parallel);
+    "split-command-probed": Groups(packages::run_parallel), seed 1;
     /// writes go to a group and to its restored copy
-    "any-cluster-accepted": Groups(restores::run);
+    "any-cluster-accepted": Groups(restores::run), seed 1;
     /// two proxies write to different copies of a group
-    "first-claim-counts": Groups(restores::run);
+    "first-claim-counts": Groups(restores::run), seed 1;
     /// an import that is started again skips changes
-    "one-position": Groups(import::run);
+    "one-position": Groups(import::run), seed 3;
     /// the source confirms a write that is not copied
-    "one-server-paused": Groups(import::run);
+    "one-server-paused": Groups(import::run), seed 1;
     /// a run that has slept opens the source again
-    "old-run-connected": Groups(import::run);
+    "old-run-connected": Groups(import::run), seed 236;
     /// a group accepts writes, and then the source does again
-    "group-opens-first": Groups(import::run);
+    "group-opens-first": Groups(import::run), seed 1;
     /// a cutover that was interrupted leaves a group closed for good
-    "other-groups-left-closed": Groups(import::run);
+    "other-groups-left-closed": Groups(import::run), seed 66;
 }

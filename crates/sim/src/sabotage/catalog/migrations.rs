@@ -62,5 +62,5 @@ bugs! {
     /// the cluster takes over without the keys of slots that have no master
     "uncovered-slots-ignored": Moves(run_sharded), seed 14;
     /// a replica takes the place of the source, and accepts writes
-    "replica-left-open": Moves(run_sharded);
+    "replica-left-open": Moves(run_sharded), seed 1;
 }
