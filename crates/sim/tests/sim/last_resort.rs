@@ -27,9 +27,9 @@ fn fresh_seeds() -> std::ops::Range<u64> {
         .map_or(0..0, |from| from..from + number("QUORATE_FRESH_SEEDS").unwrap_or(500))
 }
 
-/// Runs seeds in which a few writes are dangerous. Returns, as means for each of `seeds`, how often these writes
-/// have crashed servers, how often a server has learned that a write is skipped, and how many snapshots were
-/// installed.
+/// Runs seeds in which a few writes are dangerous. Returns, as means for each of `seeds`, how often these
+/// writes have crashed servers, how often a server has learned that a write is skipped, and how many
+/// snapshots were installed.
 fn passes_with(seeds: &[u64], change: impl Fn(&mut Options, &mut Poison, &mut Prng)) -> (f64, f64, f64) {
     let mut counts = (0, 0, 0);
     for seed in seeds.iter().copied().chain(fresh_seeds()) {
