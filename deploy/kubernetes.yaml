@@ -1,4 +1,4 @@
-# Three servers on Kubernetes 1.28 or later. docs/guides/install.md says how to create the secret and how to start them.
+# Three servers on Kubernetes 1.28 or later. docs/guides/without-supervisor.md says how to create the secret and how to start them.
 # The Helm chart in deploy/helm needs no such steps, and can also shard. kubernetes-sidecar.yaml has a pod for an application.
 apiVersion: v1
 kind: Service

@@ -17,7 +17,7 @@ NAMES = ["quorate-1", "quorate-2", "quorate-3"]
 
 
 def install(cluster: Cluster) -> None:
-    """Follows docs/guides/install.md. As in Kubernetes, the names of the pods appear late."""
+    """Follows docs/guides/without-supervisor.md. As in Kubernetes, the names of the pods appear late."""
     quorate, key = cluster.image.files / "usr/bin/quorate", cluster.folder / "cluster.key"
     run(quorate, "certs", "init", key)
     authority = run(quorate, "certs", "ca", "--cluster-key", key)

@@ -46,7 +46,7 @@ pub fn quorate() -> Command {
 pub fn quorate_at(program: impl AsRef<Path>) -> Command {
     let mut command = Command::new(program.as_ref());
     command.env("XDG_STATE_HOME", state_directory());
-    // Variables such as QUORATE_SEEDS are meant for the tests, and the binary would warn about them.
+    // Variables such as QUORATE_ALL_SEEDS are meant for the tests, and the binary would warn about them.
     for (name, _) in std::env::vars_os() {
         let is_for_tests = |name: &str| {
             name.starts_with("QUORATE_") && !["QUORATE_LOG", "QUORATE_SOCKET_THREADS"].contains(&name)

@@ -36,7 +36,7 @@ fn check_in_node(package: &str, name: &str, expected: &str) {
 
 /// The command that the manual recommends for the user of an application.
 pub(crate) fn application_user(name: &str, password: &str) -> String {
-    let [security, install] = ["guides/security.md", "guides/install.md"]
+    let [security, install] = ["guides/security.md", "guides/without-supervisor.md"]
         .map(|page| std::fs::read_to_string(package("../docs").join(page)).unwrap());
     let line = security.lines().find(|line| line.starts_with("ACL SETUSER shop ")).unwrap();
     assert!(install.replace('\'', "").contains(&line.replace(">password", ">secret")), "{line}");

@@ -1,4 +1,5 @@
-//! Restarts all servers under load, one after the other, with the commands from `docs/guides/operations.md`.
+//! Restarts all servers under load, one after the other, with the commands from
+//! `docs/guides/without-supervisor.md`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::symlink;
@@ -20,9 +21,9 @@ const GAP_US_MAX: u64 = 1_000_000;
 /// The value while no server is being restarted.
 const NOBODY: u64 = u64::MAX;
 
-/// The commands in this section of the operations page.
+/// The commands in this section of that page.
 fn commands(heading: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/operations.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/without-supervisor.md");
     let page = std::fs::read_to_string(page).unwrap();
     let section = page.split("\n## ").find(|section| section.lines().next() == Some(heading)).expect(heading);
     let block = section.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());

@@ -1,4 +1,4 @@
-//! The commands and settings in `docs/guides/install.md`, as they are.
+//! The commands and settings in the guides `install.md` and `without-supervisor.md`, as they are.
 
 use std::path::Path;
 use std::process::Command;
@@ -44,11 +44,11 @@ fn the_manual_creates_a_secured_cluster_with_explicit_members() {
         assert!(output.status.success(), "{commands}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };
-    let commands = blocks(EXPLICIT, "sh");
+    let commands = blocks_of("without-supervisor.md", EXPLICIT, "sh");
     let [create, _owner, _check, _serve, connect] = &commands[..] else { panic!("five blocks") };
     run(create);
 
-    let [settings] = &blocks(EXPLICIT, "toml")[..] else { panic!("one block") };
+    let [settings] = &blocks_of("without-supervisor.md", EXPLICIT, "toml")[..] else { panic!("one block") };
     let mut servers = Vec::new();
     for plan in &plans {
         let settings = here(&settings.replace("host1:6379", &format!("host{}:6379", plan.id)))
@@ -71,7 +71,8 @@ fn the_manual_creates_a_secured_cluster_with_explicit_members() {
 
 #[test]
 fn a_password_of_the_manual_fits_into_a_url() {
-    let pages = [EXPLICIT, "Kubernetes"].map(|section| blocks(section, "sh"));
+    let pages = [EXPLICIT, "Kubernetes without Helm"]
+        .map(|section| blocks_of("without-supervisor.md", section, "sh"));
     let lines = pages.iter().flatten().flat_map(|block| block.lines());
     let commands: Vec<&str> = lines.filter(|line| line.contains("/dev/urandom")).collect();
     assert_eq!(commands.len(), 2, "{commands:?}");
