@@ -165,7 +165,7 @@ fn ratio(cost: &Cost) -> f64 {
 
 #[test]
 fn random_programs_are_charged_what_they_cost() {
-    check_programs("random_programs_pay_for_what_they_cost", SEEDS, Program::of);
+    check_programs("random_programs_are_charged_what_they_cost", SEEDS, Program::of);
 }
 
 /// At least three seeds for each command.
