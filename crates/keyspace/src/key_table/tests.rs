@@ -95,8 +95,8 @@ proptest! {
             let value = crate::Value::copy_from(bytes);
             prop_assert_eq!(found.digest(1), Record { meta: *meta, ..value.record() }.digest(1));
             key_table.change((hasher, hasher.hash(key)), key, |slot| {
-slot.remove();
-});
+                slot.remove();
+            });
         }
         prop_assert!(key_table.is_empty() && key_table.pages.len() <= 1);
     }

@@ -4,9 +4,10 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_MODULE_TYPES};
 use quorate_keyspace::{
-    Categories, Command, Context, ErrorText, Events, Keyspace, Limits, Reply, Transaction, Wanted, commands,
+    Categories, Command, Context, ErrorText, Events, Keyspace, Limits, Reply, Wanted, commands,
 };
 
+use crate::checked::{command, transaction};
 use crate::common::text;
 
 const LIMITS: Limits =
@@ -14,10 +15,6 @@ const LIMITS: Limits =
 
 fn context() -> Context {
     Context::new(LIMITS, 1, 1).at_level(LEVEL_MAX)
-}
-
-fn command(line: &str) -> Command {
-    Command::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap()
 }
 
 fn send(keyspace: &mut Keyspace, words: &[&[u8]]) -> Reply {
@@ -196,8 +193,7 @@ fn a_failed_transaction_sets_no_bit() {
     run(&mut keyspace, "bf.reserve f 0.01 100000");
     let calls =
         ["bf.add f x", "eval while(true)do(type)(1)end 0"].map(|line| command(line).calls()[0].clone());
-    let transaction = Transaction { commands: calls.into(), watched: Vec::new() };
-    let reply = keyspace.write(&Command::Transaction(Box::new(transaction)), &context().within(50_000));
+    let reply = keyspace.write(&transaction(calls.into()), &context().within(50_000));
     assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
     check(&mut keyspace, "bf.exists f x -> false\nbf.card f -> 0");
 }

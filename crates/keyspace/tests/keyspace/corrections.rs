@@ -1,11 +1,9 @@
 //! Results that changed with a format level, and must stay as they were at the lower levels.
 
-use quorate_keyspace::{Command, Context, Events, Keyspace, Limits, Reply, Wanted};
+use quorate_keyspace::{Command, Context, Events, Keyspace, Reply, Wanted};
 
+use crate::checked::{LIMITS, run_in};
 use crate::common::text;
-
-const LIMITS: Limits =
-    Limits { key_bytes_max: 1 << 10, value_bytes_max: 8 << 20, memory_bytes_max: 0, other_bytes: 0 };
 
 struct Database {
     keyspace: Keyspace,
@@ -26,10 +24,7 @@ impl Database {
     fn run_words(&mut self, words: &[&[u8]]) -> Reply {
         let command = Command::of(words).unwrap();
         let context = Context::new(LIMITS, self.now_ms, 1).at_level(self.level);
-        match command.is_write() {
-            true => self.keyspace.write(&command, &context),
-            false => self.keyspace.read(&command, &context),
-        }
+        run_in(&mut self.keyspace, &command, &context)
     }
 
     fn text(&mut self, line: &str) -> String {

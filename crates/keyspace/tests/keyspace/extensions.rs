@@ -2,14 +2,10 @@
 //! are those of Redis 8.8 or Valkey 9.1.
 
 use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_EXTENSIONS};
-use quorate_keyspace::{Command, Context, Keyspace, Reply};
+use quorate_keyspace::{Context, Keyspace, Reply};
 
-use crate::checked::{LIMITS, check, command, run, run_command};
+use crate::checked::{LIMITS, check, command, of_words, run, run_command};
 use crate::common::text;
-
-fn of_words(words: &[&str]) -> Command {
-    Command::of(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).unwrap()
-}
 
 fn reply(keyspace: &mut Keyspace, line: &str) -> String {
     text(&run(keyspace, line))

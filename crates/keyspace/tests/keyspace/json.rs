@@ -2,11 +2,9 @@
 
 use bytes::BytesMut;
 use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
-use quorate_keyspace::{
-    Command, Context, ErrorText, Events, Keyspace, Limits, Reply, Transaction, Wanted, commands,
-};
+use quorate_keyspace::{Context, ErrorText, Events, Keyspace, Limits, Reply, Wanted, commands};
 
-use crate::checked::{LIMITS, command, run, run_command};
+use crate::checked::{LIMITS, command, run, run_command, transaction};
 
 /// A reply without the quotes around values, and without the backslashes before other quotes.
 fn text(reply: &Reply) -> String {
@@ -174,7 +172,7 @@ fn a_session_can_store_the_reply_for_the_deepest_document() {
     let set = format!("json.set k $ {}1{}", "[".repeat(128), "]".repeat(128));
     let lines = [&set, "json.resp k $", "json.get k format expand $", "json.numincrby k $..* 1"];
     let commands = lines.iter().flat_map(|line| command(line).calls().to_vec()).collect();
-    let transaction = Command::Transaction(Box::new(Transaction { commands, ..Transaction::default() }));
+    let transaction = transaction(commands);
     let (reply, mut stored) = (run_command(&mut Keyspace::new(7), &transaction, LIMITS), BytesMut::new());
     assert!(text(&reply).contains(&"[+[ ".repeat(128)));
     reply.encode(&mut stored);

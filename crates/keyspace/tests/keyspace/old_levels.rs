@@ -1,7 +1,9 @@
 //! A log of a lower format level that was written at the memory limit must give the same replies, costs,
 //! accounted memory and digests as in the version that wrote it, however keys are stored today.
 
-use quorate_keyspace::{Call, Command, CommandError, Context, Keyspace, Limits, Reply, Transaction, mix};
+use quorate_keyspace::{Call, Command, CommandError, Context, Keyspace, Limits, Reply, mix};
+
+use crate::checked::transaction;
 
 const LIMITS: Limits =
     Limits { key_bytes_max: 64 << 10, value_bytes_max: 1 << 20, memory_bytes_max: 300_000, other_bytes: 0 };
@@ -182,10 +184,7 @@ fn replay(level: u16, lines: &[&str], limits: Limits, commands: u64) -> (u64, us
     for now_ms in 1..=commands {
         keyspace.advance(now_ms, 2);
         let command = match random.below(10) {
-            0 => Command::Transaction(Box::new(Transaction {
-                watched: Vec::new(),
-                commands: (0..4).map(|_| random.call(lines)).collect(),
-            })),
+            0 => transaction((0..4).map(|_| random.call(lines)).collect()),
             _ => Command::Single(random.call(lines)),
         };
         if command.calls().iter().any(|call| call.spec.level > level) {

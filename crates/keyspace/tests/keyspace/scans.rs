@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_SHORT_SCANS};
 use quorate_keyspace::{Command, Context, KEY_TABLES, Keyspace, Limits, Reply};
 
+use crate::checked::command;
+
 const LIMITS: Limits =
     Limits { key_bytes_max: 99, value_bytes_max: 999, memory_bytes_max: 0, other_bytes: 0 };
 
 /// Returns the reply and the work.
 fn run(keyspace: &mut Keyspace, line: &str, seed: u64) -> (Reply, u64) {
-    let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let context = Context::new(LIMITS, 0, seed).at_level(LEVEL_MAX);
-    (keyspace.write(&Command::of(&words).unwrap(), &context), context.charged().0)
+    (keyspace.write(&command(line), &context), context.charged().0)
 }
 
 fn text(reply: &Reply) -> String {

@@ -1,19 +1,10 @@
 //! The limits on what scripts and libraries may cost all servers.
 
 use quorate_keyspace::scripts::Scripts;
-use quorate_keyspace::{
-    Call, Command, CommandError, Context, ErrorText, Keyspace, Limits, Reply, Transaction,
-};
+use quorate_keyspace::{Command, CommandError, Context, ErrorText, Keyspace, Reply};
 
+use crate::checked::{LIMITS, call, transaction};
 use crate::common::text;
-
-const LIMITS: Limits =
-    Limits { key_bytes_max: 1 << 10, value_bytes_max: 8 << 20, memory_bytes_max: 0, other_bytes: 0 };
-
-fn call(words: &[&str]) -> Call {
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    Command::of(&words).unwrap().calls()[0].clone()
-}
 
 fn at_level(keyspace: &mut Keyspace, level: u16, words: &[&str]) -> String {
     text(&keyspace.write(&Command::Single(call(words)), &Context::new(LIMITS, 0, 1).at_level(level)))
@@ -24,10 +15,6 @@ fn is_ended(reply: &Reply) -> bool {
     let limits =
         [ErrorText::ScriptSteps, ErrorText::ScriptBytes, ErrorText::TooMuchWork].map(CommandError::from);
     matches!(reply, Reply::Error(error) if limits.contains(error))
-}
-
-fn transaction(commands: Vec<Call>) -> Command {
-    Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }))
 }
 
 /// Without the data budget, each of these scripts would need hours.

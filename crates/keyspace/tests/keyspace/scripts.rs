@@ -5,18 +5,14 @@ use std::sync::Arc;
 
 use quorate_keyspace::spec::Args;
 use quorate_keyspace::{
-    Command, CommandError, Context, ErrorText, Keyspace, Limits, Permissions, Reply, Spec, Transaction,
+    Command, CommandError, Context, ErrorText, Keyspace, Limits, Permissions, Reply, Spec,
 };
 
+use crate::checked::{self, LIMITS, call, of_words, transaction};
 use crate::common::text;
 
-const LIMITS: Limits =
-    Limits { key_bytes_max: 1 << 10, value_bytes_max: 8 << 20, memory_bytes_max: 0, other_bytes: 0 };
-
 fn run_in(keyspace: &mut Keyspace, context: &Context, words: &[&str]) -> Reply {
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    let command = Command::of(&words).unwrap();
-    if command.is_write() { keyspace.write(&command, context) } else { keyspace.read(&command, context) }
+    checked::run_in(keyspace, &of_words(words), context)
 }
 
 fn run(keyspace: &mut Keyspace, words: &[&str]) -> Reply {
@@ -113,10 +109,8 @@ fn known_scripts_without_writes_are_reads() {
     let mut keyspace = Keyspace::new(1);
     let script = "#!lua flags=no-writes\nreturn 1";
     let library = "#!lua name=l\nredis.register_function{function_name='f', callback=function() end, flags={'no-writes'}}";
-    let as_read = |keyspace: &Keyspace, words: &[&str]| {
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        keyspace.as_read(&Command::of(&words).unwrap().calls()[0]).map(|call| call.spec.name)
-    };
+    let as_read =
+        |keyspace: &Keyspace, words: &[&str]| keyspace.as_read(&call(words)).map(|call| call.spec.name);
     assert_eq!(as_read(&keyspace, &["eval", script, "0"]), None);
     let Reply::Value(name) = run(&mut keyspace, &["script", "load", script]) else { panic!("no name") };
     let name = String::from_utf8(name.to_bytes().to_vec()).unwrap();
@@ -250,14 +244,7 @@ fn an_error_does_not_undo_a_script() {
 #[test]
 fn a_transaction_can_contain_scripts() {
     let mut keyspace = Keyspace::new(1);
-    let calls = |lines: &[&[&str]]| {
-        let call = |words: &&[&str]| {
-            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            Command::of(&words).unwrap().calls()[0].clone()
-        };
-        let commands = lines.iter().map(call).collect();
-        Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }))
-    };
+    let calls = |lines: &[&[&str]]| transaction(lines.iter().map(|words| call(words)).collect());
     let context = Context::new(LIMITS, 0, 1);
     let fine = calls(&[&["set", "a", "1"], &["eval", "return redis.call('incr', 'a')", "0"], &["get", "a"]]);
     assert_eq!(text(&keyspace.write(&fine, &context)), r#"[OK 2 "2"]"#);
