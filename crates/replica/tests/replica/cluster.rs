@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::{Command, Reply as Data};
 use quorate_raft::{Entry, Index, Load, NodeId, Payload, Restored, Role};
+use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::command::{Operation, Reply, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::{self, EntryPayload, Item, LoggedWrite, StateLimits};
 use quorate_replica::machine::users::Caller;
@@ -78,7 +79,7 @@ struct Cluster {
     configure: fn(&mut Config),
 }
 
-fn id(number: u64) -> NodeId {
+pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
@@ -87,7 +88,7 @@ fn at(ms: u64) -> Now {
     Now { wall_ms: ms, steady_us: ms * 1_000 }
 }
 
-fn bytes(text: &str) -> Bytes {
+pub(crate) fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
@@ -178,7 +179,6 @@ impl Cluster {
     }
 
     fn step(&mut self, node: NodeId, event: Event) {
-        let now = self.now_of(node);
         let mut events = vec![event];
         if let Some(earlier) = self.late.get_mut(&node) {
             earlier.append(&mut events);
@@ -187,6 +187,12 @@ impl Cluster {
             }
             events.append(earlier);
         }
+        self.step_at_once(node, events);
+    }
+
+    /// Gives a server all these events in one step, even if it is late.
+    fn step_at_once(&mut self, node: NodeId, mut events: Vec<Event>) {
+        let now = self.now_of(node);
         let server = self.servers.get_mut(&node).unwrap();
         let actions = server.replica.step(now, &mut events);
         self.perform(node, actions);
@@ -219,10 +225,7 @@ impl Cluster {
         }
         log_reads.into_iter().for_each(|news| self.step(node, Event::Snapshot(news)));
         if actions.has_more_work && !self.busy.contains(&node) {
-            let now = self.now_of(node);
-            let server = self.servers.get_mut(&node).unwrap();
-            let more = server.replica.step(now, &mut Vec::new());
-            self.perform(node, more);
+            self.step_at_once(node, Vec::new());
         }
         let server = self.servers.get_mut(&node).unwrap();
         if let Some(identity) = actions.store_identity {
@@ -330,16 +333,13 @@ impl Cluster {
         *leader
     }
 
+    fn follower_and_leader(&self) -> (NodeId, NodeId) {
+        let leader = self.leader();
+        (others_than(leader)[0], leader)
+    }
+
     fn request(&mut self, node: NodeId, connection: u64, tag: u64, operation: Operation) {
-        self.step(
-            node,
-            Event::Request(Request {
-                connection: ConnectionId(connection),
-                tag,
-                caller: Caller::default(),
-                operation,
-            }),
-        );
+        self.step(node, request_event(connection, tag, operation));
     }
 
     fn call(&mut self, node: NodeId, operation: Operation) -> Reply {
@@ -354,6 +354,56 @@ impl Cluster {
     fn take_answers(&mut self, node: NodeId) -> Vec<(u64, Reply)> {
         let answers = std::mem::take(&mut self.servers.get_mut(&node).unwrap().answers);
         answers.into_iter().map(|answer| (answer.tag, answer.reply)).collect()
+    }
+
+    fn take_sorted_answers(&mut self, node: NodeId) -> Vec<(u64, Reply)> {
+        let mut answers = self.take_answers(node);
+        answers.sort_by_key(|(tag, _)| *tag);
+        answers
+    }
+
+    fn open_session(&mut self, node: NodeId) -> SessionId {
+        let reply = self.call(node, Operation::Write(LoggedWrite::OpenSession { ttl_ms: None }));
+        let Reply::Session(session) = reply else { panic!("{reply:?}") };
+        session
+    }
+
+    /// The arrival of a message from the current process of `from`.
+    fn message_event(&self, from: NodeId, to: NodeId, message: PeerMessage) -> Event {
+        let (cluster, incarnation) = identity_of(self, from);
+        Event::Peer(PeerEnvelope { cluster, from, to, incarnation, boot: self.boot_of(from), message })
+    }
+
+    fn deliver(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
+        self.step(to, self.message_event(from, to, message));
+    }
+
+    /// Delivers all messages once, even to servers that are cut off, but not those that are sent in response.
+    fn deliver_once(&mut self) {
+        for envelope in std::mem::take(&mut self.network) {
+            self.step(envelope.to, Event::Peer(envelope));
+        }
+    }
+
+    /// A server connects to all others.
+    fn greet(&mut self, node: NodeId, program: Box<str>, protocol: u16, level_max: u16) {
+        let greeted = Greeted {
+            node,
+            incarnation: self.servers[&node].identity.incarnation,
+            address: Box::default(),
+            client_address: Box::default(),
+            program,
+            protocol,
+            level_min: 1,
+            level_max,
+        };
+        for to in self.servers.keys().copied().filter(|to| *to != node).collect::<Vec<_>>() {
+            self.step(to, Event::Greeted(greeted.clone()));
+        }
+    }
+
+    fn status(&self, node: NodeId) -> quorate_replica::Status {
+        self.servers[&node].replica.status()
     }
 
     fn digests(&self) -> BTreeSet<u64> {
@@ -408,13 +458,40 @@ fn once(session: SessionId, seq: u64, acknowledged: u64, command: Command) -> Op
     Operation::InSession(session.cluster, write)
 }
 
+fn raft(cluster: &Cluster, node: NodeId) -> &quorate_raft::Node {
+    cluster.servers[&node].replica.raft().unwrap()
+}
+
+fn nodes() -> impl Iterator<Item = NodeId> {
+    (1..=3).map(id)
+}
+
+/// The two other servers of three.
+fn others_than(node: NodeId) -> [NodeId; 2] {
+    let others: Vec<NodeId> = nodes().filter(|other| *other != node).collect();
+    others.try_into().unwrap()
+}
+
+fn request_event(connection: u64, tag: u64, operation: Operation) -> Event {
+    Event::Request(Request {
+        connection: ConnectionId(connection),
+        tag,
+        caller: Caller::default(),
+        operation,
+    })
+}
+
 fn identity_of(cluster: &Cluster, node: NodeId) -> (Option<ClusterId>, Incarnation) {
     let identity = &cluster.servers[&node].identity;
     (identity.cluster(), identity.incarnation)
 }
 
 fn founded(size: u64) -> Cluster {
-    let mut cluster = Cluster::new(size);
+    founded_with(size, |_| {})
+}
+
+fn founded_with(size: u64, configure: fn(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::configured(size, configure);
     cluster.run(100);
     cluster
 }

@@ -142,6 +142,11 @@ impl History {
         self.apply(payload)
     }
 
+    /// Writes of the default user.
+    fn run<const N: usize>(&mut self, ms: u64, node: u64, writes: [Write; N]) {
+        self.step(Step::Run(ms, node, writes.map(|write| ("default", write)).into()));
+    }
+
     fn logged(&self, write: Write) -> LoggedWrite {
         let session = |number: usize| {
             let nowhere = SessionKey { index: 1 << 40, ordinal: 0 };
@@ -165,10 +170,6 @@ impl History {
             },
         }
     }
-}
-
-fn by_default<const N: usize>(writes: [Write; N]) -> Vec<(&'static str, Write)> {
-    writes.map(|write| ("default", write)).into()
 }
 
 fn encode(machine: &Machine, block_bytes: usize) -> Vec<Bytes> {
@@ -380,7 +381,7 @@ proptest! {
 fn a_state_with_a_wrong_digest_is_refused() {
     let mut history = History::new(&limits());
     history.step(Step::OpenGateway(1, 7));
-    history.step(Step::Run(1, 1, by_default([Write::Plain(put(b"k", b"value", false))])));
+    history.run(1, 1, [Write::Plain(put(b"k", b"value", false))]);
     let mut bytes = encode(&history.machine, BLOCK_BYTES_MAX).concat();
     let number = bytes.windows(5).position(|window| window == b"value").unwrap();
     bytes[number] ^= 1;
@@ -402,15 +403,11 @@ fn small_history() -> History {
     let mut history = History::new(&limits());
     history.step(Step::OpenGateway(1, 7));
     history.step(Step::OpenGateway(2, u64::MAX));
-    history.step(Step::Run(
-        1,
-        1,
-        by_default([Write::Open(None), Write::Open(Some(900)), Write::Plain(put(b"k", b"v", false))]),
-    ));
-    history.step(Step::Run(
+    history.run(1, 1, [Write::Open(None), Write::Open(Some(900)), Write::Plain(put(b"k", b"v", false))]);
+    history.run(
         1,
         2,
-        by_default([
+        [
             Write::Once(0, 1, 0, put(b"a", b"1", true)),
             Write::Once(0, 2, 0, Command::of(&[b"append", b"a", &[b'x'; 301]]).unwrap()),
             Write::Once(0, 3, 0, put(b"toolong", b"", false)),
@@ -420,8 +417,8 @@ fn small_history() -> History {
             Write::Once(1, 5, 1, Command::of(&[b"eval", SCRIPTS[1].as_bytes(), b"1", b"a"]).unwrap()),
             Write::Plain(Command::of(&[b"script", b"load", b"return 1"]).unwrap()),
             Write::Plain(Command::of(&[b"function", b"load", LIBRARY.as_bytes()]).unwrap()),
-        ]),
-    ));
+        ],
+    );
     history
 }
 
@@ -511,7 +508,7 @@ fn a_large_value_spans_several_blocks() {
     history.step(Step::OpenGateway(1, 1));
     let value = Bytes::from((0..3_500_000u32).map(|at| (at % 251) as u8).collect::<Vec<_>>());
     let command = Command::of(&[b"set", b"k", &value]).unwrap();
-    history.step(Step::Run(0, 1, by_default([Write::Plain(command)])));
+    history.run(0, 1, [Write::Plain(command)]);
     let blocks: Vec<_> = history.machine.snapshot().blocks().collect();
     assert_eq!(
         blocks.iter().map(|block| block.len() == BLOCK_BYTES_MAX).collect::<Vec<_>>(),
@@ -559,13 +556,9 @@ fn a_small_state_makes_a_small_file() {
     for node in 1..=3 {
         history.step(Step::OpenGateway(node, u64::MAX / 3 * node));
     }
-    history.step(Step::Run(1, 1, by_default([Write::Open(None)])));
+    history.run(1, 1, [Write::Open(None)]);
     for seq in 1..=800 {
-        history.step(Step::Run(
-            1,
-            1 + seq % 3,
-            by_default([Write::Once(0, seq, seq - 1, put(b"x", b"800", false))]),
-        ));
+        history.run(1, 1 + seq % 3, [Write::Once(0, seq, seq - 1, put(b"x", b"800", false))]);
     }
     let snapshot = history.machine.snapshot();
     let (position, digest) = (snapshot.position(), snapshot.digest());

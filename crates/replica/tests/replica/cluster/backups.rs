@@ -66,8 +66,7 @@ fn backed_up() -> (Machine, Vec<u8>, SessionId) {
 
 fn back_up(mut cluster: Cluster) -> (Machine, Vec<u8>, SessionId) {
     assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
-    let open = Operation::Write(LoggedWrite::OpenSession { ttl_ms: None });
-    let Reply::Session(session) = cluster.call(id(2), open) else { panic!("no session") };
+    let session = cluster.open_session(id(2));
     let command = add("log", "entry");
     assert_eq!(cluster.call(id(3), once(session, 1, 0, command)), Reply::integer(5));
     let (backup, floor) = begin(&mut cluster, id(2));
@@ -98,14 +97,7 @@ fn restored(backups: &[&[u8]]) -> Cluster {
             Identity { origin: Some(origin), ..Identity::new(id(number), Incarnation(200 + number)) };
         let position: Position = file.position();
         let hard_state = HardState { term: position.term, vote: None };
-        let log = Restored {
-            on_disk: None,
-            hard_state,
-            base: position,
-            entries: Vec::new(),
-            snapshot: position,
-            membership: None,
-        };
+        let log = Restored { hard_state, base: position, snapshot: position, ..Restored::default() };
         cluster.start_on(backups.len() as u64, identity, log, SimDisk::new(), Some(machine));
     }
     cluster
@@ -136,11 +128,7 @@ fn a_restored_cluster_has_all_data_and_no_old_sessions() {
     }
     assert_eq!(cluster.call(id(2), get("log")), value("entry"));
     assert_eq!(cluster.call(id(2), get("k")), value("v"));
-    let Reply::Session(new) =
-        cluster.call(id(3), Operation::Write(LoggedWrite::OpenSession { ttl_ms: None }))
-    else {
-        panic!("no session");
-    };
+    let new = cluster.open_session(id(3));
     assert!(new.cluster != session.cluster && new.key.index > machine.applied().0);
     assert_eq!(cluster.call(id(3), once(new, 1, 0, append("!"))), Reply::integer(6));
     assert_eq!(cluster.call(id(1), once(new, 1, 0, append("!"))), Reply::integer(6));
@@ -216,7 +204,7 @@ fn a_backup_needs_a_majority() {
     run(&mut cluster, 700);
     let (_, reply) = cluster.take_answers(next).remove(0);
     assert!(matches!(reply, Reply::Error(ReplyError::ClusterDown | ReplyError::TooSlow { .. })), "{reply:?}");
-    let status = cluster.servers[&next].replica.status();
+    let status = cluster.status(next);
     assert_eq!(status.backups, 0);
 }
 
@@ -244,13 +232,13 @@ fn an_abandoned_backup_is_closed() {
         run(&mut cluster, 11);
         cluster.call(id(1), Operation::Backup(BackupCall::State(ids[3])));
     }
-    assert_eq!(cluster.servers[&id(1)].replica.status().backups, 1);
+    assert_eq!(cluster.status(id(1)).backups, 1);
     let gone = cluster.call(id(1), Operation::Backup(BackupCall::State(ids[0])));
     assert_eq!(gone, Reply::Error(ReplyError::NoBackup));
     assert!(!fetch(&mut cluster, id(1), ids[3]).is_empty());
     cluster.call(id(1), Operation::Backup(BackupCall::End(ids[3])));
     run(&mut cluster, 1);
-    assert_eq!(cluster.servers[&id(1)].replica.status().backups, 0);
+    assert_eq!(cluster.status(id(1)).backups, 0);
 }
 
 #[test]
@@ -268,7 +256,7 @@ fn a_failed_backup_returns_the_reason() {
     cluster.step(id(1), Event::Snapshot(SnapshotNews::Backup(BackupNews::NotThere { number: 77 })));
     let refused = cluster.call(id(1), Operation::Backup(BackupCall::State(backup)));
     assert_eq!(refused, Reply::Error(ReplyError::BackupFailed(why)));
-    assert_eq!(cluster.servers[&id(1)].replica.status().backups, 0);
+    assert_eq!(cluster.status(id(1)).backups, 0);
 }
 
 /// The file of the latest snapshot is missing, or belongs to another cluster. A new snapshot is taken, and if

@@ -19,15 +19,13 @@ fn every_server_accepts_every_command() {
 /// Long reads run on another thread, on the state from the time when they were due.
 #[test]
 fn long_reads_keep_their_place_in_the_order_of_a_connection() {
-    let mut cluster = Cluster::configured(3, |config| config.quick_read_work_max = 0);
-    cluster.run(100);
+    let mut cluster = founded_with(3, |config| config.quick_read_work_max = 0);
     for (tag, operation) in (0..).zip([append("k", "a"), read(&[b"keys", b"*"]), append("k", "b"), get("k")])
     {
         cluster.request(id(2), 5, tag, operation);
     }
     cluster.settle();
-    let mut answers = cluster.take_answers(id(2));
-    answers.sort_by_key(|(tag, _)| *tag);
+    let answers = cluster.take_sorted_answers(id(2));
     let keys = Reply::Data(Data::Array(vec![Data::bytes(b"k")]));
     assert_eq!(answers, [(0, Reply::integer(1)), (1, keys), (2, Reply::integer(2)), (3, value("ab"))]);
 }
@@ -51,8 +49,7 @@ fn pipelined_commands_of_a_connection_keep_their_order() {
             cluster.request(node, 5, tag, operation);
         }
         cluster.settle();
-        let mut answers = cluster.take_answers(node);
-        answers.sort_by_key(|(tag, _)| *tag);
+        let answers = cluster.take_sorted_answers(node);
         let replies: Vec<Reply> = answers.into_iter().map(|(_, reply)| reply).collect();
         let expected =
             [Reply::NIL, Reply::integer(1), value("a"), Reply::integer(2), Reply::integer(3), value("abc")];
@@ -63,11 +60,7 @@ fn pipelined_commands_of_a_connection_keep_their_order() {
 #[test]
 fn a_command_of_a_session_runs_once() {
     let mut cluster = founded(3);
-    let Reply::Session(session) =
-        cluster.call(id(1), Operation::Write(LoggedWrite::OpenSession { ttl_ms: None }))
-    else {
-        panic!("no session");
-    };
+    let session = cluster.open_session(id(1));
     assert_eq!(session.to_string().parse(), Ok(session));
     let command = add("k", "x");
     assert_eq!(cluster.call(id(2), once(session, 1, 0, command.clone())), Reply::integer(1));
@@ -107,7 +100,7 @@ fn a_session_expires_by_replicated_time() {
     cluster.run(400);
     let expired = Reply::Error(ReplyError::SessionExpired);
     assert_eq!(cluster.call(id(1), once(session, 3, 2, command)), expired);
-    let sessions = |cluster: &Cluster| cluster.servers[&id(2)].replica.status().sessions;
+    let sessions = |cluster: &Cluster| cluster.status(id(2)).sessions;
     assert_eq!(sessions(&cluster), 0);
 }
 
@@ -115,8 +108,7 @@ fn a_session_expires_by_replicated_time() {
 #[test]
 fn a_short_session_survives_a_leader_change_on_an_idle_cluster() {
     let mut cluster = founded(3);
-    let old = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != old).unwrap();
+    let (follower, old) = cluster.follower_and_leader();
     assert_eq!(cluster.call(follower, put("k", "v")), Reply::OK);
     cluster.run(500);
     cluster.cut.insert(old);
@@ -155,14 +147,9 @@ fn a_session_with_a_too_long_ttl_is_not_opened() {
 #[test]
 fn a_lagging_server_does_not_report_a_new_session_as_expired() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let lagging = (1..=3).map(id).find(|node| *node != leader).unwrap();
+    let (lagging, leader) = cluster.follower_and_leader();
     cluster.cut.insert(lagging);
-    let Reply::Session(session) =
-        cluster.call(leader, Operation::Write(LoggedWrite::OpenSession { ttl_ms: None }))
-    else {
-        panic!("no session");
-    };
+    let session = cluster.open_session(leader);
     let command = add("k", "v");
     cluster.request(lagging, 9, 1, once(session, 1, 0, command));
     cluster.run(5);
@@ -175,8 +162,7 @@ fn a_lagging_server_does_not_report_a_new_session_as_expired() {
 #[test]
 fn a_plain_client_does_not_notice_a_change_of_leader() {
     let mut cluster = founded(3);
-    let old = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != old).unwrap();
+    let (follower, old) = cluster.follower_and_leader();
     assert_eq!(cluster.call(follower, append("k", "0")), Reply::integer(1));
     cluster.cut.insert(old);
     for (tag, text) in (1..).zip(["1", "2", "3"]) {
@@ -186,8 +172,7 @@ fn a_plain_client_does_not_notice_a_change_of_leader() {
     cluster.settle();
     assert_eq!(cluster.take_answers(follower), []);
     cluster.run(150);
-    let mut answers = cluster.take_answers(follower);
-    answers.sort_by_key(|(tag, _)| *tag);
+    let answers = cluster.take_sorted_answers(follower);
     let expected =
         [(1, Reply::integer(2)), (2, Reply::integer(3)), (3, Reply::integer(4)), (4, value("0123"))];
     assert_eq!(answers, expected);

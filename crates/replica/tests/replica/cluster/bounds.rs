@@ -9,10 +9,7 @@ use super::*;
 
 /// Gives a server all these requests in one step.
 fn offer(cluster: &mut Cluster, node: NodeId, requests: impl IntoIterator<Item = Request>) {
-    let mut events: Vec<Event> = requests.into_iter().map(Event::Request).collect();
-    let server = cluster.servers.get_mut(&node).unwrap();
-    let actions = server.replica.step(at(cluster.now_ms), &mut events);
-    cluster.perform(node, actions);
+    cluster.step_at_once(node, requests.into_iter().map(Event::Request).collect());
 }
 
 /// Repeats an operation `count` times, on several connections, with tags from 0.
@@ -106,8 +103,7 @@ fn a_queue_at_its_limit_of_bytes_drains_without_a_leader() {
 #[test]
 fn a_full_queue_of_sent_writes_drains_without_a_leader() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let node = (1..=3).map(id).find(|node| *node != leader).unwrap();
+    let (node, _) = cluster.follower_and_leader();
     cluster.cut.extend([1, 2, 3].map(id));
     offer(&mut cluster, node, many(WINDOW_COMMANDS_MAX, &append("k", "x")));
     assert!(!has_room(&cluster, node));
@@ -123,8 +119,7 @@ fn a_full_queue_of_sent_writes_drains_without_a_leader() {
 #[test]
 fn a_full_queue_of_writes_in_doubt_runs_nothing_twice() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let node = (1..=3).map(id).find(|node| *node != leader).unwrap();
+    let (node, leader) = cluster.follower_and_leader();
     offer(&mut cluster, node, many(WINDOW_COMMANDS_MAX, &append("k", "x")));
     let forwards: Vec<PeerEnvelope> = cluster.network.drain(..).collect();
     cluster.cut.insert(node);
@@ -153,8 +148,7 @@ fn large_key() -> Vec<u8> {
 #[test]
 fn waiting_reads_are_limited_in_bytes_and_none_is_lost() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let node = (1..=3).map(id).find(|node| *node != leader).unwrap();
+    let (node, _) = cluster.follower_and_leader();
     let (read, bytes) = large_read();
     let count = READS_BYTES_MAX.div_ceil(bytes);
     assert!(count < 100, "the bound in number is another test's");
@@ -280,8 +274,7 @@ fn a_leader_whose_disk_hangs_stops_proposing_and_hands_over() {
     assert_eq!(cluster.take_answers(next), [(0, Reply::OK)]);
     cluster.stopped.clear();
     cluster.run(300);
-    let mut answers = cluster.take_answers(leader);
-    answers.sort_by_key(|(tag, _)| *tag);
+    let answers = cluster.take_sorted_answers(leader);
     assert!(answers.iter().map(|(tag, _)| *tag).eq(0..200), "each is answered once");
     let taken = answers.iter().filter(|(_, reply)| *reply == Reply::OK).count();
     assert!(taken >= BOUND_BYTES / WRITE_BYTES, "{taken}");

@@ -11,26 +11,18 @@ use super::*;
 /// Ticks for a complete check.
 const CHECK_TICKS: u64 = CHECK_INTERVAL_MS / 10 + 10;
 
-fn raft(cluster: &Cluster, node: NodeId) -> &quorate_raft::Node {
-    cluster.servers[&node].replica.raft().unwrap()
-}
-
 fn agreement(cluster: &Cluster, node: NodeId) -> Agreement {
-    cluster.servers[&node].replica.status().agreement
+    cluster.status(node).agreement
 }
 
 /// The indexes of the latest check, and of the latest one with agreement.
 fn checks(cluster: &Cluster, node: NodeId) -> (u64, u64) {
-    let checks = cluster.servers[&node].replica.status().checks;
+    let checks = cluster.status(node).checks;
     (checks.last, checks.agreed)
 }
 
 fn diverged(cluster: &Cluster, node: NodeId) -> bool {
     matches!(agreement(cluster, node), Agreement::Diverged { .. })
-}
-
-fn nodes() -> impl Iterator<Item = NodeId> {
-    (1..=3).map(id)
 }
 
 /// Three servers. One of them receives wrong digests until it stops serving; a client is connected to it.
@@ -110,8 +102,7 @@ fn a_server_with_a_wrong_state_answers_no_requests() {
 #[test]
 fn clients_of_a_server_that_stops_serving_learn_what_happened_to_their_requests() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let node = nodes().find(|node| *node != leader).unwrap();
+    let (node, leader) = cluster.follower_and_leader();
     cluster.run(CHECK_TICKS);
     let index = Index(checks(&cluster, node).0);
     let position = Position::new(raft(&cluster, node).term_at(index).unwrap(), index);
@@ -123,28 +114,16 @@ fn clients_of_a_server_that_stops_serving_learn_what_happened_to_their_requests(
             .iter()
             .any(|envelope| matches!(envelope.message, PeerMessage::Service(ServiceMessage::Forward { .. })))
     );
-    let asked =
-        [(5, 2, append("l", "w")), (5, 3, get("l")), (6, 4, get("k"))].map(|(connection, tag, operation)| {
-            Event::Request(Request {
-                connection: ConnectionId(connection),
-                tag,
-                caller: Caller::default(),
-                operation,
-            })
-        });
+    let asked = [(5, 2, append("l", "w")), (5, 3, get("l")), (6, 4, get("k"))]
+        .map(|(connection, tag, operation)| request_event(connection, tag, operation));
     let reports = nodes().filter(|other| *other != node).map(|other| {
-        let incarnation = cluster.servers[&other].identity.incarnation;
         let message = PeerMessage::Service(ServiceMessage::CheckReport { position, digest: 1, asks: false });
-        let boot = cluster.boot_of(other);
-        let cluster = cluster.servers[&other].identity.cluster();
-        Event::Peer(PeerEnvelope { cluster, from: other, to: node, incarnation, boot, message })
+        cluster.message_event(other, node, message)
     });
-    let mut events: Vec<Event> = asked.into_iter().chain(reports).collect();
-    let actions = cluster.servers.get_mut(&node).unwrap().replica.step(at(cluster.now_ms), &mut events);
-    cluster.perform(node, actions);
+    let events = asked.into_iter().chain(reports).collect();
+    cluster.step_at_once(node, events);
     assert!(diverged(&cluster, node));
-    let mut answers = cluster.take_answers(node);
-    answers.sort_by_key(|(tag, _)| *tag);
+    let mut answers = cluster.take_sorted_answers(node);
     assert_eq!(answers.remove(0), (1, Reply::Error(ReplyError::InDoubt)));
     assert_eq!(answers.len(), 3);
     for (_, reply) in answers {
@@ -193,14 +172,9 @@ fn reports_count_only_from_voters_with_their_right_directory() {
 #[test]
 fn the_leader_rejects_forwarded_checks() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let from = nodes().find(|node| *node != leader).unwrap();
+    let (from, leader) = cluster.follower_and_leader();
     let last = raft(&cluster, leader).last();
-    let message = PeerMessage::Service(ServiceMessage::Forward { items: entry::check() });
-    let (ours, incarnation) = (cluster.servers[&from].identity.cluster(), Incarnation(100 + from.get()));
-    let boot = cluster.boot_of(from);
-    let envelope = PeerEnvelope { cluster: ours, from, to: leader, incarnation, boot, message };
-    cluster.step(leader, Event::Peer(envelope));
+    cluster.deliver(from, leader, PeerMessage::Service(ServiceMessage::Forward { items: entry::check() }));
     cluster.settle();
     assert_eq!(raft(&cluster, leader).last(), last);
 }
@@ -209,10 +183,7 @@ fn the_leader_rejects_forwarded_checks() {
 fn two_servers_that_differ_stop_serving_until_the_third_decides() {
     let mut cluster = founded(3);
     let leader = cluster.leader();
-    let (one, away) = {
-        let mut others = nodes().filter(|node| *node != leader);
-        (others.next().unwrap(), others.next().unwrap())
-    };
+    let [one, away] = others_than(leader);
     cluster.cut.insert(away);
     cluster.misled.extend([leader, one]);
     cluster.run(CHECK_TICKS);
@@ -239,9 +210,7 @@ fn two_servers_that_differ_stop_serving_until_the_third_decides() {
 #[test]
 fn lost_reports_are_requested_again() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let away = nodes().find(|node| *node != leader).unwrap();
-    let judge = nodes().find(|node| *node != leader && *node != away).unwrap();
+    let [away, judge] = others_than(cluster.leader());
     cluster.cut.insert(away);
     cluster.run(CHECK_TICKS);
     let (last, agreed) = checks(&cluster, judge);

@@ -1,6 +1,5 @@
 //! Wrong wall clocks. A key expires when its TTL has passed, whatever the clocks show.
 
-use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::wire::PROTOCOL_VERSION;
 
 use super::*;
@@ -24,22 +23,8 @@ fn with_clocks(ahead_ms: [i64; 3]) -> Cluster {
 }
 
 pub(super) fn greet(cluster: &mut Cluster) {
-    let all: Vec<_> =
-        cluster.servers.iter().map(|(node, server)| (*node, server.identity.incarnation)).collect();
-    for (node, incarnation) in all.clone() {
-        for (to, _) in all.iter().filter(|(to, _)| *to != node) {
-            let greeted = Greeted {
-                node,
-                incarnation,
-                address: Box::default(),
-                client_address: Box::default(),
-                program: Box::default(),
-                protocol: PROTOCOL_VERSION,
-                level_min: 1,
-                level_max: 1,
-            };
-            cluster.step(*to, Event::Greeted(greeted));
-        }
+    for node in cluster.servers.keys().copied().collect::<Vec<_>>() {
+        cluster.greet(node, Box::default(), PROTOCOL_VERSION, 1);
     }
 }
 
@@ -118,7 +103,7 @@ fn a_new_leader_that_has_just_started_asks_the_others_for_the_time() {
     for node in 1..=3 {
         let mut cluster = with_clocks([-HOUR_MS.cast_signed(), HOUR_MS.cast_signed(), HOUR_MS.cast_signed()]);
         let old = cluster.leader();
-        let others: Vec<NodeId> = (1..=3).map(id).filter(|other| *other != old).collect();
+        let others = others_than(old);
         let measured_ms = measured_ttl(&mut cluster, others[0], 10_000, |cluster| {
             cluster.run(10);
             let stopped = stop(cluster, others[1]);
@@ -139,7 +124,7 @@ fn a_new_leader_that_has_just_started_asks_the_others_for_the_time() {
 fn a_leader_that_returns_does_not_continue_at_the_time_of_its_lost_writes() {
     let mut cluster = with_clocks([-HOUR_MS.cast_signed(); 3]);
     let old = cluster.leader();
-    let others: Vec<NodeId> = (1..=3).map(id).filter(|other| *other != old).collect();
+    let others = others_than(old);
     assert_eq!(cluster.call(old, put("a", "kept")), Reply::OK);
     cluster.cut.insert(old);
     // The others do not know how long they were off, because their clocks are wrong.

@@ -22,8 +22,7 @@ fn answer(cluster: &mut Cluster, node: NodeId) -> (u64, Reply) {
 #[test]
 fn a_key_that_has_expired_is_not_read_after_a_leader_change() {
     let mut cluster = founded(3);
-    let old = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != old).unwrap();
+    let (follower, old) = cluster.follower_and_leader();
     assert_eq!(cluster.call(old, expiring("lock", 200)), Reply::OK);
     cluster.run(5);
     cluster.cut.insert(old);

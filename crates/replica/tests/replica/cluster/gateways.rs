@@ -8,15 +8,11 @@ use super::*;
 #[test]
 fn a_read_is_not_attached_to_a_write_that_was_already_sent() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != leader).unwrap();
+    let (follower, leader) = cluster.follower_and_leader();
     cluster.request(follower, 9, 1, put("other", "1"));
     // The leader gets the write, but the follower gets no reply.
-    let forwards: Vec<PeerEnvelope> = cluster.network.drain(..).collect();
     cluster.cut.insert(follower);
-    for envelope in forwards {
-        cluster.step(envelope.to, Event::Peer(envelope));
-    }
+    cluster.deliver_once();
     cluster.settle();
     assert_eq!(cluster.call(leader, put("k", "acknowledged")), Reply::OK);
     cluster.request(follower, 9, 2, get("k"));
@@ -29,8 +25,7 @@ fn a_read_is_not_attached_to_a_write_that_was_already_sent() {
 #[test]
 fn lost_writes_are_sent_again_in_order() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != leader).unwrap();
+    let (follower, leader) = cluster.follower_and_leader();
     cluster.request(follower, 9, 1, append("k", "a"));
     cluster.network.clear();
     cluster.request(follower, 9, 2, append("k", "b"));
@@ -43,8 +38,7 @@ fn lost_writes_are_sent_again_in_order() {
 /// A follower that was disconnected for longer than its gateway session lives. It has appended "a" to "k".
 fn with_an_expired_gateway() -> (Cluster, NodeId, NodeId) {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != leader).unwrap();
+    let (follower, leader) = cluster.follower_and_leader();
     assert_eq!(cluster.call(follower, append("k", "a")), Reply::integer(1));
     cluster.cut.insert(follower);
     let paused = cluster.servers.remove(&follower).unwrap();
@@ -96,13 +90,12 @@ fn reads_of_a_connection_keep_their_order_when_the_session_changes() {
 #[test]
 fn a_read_waits_for_an_earlier_write_although_a_later_one_was_refused() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != leader).unwrap();
+    let (follower, _) = cluster.follower_and_leader();
     cluster.cut.insert(follower);
     cluster.request(follower, 9, 1, append("k", "a"));
     cluster.settle();
     // It notices that it has lost the leader.
-    while cluster.servers[&follower].replica.status().leader.is_some() {
+    while cluster.status(follower).leader.is_some() {
         cluster.run(1);
     }
     cluster.request(follower, 9, 2, append("k", "b"));
@@ -121,9 +114,8 @@ fn a_read_waits_for_an_earlier_write_although_a_later_one_was_refused() {
 #[test]
 fn waiting_writes_are_not_repeated_to_a_slow_leader() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let follower = cluster.servers.keys().copied().find(|node| *node != leader).unwrap();
-    let last = |cluster: &Cluster| cluster.servers[&leader].replica.status().last;
+    let (follower, leader) = cluster.follower_and_leader();
+    let last = |cluster: &Cluster| cluster.status(leader).last;
     let before = last(&cluster);
     cluster.request(leader, 1, 1, append("k", "a"));
     cluster.request(follower, 2, 2, append("k", "b"));

@@ -36,8 +36,7 @@ fn forwarded_writes_in_the_name_of_another_server_are_dropped() {
     }
     cluster.run(10);
     let leader = cluster.leader();
-    let mut others = (1..=3).map(id).filter(|node| *node != leader);
-    let (victim, impostor) = (others.next().unwrap(), others.next().unwrap());
+    let [victim, impostor] = others_than(leader);
     let write = entry::encode_write(&LoggedWrite::Plain(set("k", "forged")));
     let head = |node, first| entry::BundleHead {
         session: gateway_session(&cluster, node),
@@ -49,21 +48,12 @@ fn forwarded_writes_in_the_name_of_another_server_are_dropped() {
     let forged = entry::bundle(head(victim, 2), [&write].into_iter());
     let leaders = entry::bundle(head(leader, 2), [&write].into_iter());
     let opening = entry::open_gateway(victim, 77, 1);
-    let last = |cluster: &Cluster| cluster.servers[&leader].replica.status().last;
+    let last = |cluster: &Cluster| cluster.status(leader).last;
     let before = last(&cluster);
     // A single forged item is enough.
     let mixed = [&honest[..], &forged[..]].concat();
     for items in [forged, leaders, opening, Bytes::from(mixed)] {
-        let (cluster_id, incarnation) = identity_of(&cluster, impostor);
-        let envelope = PeerEnvelope {
-            cluster: cluster_id,
-            from: impostor,
-            to: leader,
-            incarnation,
-            boot: cluster.boot_of(impostor),
-            message: PeerMessage::Service(ServiceMessage::Forward { items }),
-        };
-        cluster.step(leader, Event::Peer(envelope));
+        cluster.deliver(impostor, leader, PeerMessage::Service(ServiceMessage::Forward { items }));
         cluster.settle();
         assert_eq!(last(&cluster), before, "it came into the log");
     }
@@ -141,7 +131,7 @@ fn messages_from_another_cluster_or_a_wrong_directory_have_no_effect() {
                 cluster.step(to, Event::Peer(envelope));
             }
         }
-        let dropped = cluster.servers[&to].replica.status().dropped_messages;
+        let dropped = cluster.status(to).dropped_messages;
         assert!(dropped >= 3 * 8 + 4, "{dropped} dropped");
     }
     cluster.run(10);
@@ -160,7 +150,7 @@ fn impossible_values_of_a_member_have_no_effect() {
     assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
     cluster.run(10);
     let leader = cluster.leader();
-    let others: Vec<NodeId> = [1, 2, 3].map(id).into_iter().filter(|node| *node != leader).collect();
+    let others = others_than(leader);
     let raft = |cluster: &Cluster, node| cluster.servers[&node].replica.raft().unwrap().term();
     let term = raft(&cluster, leader);
     let last = cluster.servers[&others[0]].replica.raft().unwrap().last();
@@ -182,13 +172,9 @@ fn impossible_values_of_a_member_have_no_effect() {
         (others[0], leader, in_term, late.clone()),
         (others[1], leader, in_term, late),
     ] {
-        let dropped = |cluster: &Cluster| cluster.servers[&to].replica.status().dropped_messages;
+        let dropped = |cluster: &Cluster| cluster.status(to).dropped_messages;
         let before = dropped(&cluster);
-        let (cluster_id, incarnation) = identity_of(&cluster, from);
-        let boot = cluster.boot_of(from);
-        let message = PeerMessage::Raft(Message { term, body });
-        let envelope = PeerEnvelope { cluster: cluster_id, from, to, incarnation, boot, message };
-        cluster.step(to, Event::Peer(envelope));
+        cluster.deliver(from, to, PeerMessage::Raft(Message { term, body }));
         assert_eq!(dropped(&cluster), before + 1);
     }
     cluster.run(100);
@@ -203,19 +189,9 @@ fn impossible_values_of_a_member_have_no_effect() {
 fn a_server_that_missed_a_million_terms_follows_the_leader() {
     let mut cluster = founded(3);
     cluster.run(10);
-    let leader = cluster.leader();
-    let to = [1, 2, 3].map(id).into_iter().find(|node| *node != leader).unwrap();
-    let (cluster_id, incarnation) = identity_of(&cluster, leader);
+    let (to, leader) = cluster.follower_and_leader();
     let term = Term(1_000_000);
     let body = Body::Heartbeat { round: Round(1), commit: Index::ZERO };
-    let envelope = PeerEnvelope {
-        cluster: cluster_id,
-        from: leader,
-        to,
-        incarnation,
-        boot: cluster.boot_of(leader),
-        message: PeerMessage::Raft(Message { term, body }),
-    };
-    cluster.step(to, Event::Peer(envelope));
+    cluster.deliver(leader, to, PeerMessage::Raft(Message { term, body }));
     assert_eq!(cluster.servers[&to].replica.raft().unwrap().term(), term);
 }

@@ -79,11 +79,10 @@ fn a_member_with_an_empty_directory_joins_automatically_after_a_rebuild() {
 
 #[test]
 fn a_new_server_joins_automatically_after_it_is_added() {
-    let mut cluster = Cluster::configured(3, |config| {
+    let mut cluster = founded_with(3, |config| {
         config.joins = config.id == id(4);
         config.address = format!("h:{}", config.id.get()).into();
     });
-    cluster.run(100);
     assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
     cluster.start(4, Identity::new(id(4), Incarnation(444)), Restored::default());
     assert_eq!(cluster.call(id(4), get("k")), Reply::Error(ReplyError::NotServing(joining(&cluster, 4))));
@@ -102,7 +101,7 @@ fn a_new_server_joins_automatically_after_it_is_added() {
 fn a_removed_server_stays_up_and_says_that_it_was_removed() {
     let mut cluster = founded(3);
     cluster.run(20);
-    let gone = (1..=3).map(id).find(|node| *node != cluster.leader()).unwrap();
+    let (gone, _) = cluster.follower_and_leader();
     // It learns this from any member that it contacts.
     cluster.cut.insert(gone);
     change(&mut cluster, &Change::Remove { id: gone });
@@ -128,31 +127,26 @@ fn a_removed_server_stays_up_and_says_that_it_was_removed() {
 fn a_reported_removal_counts_until_the_log_contradicts_it() {
     let mut cluster = founded(3);
     let leader = cluster.leader();
-    let followers: Vec<NodeId> = (1..=3).map(id).filter(|node| *node != leader).collect();
-    let (told, other) = (followers[0], followers[1]);
+    let [told, other] = others_than(leader);
     let word = |cluster: &Cluster| {
-        let (cluster_id, incarnation) = identity_of(cluster, other);
         let index = cluster.servers[&leader].replica.raft().unwrap().last().index;
         let message = PeerMessage::Identity(IdentityMessage::Removed {
             incarnation: identity_of(cluster, told).1,
             index,
         });
-        let boot = cluster.boot_of(other);
-        Event::Peer(PeerEnvelope { cluster: cluster_id, from: other, to: told, incarnation, boot, message })
+        cluster.message_event(other, told, message)
     };
     let standing = |cluster: &Cluster| cluster.servers[&told].replica.standing();
     let set_address = |address: &str| Change::SetAddress { id: other, address: address.into() };
     assert_eq!(cluster.call(leader, put("k", "v")), Reply::OK);
-    let event = word(&cluster);
-    cluster.step(told, event);
+    cluster.step(told, word(&cluster));
     cluster.run(20);
     change(&mut cluster, &set_address("h:20"));
     cluster.run(100);
     assert_eq!(standing(&cluster), Standing::Member, "its log contradicted that in time");
 
     assert_eq!(cluster.call(leader, put("k", "v")), Reply::OK);
-    let event = word(&cluster);
-    cluster.step(told, event);
+    cluster.step(told, word(&cluster));
     cluster.deaf.insert(told);
     cluster.request(told, 1, 1, get("k"));
     cluster.run(100);
@@ -170,8 +164,7 @@ fn a_reported_removal_counts_until_the_log_contradicts_it() {
 /// simulator with seeds 478 and 795 and changing members.)
 #[test]
 fn a_server_that_was_removed_and_added_again_reads_its_log_to_the_end() {
-    let mut cluster = Cluster::configured(3, |config| config.joins = config.id == id(4));
-    cluster.run(100);
+    let mut cluster = founded_with(3, |config| config.joins = config.id == id(4));
     cluster.start(4, Identity::new(id(4), Incarnation(444)), Restored::default());
     cluster.deaf.insert(id(4));
     let add = Change::Add { id: id(4), address: "h:4".into() };
@@ -220,8 +213,7 @@ fn a_removed_leader_hands_over_before_it_leaves() {
     let mut cluster = founded(3);
     // The leader must have heard from all servers.
     cluster.run(150);
-    let old = cluster.leader();
-    let other = (1..=3).map(id).find(|node| *node != old).unwrap();
+    let (other, old) = cluster.follower_and_leader();
     let ask = MembersAsk::Change { change: Change::Remove { id: old }, is_forced: false, planned_at: None };
     let call = MembersCall { ask, neighbours: BTreeMap::new() };
     cluster.request(old, 1, 1, Operation::Members(Box::new(call)));
@@ -234,9 +226,7 @@ fn a_removed_leader_hands_over_before_it_leaves() {
             break;
         }
         cluster.request(old, 2, tag, put("k", "v"));
-        for envelope in std::mem::take(&mut cluster.network) {
-            cluster.step(envelope.to, Event::Peer(envelope));
-        }
+        cluster.deliver_once();
         for node in [1, 2, 3].map(id) {
             cluster.sync(node);
         }

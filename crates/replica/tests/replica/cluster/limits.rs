@@ -12,23 +12,15 @@ const MEMORY_BYTES_MAX: u64 = 1_000;
 
 /// Each server has another limit. Only that of the leader counts.
 fn limited() -> Cluster {
-    let mut cluster = Cluster::configured(3, |config| {
+    founded_with(3, |config| {
         config.memory_bytes_max = MEMORY_BYTES_MAX + config.id.get();
-    });
-    cluster.run(100);
-    cluster
+    })
 }
 
 /// The memory limit that a reply mentions.
 fn limit_in(reply: &Reply) -> Option<u64> {
     let Reply::Data(Data::Error(CommandError::OutOfMemory { limit, .. })) = reply else { return None };
     Some(*limit)
-}
-
-fn open(cluster: &mut Cluster, node: NodeId) -> SessionId {
-    let reply = cluster.call(node, Operation::Write(LoggedWrite::OpenSession { ttl_ms: None }));
-    let Reply::Session(session) = reply else { panic!("{reply:?}") };
-    session
 }
 
 #[test]
@@ -47,7 +39,7 @@ fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
         cluster.run(10);
         assert_eq!(cluster.digests().len(), 1);
     }
-    assert_eq!(cluster.servers[&leader].replica.status().memory.total(), 0);
+    assert_eq!(cluster.status(leader).memory.total(), 0);
 }
 
 /// Small keys use more memory than their bytes.
@@ -62,16 +54,7 @@ fn keys_without_values_count_too() {
 
 /// A follower says this to all others.
 fn report_memory_left(cluster: &mut Cluster, node: NodeId, memory_left_bytes: Option<u64>) {
-    let (has_caught_up, has_slow_disk) = (true, false);
-    let report = PeerReport {
-        node,
-        memory_bytes_max: 0,
-        memory_left_bytes,
-        has_caught_up,
-        has_slow_disk,
-        is_preferred_leader: false,
-        reaches: None,
-    };
+    let report = PeerReport { memory_left_bytes, reaches: None, ..succession::healthy(node) };
     for other in (1..=3).map(id).filter(|other| *other != node) {
         cluster.step(other, Event::Reported(report.clone()));
     }
@@ -82,7 +65,7 @@ fn report_memory_left(cluster: &mut Cluster, node: NodeId, memory_left_bytes: Op
 #[test]
 fn the_data_stops_growing_before_one_server_has_no_memory_left() {
     let mut cluster = founded(3);
-    let small = (1..=3).map(id).find(|node| *node != cluster.leader()).unwrap();
+    let (small, _) = cluster.follower_and_leader();
     report_memory_left(&mut cluster, small, Some(1_000));
     let value = "x".repeat(100);
     let is_accepted =
@@ -91,7 +74,7 @@ fn the_data_stops_growing_before_one_server_has_no_memory_left() {
     report_memory_left(&mut cluster, small, Some(0));
     for node in (1..=3).map(id) {
         assert!(limit_in(&cluster.call(node, put("k", ""))).is_some());
-        let why = cluster.servers[&node].replica.status().refuses_data.unwrap();
+        let why = cluster.status(node).refuses_data.unwrap();
         assert!(why.starts_with(&format!("server {} has nearly no memory left", small.get())), "{why}");
     }
     assert_eq!(cluster.call(small, delete("0")), Reply::integer(1));
@@ -110,7 +93,7 @@ fn writes_that_exceed_the_limit_of_a_full_server_do_not_raise_it() {
         let leader = cluster.leader();
         cluster.step(leader, Event::LimitMemory { bytes_max: 0, policy });
         (0..200).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), "")), Reply::OK));
-        let used = |cluster: &Cluster| cluster.servers[&leader].replica.status().memory.total();
+        let used = |cluster: &Cluster| cluster.status(leader).memory.total();
         let before = used(&cluster);
         for number in 0..10 {
             report_memory_left(&mut cluster, leader, Some(0));
@@ -128,8 +111,7 @@ fn writes_that_exceed_the_limit_of_a_full_server_do_not_raise_it() {
 
 #[test]
 fn a_leader_does_not_evict_what_was_written_since_its_last_look_as_a_follower() {
-    let mut cluster = Cluster::configured(3, |config| config.eviction = EvictionPolicy::AllKeysLru);
-    cluster.run(100);
+    let mut cluster = founded_with(3, |config| config.eviction = EvictionPolicy::AllKeysLru);
     let leader = cluster.leader();
     for follower in (1..=3).map(id).filter(|node| *node != leader) {
         cluster.step(follower, Event::MemoryLeft(Some(5_000)));
@@ -139,7 +121,7 @@ fn a_leader_does_not_evict_what_was_written_since_its_last_look_as_a_follower() 
     cluster.run(100);
     let next = cluster.leader();
     assert_eq!(cluster.call(next, put("k", "")), Reply::OK);
-    assert_eq!(cluster.servers[&next].replica.status().keys, 201);
+    assert_eq!(cluster.status(next).keys, 201);
 }
 
 #[test]
@@ -158,15 +140,14 @@ fn a_shortage_of_memory_ends_without_a_write() {
 
 #[test]
 fn a_server_without_memory_does_not_empty_a_cache() {
-    let mut cluster = Cluster::configured(3, |config| config.eviction = EvictionPolicy::AllKeysLru);
-    cluster.run(100);
+    let mut cluster = founded_with(3, |config| config.eviction = EvictionPolicy::AllKeysLru);
     let (leader, value) = (cluster.leader(), "x".repeat(100));
     (0..200).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), &value)), Reply::OK));
-    let before = cluster.servers[&leader].replica.status().memory.total();
+    let before = cluster.status(leader).memory.total();
     report_memory_left(&mut cluster, leader, Some(0));
     (200..400)
         .for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), &value)), Reply::OK));
-    let after = cluster.servers[&leader].replica.status().memory.total();
+    let after = cluster.status(leader).memory.total();
     assert!((before * 9 / 10..=before).contains(&after), "{before} bytes before, {after} after");
 }
 
@@ -174,7 +155,7 @@ fn a_server_without_memory_does_not_empty_a_cache() {
 fn a_refused_command_of_a_session_can_be_sent_again() {
     let mut cluster = limited();
     for node in [1, 2, 3].map(id) {
-        let session = open(&mut cluster, node);
+        let session = cluster.open_session(node);
         assert_eq!(cluster.call(node, put("large", &"x".repeat(1_000))), Reply::OK);
         let command = add("k", "zz");
         let refused = cluster.call(node, once(session, 1, 0, command.clone()));
@@ -197,7 +178,7 @@ fn a_refused_command_of_a_session_can_be_sent_again() {
 #[test]
 fn a_repeated_command_gets_its_recorded_reply_even_above_the_memory_limit() {
     let mut cluster = limited();
-    let session = open(&mut cluster, id(1));
+    let session = cluster.open_session(id(1));
     let filling = add("k", "z".repeat(1_000));
     assert_eq!(cluster.call(id(1), once(session, 1, 0, filling.clone())), Reply::integer(1_000));
     let refused = cluster.call(id(1), once(session, 2, 0, filling.clone()));
@@ -210,9 +191,8 @@ fn a_repeated_command_gets_its_recorded_reply_even_above_the_memory_limit() {
 /// The memory use follows from the state, so it is the same after a start from a snapshot.
 #[test]
 fn the_memory_use_is_the_same_after_a_snapshot() {
-    let mut cluster = Cluster::new(1);
-    cluster.run(100);
-    let session = open(&mut cluster, id(1));
+    let mut cluster = founded(1);
+    let session = cluster.open_session(id(1));
     let hundred = "x".repeat(100);
     for (seq, key) in (1..).zip(["a", "bb", "ccc"]) {
         let words = [&b"set"[..], key.as_bytes(), hundred.as_bytes(), b"get"];
@@ -237,13 +217,14 @@ fn the_memory_use_is_the_same_after_a_snapshot() {
     assert!(memory.session_bytes > 6 * 64 + 300, "{memory:?}");
 }
 
-/// Servers that keep 1,000 bytes free on their disks.
+/// The server keeps 1,000 bytes free on its disk.
+fn keep_reserve(config: &mut Config) {
+    config.disk_reserve_bytes = 1_000;
+    config.directory = format!("/data/{}", config.id.get()).into();
+}
+
 fn with_reserve() -> Cluster {
-    let mut cluster = Cluster::configured(3, |config| {
-        config.disk_reserve_bytes = 1_000;
-        config.directory = format!("/data/{}", config.id.get()).into();
-    });
-    cluster.run(100);
+    let mut cluster = founded_with(3, keep_reserve);
     assert_eq!(cluster.call(id(1), put("l", "")), Reply::OK);
     cluster
 }
@@ -276,7 +257,7 @@ fn check_refused(cluster: &mut Cluster, by: Option<NodeId>) {
 fn writes_are_refused_if_the_disk_of_the_leader_or_of_a_majority_is_full() {
     let mut cluster = with_reserve();
     let leader = cluster.leader();
-    let others: Vec<NodeId> = [1, 2, 3].map(id).into_iter().filter(|node| *node != leader).collect();
+    let others = others_than(leader);
     check_refused(&mut cluster, None);
     see_room(&mut cluster, others[0], 999);
     check_refused(&mut cluster, None);
@@ -299,7 +280,7 @@ fn writes_are_refused_if_the_disk_of_the_leader_or_of_a_majority_is_full() {
 fn a_leader_with_a_full_disk_hands_over_once_to_a_server_with_free_space() {
     let mut cluster = with_reserve();
     let full = cluster.leader();
-    let others: Vec<NodeId> = [1, 2, 3].map(id).into_iter().filter(|node| *node != full).collect();
+    let others = others_than(full);
     let term = |cluster: &Cluster| cluster.servers[&cluster.leader()].replica.raft().unwrap().term();
     see_room(&mut cluster, full, 10);
     assert_eq!(server_in(&cluster.call(full, append("k", "x"))), Some(full));
@@ -321,8 +302,7 @@ fn a_leader_with_a_full_disk_hands_over_once_to_a_server_with_free_space() {
 #[test]
 fn a_leader_with_a_full_disk_stays_if_too_few_servers_with_free_space_are_connected() {
     let mut cluster = with_reserve();
-    let full = cluster.leader();
-    let stopped = [1, 2, 3].map(id).into_iter().find(|node| *node != full).unwrap();
+    let (stopped, full) = cluster.follower_and_leader();
     cluster.cut.insert(stopped);
     cluster.run(400);
     see_room(&mut cluster, full, 10);
@@ -335,7 +315,7 @@ fn a_leader_with_a_full_disk_stays_if_too_few_servers_with_free_space_are_connec
 fn the_full_disk_of_a_stopped_server_is_forgotten() {
     let mut cluster = with_reserve();
     let leader = cluster.leader();
-    let others: Vec<NodeId> = [1, 2, 3].map(id).into_iter().filter(|node| *node != leader).collect();
+    let others = others_than(leader);
     others.iter().for_each(|node| see_room(&mut cluster, *node, 0));
     assert!(server_in(&cluster.call(leader, append("k", "x"))).is_some());
     cluster.cut.insert(others[0]);
@@ -366,8 +346,7 @@ fn a_server_that_connects_is_told_of_a_full_disk_at_once() {
 #[test]
 fn a_forwarded_write_is_refused_in_the_log_if_the_disk_is_full() {
     let mut cluster = with_reserve();
-    let leader = cluster.leader();
-    let other = [1, 2, 3].map(id).into_iter().find(|node| *node != leader).unwrap();
+    let (other, leader) = cluster.follower_and_leader();
     for (tag, operation) in (0..).zip([append("k", "a"), append("k", "b")]) {
         cluster.request(other, 5, tag, operation);
     }
@@ -383,11 +362,7 @@ fn a_forwarded_write_is_refused_in_the_log_if_the_disk_is_full() {
 /// The leader cannot know what a script will do, so the commands inside are refused one by one.
 #[test]
 fn scripts_cannot_add_data_if_the_disk_is_full() {
-    let mut cluster = Cluster::configured(1, |config| {
-        config.disk_reserve_bytes = 1_000;
-        config.directory = "/data/1".into();
-    });
-    cluster.run(100);
+    let mut cluster = founded_with(1, keep_reserve);
     let eval = |script: &str| {
         let command = Command::of(&[b"eval", script.as_bytes(), b"0"]).unwrap();
         Operation::Write(LoggedWrite::Plain(command))
@@ -404,12 +379,8 @@ fn scripts_cannot_add_data_if_the_disk_is_full() {
 
 #[test]
 fn a_script_that_a_full_disk_refused_can_be_sent_again() {
-    let mut cluster = Cluster::configured(1, |config| {
-        config.disk_reserve_bytes = 1_000;
-        config.directory = "/data/1".into();
-    });
-    cluster.run(100);
-    let session = open(&mut cluster, id(1));
+    let mut cluster = founded_with(1, keep_reserve);
+    let session = cluster.open_session(id(1));
     // With a first line like this, a script does not begin without space.
     let script = b"#!lua\nreturn redis.call('incr', 'k')";
     let eval = || Command::of(&[b"eval", script, b"0"]).unwrap();
@@ -431,12 +402,10 @@ fn a_script_that_a_full_disk_refused_can_be_sent_again() {
 /// The snapshot is due after an eighth of the usual log size.
 #[test]
 fn a_snapshot_is_taken_early_if_the_disk_is_full() {
-    let mut cluster = Cluster::configured(1, |config| {
+    let mut cluster = founded_with(1, |config| {
         (config.log_bytes_max, config.log_tail_bytes) = (8_000, 4_000);
-        config.disk_reserve_bytes = 1_000;
-        config.directory = "/data/1".into();
+        keep_reserve(config);
     });
-    cluster.run(100);
     for number in 0..20 {
         assert_eq!(cluster.call(id(1), put("k", &number.to_string())), Reply::OK);
     }
@@ -453,8 +422,7 @@ fn a_snapshot_is_taken_early_if_the_disk_is_full() {
 #[test]
 fn a_follower_with_a_full_disk_answers_reads_until_it_falls_behind() {
     let mut cluster = founded(3);
-    let leader = cluster.leader();
-    let held = cluster.servers.keys().copied().find(|node| *node != leader).unwrap();
+    let (held, leader) = cluster.follower_and_leader();
     let exists = || read(&[b"exists", b"k399"]);
     cluster.stopped.insert(held);
     let (free_bytes, held_bytes, is_held) = (0, 1, true);
@@ -495,14 +463,10 @@ fn a_follower_with_a_full_disk_answers_reads_until_it_falls_behind() {
 #[test]
 fn a_session_write_is_not_refused_while_another_copy_of_it_is_in_progress() {
     let mut cluster = with_reserve();
-    let leader = cluster.leader();
-    let other = [1, 2, 3].map(id).into_iter().find(|node| *node != leader).unwrap();
-    let session = open(&mut cluster, other);
+    let (other, leader) = cluster.follower_and_leader();
+    let session = cluster.open_session(other);
     cluster.request(other, 5, 1, once(session, 1, 0, add("k", "zz")));
-    let sent: Vec<PeerEnvelope> = cluster.network.drain(..).collect();
-    for envelope in sent {
-        cluster.step(envelope.to, Event::Peer(envelope));
-    }
+    cluster.deliver_once();
     let (free_bytes, held_bytes, is_held) = (0, 0, true);
     cluster.step(leader, Event::DiskSpace(DiskSpace { free_bytes, held_bytes, is_held }));
     cluster.request(leader, 6, 2, once(session, 1, 0, add("k", "zz")));

@@ -16,9 +16,7 @@ const MEMORY_BYTES: u64 = 1_000;
 
 /// Three servers that keep few applied entries in memory, and take no snapshots automatically.
 fn forgetful() -> Cluster {
-    let mut cluster = Cluster::configured(3, |config| config.log_memory_bytes = MEMORY_BYTES);
-    cluster.run(100);
-    cluster
+    founded_with(3, |config| config.log_memory_bytes = MEMORY_BYTES)
 }
 
 fn jobs(cluster: &Cluster) -> usize {
@@ -63,19 +61,10 @@ fn applied_entries_leave_the_memory_and_stay_on_the_disk() {
 #[test]
 fn entries_stay_in_memory_until_they_are_on_the_disk() {
     let mut cluster = forgetful();
-    let (_, leader) = follower_and_leader(&cluster);
+    let (_, leader) = cluster.follower_and_leader();
     let durable = raft(&cluster, leader).durable();
     for tag in 0..40 {
-        let operation = put("k", &"x".repeat(100));
-        cluster.step(
-            leader,
-            Event::Request(Request {
-                connection: ConnectionId(1),
-                tag,
-                caller: Caller::default(),
-                operation,
-            }),
-        );
+        cluster.request(leader, 1, tag, put("k", &"x".repeat(100)));
         settle_without_disk_of(&mut cluster, leader);
         cluster.now_ms += 10;
         cluster.step(leader, Event::Tick);
@@ -90,7 +79,7 @@ fn entries_stay_in_memory_until_they_are_on_the_disk() {
 #[test]
 fn a_follower_that_was_offline_gets_entries_from_the_disk() {
     let mut cluster = forgetful();
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     write_bytes(&mut cluster, leader, 5 * MEMORY_BYTES);
     cluster.cut.insert(away);
     write_bytes(&mut cluster, leader, 30 * MEMORY_BYTES);
@@ -111,7 +100,7 @@ fn a_follower_that_was_offline_gets_entries_from_the_disk() {
 #[test]
 fn a_follower_that_needs_a_damaged_entry_gets_a_snapshot() {
     let mut cluster = forgetful();
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     for key in ["a", "b", "c", "d"] {
         assert_eq!(cluster.call(leader, put(key, &"x".repeat(4_000))), Reply::OK);
     }
@@ -131,10 +120,9 @@ fn a_follower_that_needs_a_damaged_entry_gets_a_snapshot() {
         run_keeping(&mut cluster, 1);
     }
     assert!(rounds > 1, "nothing happened meanwhile");
-    let taken: Vec<u64> =
-        (1..=3).map(|node| cluster.servers[&id(node)].replica.status().snapshots.taken).collect();
+    let taken: Vec<u64> = (1..=3).map(|node| cluster.status(id(node)).snapshots.taken).collect();
     assert_eq!(taken.iter().sum::<u64>(), 1, "{taken:?}");
-    assert_eq!(cluster.servers[&leader].replica.status().log_damage.unwrap().why, "a bit has flipped");
+    assert_eq!(cluster.status(leader).log_damage.unwrap().why, "a bit has flipped");
     run_keeping(&mut cluster, 20);
     assert_eq!(cluster.digests().len(), 1);
     // The leader keeps nothing for it any more.
@@ -160,7 +148,7 @@ fn taken_for_laggard(cluster: &mut Cluster, away: NodeId, leader: NodeId) -> Pos
 #[test]
 fn a_failed_snapshot_for_a_lagging_follower_is_tried_again_later() {
     let mut cluster = forgetful();
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     let position = taken_for_laggard(&mut cluster, away, leader);
     let failed = SnapshotNews::NotTaken { position, why: "no room".to_owned() };
     cluster.step(leader, Event::Snapshot(failed));
@@ -174,7 +162,7 @@ fn a_failed_snapshot_for_a_lagging_follower_is_tried_again_later() {
 #[test]
 fn a_snapshot_that_found_the_disk_full_is_taken_as_soon_as_there_is_space() {
     let mut cluster = forgetful();
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     let position = taken_for_laggard(&mut cluster, away, leader);
     let room = |is_held| DiskSpace { free_bytes: 1 << 30, held_bytes: u64::from(is_held), is_held };
     cluster.step(leader, Event::DiskSpace(room(true)));
@@ -192,7 +180,7 @@ fn a_snapshot_that_found_the_disk_full_is_taken_as_soon_as_there_is_space() {
 #[test]
 fn a_leader_with_a_full_disk_keeps_the_entries_that_a_follower_needs() {
     let mut cluster = forgetful();
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     cluster.cut.insert(away);
     write_bytes(&mut cluster, leader, 5 * MEMORY_BYTES);
     let space = DiskSpace { free_bytes: 0, held_bytes: 1, is_held: true };
@@ -233,20 +221,14 @@ fn the_disk_keeps_a_part_of_the_log_before_a_snapshot() {
 #[test]
 fn entries_that_a_live_follower_needs_stay_in_the_log_up_to_a_limit() {
     let mut cluster = with_snapshots(3, 0, PIECE_BYTES);
-    let (slow, leader) = follower_and_leader(&cluster);
+    let (slow, leader) = cluster.follower_and_leader();
     let held_after = raft(&cluster, leader).progress().unwrap()[&slow].match_index();
     // Its disk hangs, so it acknowledges nothing new.
     let mut longest = 0;
     let mut write = |cluster: &mut Cluster| {
-        let asked = Request {
-            connection: ConnectionId(1),
-            tag: 1,
-            caller: Caller::default(),
-            operation: put("k", &"x".repeat(200)),
-        };
-        cluster.step(leader, Event::Request(asked));
+        cluster.request(leader, 1, 1, put("k", &"x".repeat(200)));
         settle_without_disk_of(cluster, slow);
-        longest = longest.max(cluster.servers[&leader].replica.status().log_disk_bytes);
+        longest = longest.max(cluster.status(leader).log_disk_bytes);
     };
     let mut snapshots = 0;
     while raft(&cluster, leader).start().index <= held_after {
@@ -278,12 +260,11 @@ const DATA_BYTES: u64 = 50_000;
 
 /// Three servers whose log grows with the data, and whose data is much larger than `log_bytes_max`.
 fn with_much_data() -> Cluster {
-    let mut cluster = Cluster::configured(3, |config| {
+    let mut cluster = founded_with(3, |config| {
         (config.log_bytes_max, config.log_memory_bytes) = (LOG_BYTES_MAX, MEMORY_BYTES);
         (config.log_grows, config.log_tail_grows) = (true, true);
         config.snapshot_bytes_per_second = 10_000;
     });
-    cluster.run(100);
     for key in 0..DATA_BYTES / 1_000 {
         assert_eq!(cluster.call(id(1), put(&key.to_string(), &"x".repeat(1_000))), Reply::OK);
     }
@@ -296,27 +277,23 @@ fn churn(cluster: &mut Cluster, node: NodeId, bytes: u64) -> u64 {
     let round = |_| {
         assert_eq!(cluster.call(node, put("k", &"x".repeat(400))), Reply::OK);
         run_keeping(cluster, 1);
-        status(cluster, node).log_disk_bytes
+        cluster.status(node).log_disk_bytes
     };
     (0..bytes / 500).map(round).max().unwrap()
 }
 
-fn status(cluster: &Cluster, node: NodeId) -> quorate_replica::Status {
-    cluster.servers[&node].replica.status()
-}
-
 /// Reports the free space of a disk that has this capacity beside one snapshot.
 fn report_disk(cluster: &mut Cluster, node: NodeId, capacity: u64) {
-    let free_bytes = capacity.saturating_sub(status(cluster, node).log_disk_bytes);
+    let free_bytes = capacity.saturating_sub(cluster.status(node).log_disk_bytes);
     cluster.step(node, Event::DiskSpace(DiskSpace { free_bytes, held_bytes: 0, is_held: false }));
 }
 
 #[test]
 fn a_snapshot_is_due_when_the_log_is_as_large_as_the_data() {
     let mut cluster = with_much_data();
-    let before = status(&cluster, id(1)).snapshots.taken;
+    let before = cluster.status(id(1)).snapshots.taken;
     let longest = churn(&mut cluster, id(1), 10 * DATA_BYTES);
-    let taken = status(&cluster, id(1)).snapshots.taken - before;
+    let taken = cluster.status(id(1)).snapshots.taken - before;
     assert!((7..=11).contains(&taken), "{taken} snapshots");
     assert!((DATA_BYTES..DATA_BYTES * 3 / 2).contains(&longest), "{longest} bytes");
 }
@@ -325,13 +302,13 @@ fn a_snapshot_is_due_when_the_log_is_as_large_as_the_data() {
 #[test]
 fn the_log_leaves_room_for_the_next_snapshot() {
     let mut cluster = with_much_data();
-    let (away, leader) = follower_and_leader(&cluster);
-    let stored_ms = status(&cluster, leader).time_ms;
+    let (away, leader) = cluster.follower_and_leader();
+    let stored_ms = cluster.status(leader).time_ms;
     cluster.call(leader, Operation::Backup(BackupCall::Log { after: Position::ZERO, count: 1, stored_ms }));
     cluster.cut.insert(away);
     cluster.run(100);
-    let data = status(&cluster, leader).memory.total();
-    assert!(status(&cluster, leader).archive.is_some());
+    let data = cluster.status(leader).memory.total();
+    assert!(cluster.status(leader).archive.is_some());
     report_disk(&mut cluster, leader, 2 * data);
     churn(&mut cluster, leader, DATA_BYTES);
     let longest = churn(&mut cluster, leader, 5 * DATA_BYTES);
@@ -341,7 +318,7 @@ fn the_log_leaves_room_for_the_next_snapshot() {
 #[test]
 fn a_follower_that_has_missed_less_than_the_data_needs_no_snapshot_under_any_leader() {
     let mut cluster = with_much_data();
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     let other = (1..=3).map(id).find(|node| ![away, leader].contains(node)).unwrap();
     cluster.cut.insert(away);
     churn(&mut cluster, leader, DATA_BYTES / 2);
@@ -351,12 +328,12 @@ fn a_follower_that_has_missed_less_than_the_data_needs_no_snapshot_under_any_lea
     cluster.cut = [leader].into();
     run_keeping(&mut cluster, 300);
     assert_eq!(cluster.call(away, put("k", "back")), Reply::OK);
-    assert_eq!(status(&cluster, away).snapshots.installed, 0);
+    assert_eq!(cluster.status(away).snapshots.installed, 0);
 }
 
 /// Returns the follower, which needs a snapshot and has requested the first piece, and the leader.
 fn begin_transfer(cluster: &mut Cluster) -> (NodeId, NodeId) {
-    let (away, leader) = follower_and_leader(cluster);
+    let (away, leader) = cluster.follower_and_leader();
     cluster.cut.insert(away);
     churn(cluster, leader, 3 * DATA_BYTES);
     cluster.cut.clear();
@@ -369,15 +346,15 @@ fn begin_transfer(cluster: &mut Cluster) -> (NodeId, NodeId) {
 fn the_first_transfer_succeeds_however_much_is_written_meanwhile() {
     let mut cluster = with_much_data();
     let (away, leader) = begin_transfer(&mut cluster);
-    let taken = status(&cluster, leader).snapshots.taken;
+    let taken = cluster.status(leader).snapshots.taken;
     cluster.cut.insert(away);
     churn(&mut cluster, leader, 4 * DATA_BYTES);
-    assert_eq!(status(&cluster, leader).snapshots.taken, taken, "snapshots wait for the transfer");
+    assert_eq!(cluster.status(leader).snapshots.taken, taken, "snapshots wait for the transfer");
     cluster.cut.clear();
     churn(&mut cluster, leader, 12 * DATA_BYTES);
     cluster.run(20);
-    assert_eq!((status(&cluster, away).snapshots.installed, cluster.digests().len()), (1, 1));
-    assert!(status(&cluster, leader).log_disk_bytes < 2 * DATA_BYTES);
+    assert_eq!((cluster.status(away).snapshots.installed, cluster.digests().len()), (1, 1));
+    assert!(cluster.status(leader).log_disk_bytes < 2 * DATA_BYTES);
 }
 
 #[test]
@@ -388,38 +365,37 @@ fn a_transfer_that_fails_for_lack_of_room_is_reported() {
     cluster.run(100);
     report_disk(&mut cluster, leader, 3 * DATA_BYTES);
     churn(&mut cluster, leader, 4 * DATA_BYTES);
-    let shortfall = status(&cluster, leader).shortfall;
+    let shortfall = cluster.status(leader).shortfall;
     let is_right = matches!(shortfall, Some(Shortfall::Room { server, room_bytes, .. })
         if server == away && (DATA_BYTES..2 * DATA_BYTES).contains(&room_bytes));
     assert!(is_right, "{shortfall:?}");
     cluster.cut.clear();
     run_keeping(&mut cluster, 2_000);
-    assert_eq!((status(&cluster, leader).shortfall, cluster.digests().len()), (None, 1));
+    assert_eq!((cluster.status(leader).shortfall, cluster.digests().len()), (None, 1));
 }
 
 #[test]
 fn a_follower_that_loses_ground_is_reported() {
     let mut cluster = forgetful();
-    let (slow, leader) = follower_and_leader(&cluster);
+    let (slow, leader) = cluster.follower_and_leader();
     cluster.stopped.insert(slow);
     churn(&mut cluster, leader, 500 * 1_100);
-    let shortfall = status(&cluster, leader).shortfall;
+    let shortfall = cluster.status(leader).shortfall;
     let is_right = matches!(shortfall, Some(Shortfall::Speed { server, taken_per_second: 0..100, written_per_second, .. })
         if server == slow && (40_000..60_000).contains(&written_per_second));
     assert!(is_right, "{shortfall:?}");
     cluster.stopped.clear();
     cluster.run(650);
-    assert_eq!((status(&cluster, leader).shortfall, cluster.digests().len()), (None, 1));
+    assert_eq!((cluster.status(leader).shortfall, cluster.digests().len()), (None, 1));
 }
 
 /// The server stores every entry at once, but applies fewer entries in each tick than clients write.
 #[test]
 fn a_server_that_applies_too_slowly_reports_itself() {
-    let mut cluster = Cluster::configured(3, |config| {
+    let mut cluster = founded_with(3, |config| {
         (config.log_memory_bytes, config.apply_bytes_max) = (20 * MEMORY_BYTES, 400);
     });
-    cluster.run(100);
-    let (slow, leader) = follower_and_leader(&cluster);
+    let (slow, leader) = cluster.follower_and_leader();
     cluster.late.insert(slow, Vec::new());
     cluster.busy.insert(slow);
     for tick in 0..1_200 {
@@ -430,14 +406,14 @@ fn a_server_that_applies_too_slowly_reports_itself() {
         }
         cluster.run(1);
     }
-    let shortfall = status(&cluster, slow).shortfall;
+    let shortfall = cluster.status(slow).shortfall;
     let is_right = matches!(shortfall, Some(Shortfall::Speed { server, taken_per_second, written_per_second, .. })
         if server == slow && taken_per_second < written_per_second / 2 && (300_000..500_000).contains(&written_per_second));
     assert!(is_right, "{shortfall:?}");
     assert!(raft(&cluster, slow).log_bytes() as u64 <= 30 * MEMORY_BYTES, "the backlog is on the disk");
     cluster.late.clear();
     cluster.run(9_050);
-    assert_eq!((status(&cluster, slow).shortfall, cluster.digests().len()), (None, 1));
+    assert_eq!((cluster.status(slow).shortfall, cluster.digests().len()), (None, 1));
 }
 
 /// Like [`Cluster::settle`], but the disk of one server hangs.

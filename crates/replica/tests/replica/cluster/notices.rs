@@ -62,9 +62,8 @@ fn last(cluster: &Cluster) -> u64 {
 fn a_server_with_waiting_clients_learns_the_commit_index_at_once() {
     let mut cluster = founded(3);
     let leader = cluster.leader();
-    let applied = |cluster: &Cluster, node: &NodeId| cluster.servers[node].replica.status().applied;
-    let followers: Vec<NodeId> = cluster.servers.keys().copied().filter(|node| *node != leader).collect();
-    let [one, other] = followers[..] else { panic!("two follow") };
+    let applied = |cluster: &Cluster, node: &NodeId| cluster.status(*node).applied;
+    let [one, other] = others_than(leader);
     // No client has sent anything for a while.
     cluster.run(100);
     let before = last(&cluster);
@@ -87,11 +86,10 @@ fn a_server_with_waiting_clients_learns_the_commit_index_at_once() {
 /// clients.
 #[test]
 fn a_follower_that_is_spared_serves_its_clients_at_once() {
-    let mut cluster = Cluster::configured(3, |config| config.raft.defers_entries = true);
-    cluster.run(100);
+    let mut cluster = founded_with(3, |config| config.raft.defers_entries = true);
     let leader = cluster.leader();
-    let held = |cluster: &Cluster, node: &NodeId| cluster.servers[node].replica.status().last;
-    let followers: Vec<NodeId> = cluster.servers.keys().copied().filter(|node| *node != leader).collect();
+    let held = |cluster: &Cluster, node: &NodeId| cluster.status(*node).last;
+    let followers = others_than(leader);
     let before = last(&cluster);
     assert_eq!(cluster.call(leader, append("k", "a")), Reply::integer(1));
     let spared: Vec<&NodeId> = followers.iter().filter(|node| held(&cluster, node) == before).collect();

@@ -14,6 +14,12 @@ fn put_back(cluster: &mut Cluster, node: NodeId, (identity, log, heard): (Identi
     cluster.start(3, identity, log);
 }
 
+/// Restarts a server on its own directory.
+fn restart(cluster: &mut Cluster, node: NodeId) {
+    let own = copy(cluster, node);
+    put_back(cluster, node, own);
+}
+
 /// A copy of the current directory of a server.
 fn copy(cluster: &Cluster, node: NodeId) -> (Identity, Restored, KnownBoots) {
     let server = &cluster.servers[&node];
@@ -39,8 +45,7 @@ fn a_server_on_an_old_copy_of_its_directory_is_refused() {
     cluster.run(10);
     let older = copy(&cluster, id(3));
     // A normal restart, then one on the copy: both have the same boot number.
-    let own = copy(&cluster, id(3));
-    put_back(&mut cluster, id(3), own);
+    restart(&mut cluster, id(3));
     cluster.run(100);
     assert_eq!(cluster.call(id(3), append("k", "w")), Reply::integer(2));
     cluster.run(10);
@@ -55,8 +60,7 @@ fn a_server_on_an_old_copy_of_its_directory_is_refused() {
         1
     );
     // Earlier and later requests get the reason as an answer.
-    let mut answers = cluster.take_answers(id(3));
-    answers.sort_by_key(|(tag, _)| *tag);
+    let answers = cluster.take_sorted_answers(id(3));
     let told = Reply::Error(ReplyError::NotServing(why));
     assert_eq!(answers, [(1, told.clone()), (2, told.clone())]);
     assert_eq!(cluster.call(id(3), get("k")), told);
@@ -70,12 +74,9 @@ fn messages_from_an_old_copy_are_ignored() {
     let mut cluster = founded(3);
     cluster.run(10);
     let leader = cluster.leader();
-    let [node, other] = (1..=3).map(id).filter(|node| *node != leader).collect::<Vec<_>>()[..] else {
-        panic!("three servers")
-    };
+    let [node, other] = others_than(leader);
     let older = copy(&cluster, node);
-    let own = copy(&cluster, node);
-    put_back(&mut cluster, node, own);
+    restart(&mut cluster, node);
     cluster.run(100);
     cluster.servers.remove(&node);
     let term = |cluster: &Cluster, node: NodeId| cluster.servers[&node].replica.raft().unwrap().term();
@@ -102,8 +103,7 @@ fn messages_from_an_old_copy_are_ignored() {
 fn a_new_boot_is_stored_before_its_first_message_counts() {
     let mut cluster = founded(3);
     cluster.run(10);
-    let leader = cluster.leader();
-    let node = (1..=3).map(id).find(|node| *node != leader).unwrap();
+    let (node, leader) = cluster.follower_and_leader();
     let identity = cluster.servers[&node].identity.clone();
     let boot = identity.booted(77).boot();
     let introduced = PeerEnvelope {
@@ -204,8 +204,7 @@ fn copies_of_all_directories_that_run_elsewhere_do_not_lock_out_the_originals() 
     copies = start(&cluster, 910);
     run_with(&mut cluster, &mut copies, 50);
     for node in [1, 2, 3].map(id) {
-        let own = copy(&cluster, node);
-        put_back(&mut cluster, node, own);
+        restart(&mut cluster, node);
         run_with(&mut cluster, &mut copies, 150);
     }
     copies = start(&cluster, 920);
@@ -220,8 +219,7 @@ fn an_old_copy_is_detected_however_often_it_is_restarted() {
     let mut cluster = founded(3);
     cluster.run(10);
     let older = copy(&cluster, id(3));
-    let own = copy(&cluster, id(3));
-    put_back(&mut cluster, id(3), own);
+    restart(&mut cluster, id(3));
     cluster.run(200);
     let (mut identity, log, heard) = older;
     for nonce in 900..905 {
@@ -237,19 +235,13 @@ fn an_old_copy_is_detected_however_often_it_is_restarted() {
 fn a_rejection_of_an_earlier_process_does_not_concern_this_one() {
     let mut cluster = founded(3);
     cluster.run(10);
-    let own = copy(&cluster, id(2));
-    put_back(&mut cluster, id(2), own);
+    restart(&mut cluster, id(2));
     cluster.run(50);
-    let (identity, boot) = (cluster.servers[&id(1)].identity.clone(), cluster.boot_of(id(1)));
     let now = cluster.boot_of(id(2));
     for refused in [Boot { number: now.number - 1, ..now }, Boot { nonce: now.nonce + 1, ..now }] {
         let message = PeerMessage::Identity(IdentityMessage::Outdated { boot: refused, known: now });
-        let (from, to, incarnation) = (id(1), id(2), identity.incarnation);
-        cluster.step(
-            to,
-            Event::Peer(PeerEnvelope { cluster: identity.cluster(), from, to, incarnation, boot, message }),
-        );
-        assert_eq!(refusal(&cluster, to), None);
+        cluster.deliver(id(1), id(2), message);
+        assert_eq!(refusal(&cluster, id(2)), None);
     }
     assert_eq!(cluster.call(id(2), put("k", "v")), Reply::OK);
 }

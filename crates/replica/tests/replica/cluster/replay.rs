@@ -1,10 +1,10 @@
 //! A server that has started applies its log before it serves, and names its progress.
 
-use super::snapshots::{follower_and_leader, restart};
+use super::snapshots::restart;
 use super::*;
 
 fn percent(cluster: &Cluster, node: NodeId) -> Option<u64> {
-    cluster.servers[&node].replica.status().replay_percent
+    cluster.status(node).replay_percent
 }
 
 /// The reply that a client eventually gets.
@@ -20,16 +20,21 @@ fn answer(cluster: &mut Cluster, node: NodeId) -> String {
     panic!("no answer")
 }
 
+/// Three servers with this many writes in their logs, a busy follower, and the leader.
+fn with_long_log(writes: u64, configure: fn(&mut Config)) -> (Cluster, NodeId, NodeId) {
+    let mut cluster = founded_with(3, configure);
+    for _ in 0..writes {
+        assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
+    }
+    let (follower, leader) = cluster.follower_and_leader();
+    cluster.busy.insert(follower);
+    (cluster, follower, leader)
+}
+
 /// A server that does not know yet what is committed cannot know how long its replay will take.
 #[test]
 fn a_request_that_comes_before_the_replay_is_refused_when_the_replay_begins() {
-    let mut cluster = Cluster::configured(3, |config| config.apply_bytes_max = 1);
-    cluster.run(100);
-    for _ in 0..500 {
-        assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
-    }
-    let (follower, _) = follower_and_leader(&cluster);
-    cluster.busy.insert(follower);
+    let (mut cluster, follower, _) = with_long_log(500, |config| config.apply_bytes_max = 1);
     restart(&mut cluster, 3, follower);
     cluster.request(follower, 1, 1, get("k"));
     cluster.request(follower, 2, 1, put("k", "w"));
@@ -61,13 +66,7 @@ fn a_new_cluster_has_no_log_to_apply() {
 
 #[test]
 fn a_server_names_its_progress_until_the_log_is_applied_and_then_what_it_lacks() {
-    let mut cluster = Cluster::configured(3, |config| config.apply_bytes_max = 1);
-    cluster.run(100);
-    for _ in 0..500 {
-        assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
-    }
-    let (follower, leader) = follower_and_leader(&cluster);
-    cluster.busy.insert(follower);
+    let (mut cluster, follower, leader) = with_long_log(500, |config| config.apply_bytes_max = 1);
     // So the leader does not get to know that it has started.
     cluster.mute.insert(follower);
     restart(&mut cluster, 3, follower);
@@ -98,13 +97,7 @@ fn a_server_names_its_progress_until_the_log_is_applied_and_then_what_it_lacks()
 /// too.
 #[test]
 fn a_server_is_ready_when_it_has_applied_what_came_during_its_replay() {
-    let mut cluster = Cluster::configured(3, |config| config.apply_bytes_max = 400);
-    cluster.run(100);
-    for _ in 0..3_000 {
-        assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
-    }
-    let (follower, leader) = follower_and_leader(&cluster);
-    cluster.busy.insert(follower);
+    let (mut cluster, follower, leader) = with_long_log(3_000, |config| config.apply_bytes_max = 400);
     restart(&mut cluster, 3, follower);
     let lacks = |cluster: &Cluster| {
         let applied =

@@ -31,6 +31,14 @@ pub(super) fn fill(cluster: &mut Cluster, node: NodeId) {
     }
 }
 
+/// A single server whose log is full.
+fn with_snapshot_due(tail_bytes: u64) -> Cluster {
+    let mut cluster = with_snapshots(1, tail_bytes, PIECE_BYTES);
+    fill(&mut cluster, id(1));
+    cluster.run(1);
+    cluster
+}
+
 /// Runs the snapshot worker until a job is done.
 pub(super) fn work(cluster: &mut Cluster, node: NodeId) -> Option<SnapshotNews> {
     let server = cluster.servers.get_mut(&node).unwrap();
@@ -82,10 +90,6 @@ pub(super) fn run_keeping(cluster: &mut Cluster, ticks: u64) {
     }
 }
 
-pub(super) fn raft(cluster: &Cluster, node: NodeId) -> &quorate_raft::Node {
-    cluster.servers[&node].replica.raft().unwrap()
-}
-
 /// Starts a new process on the disk of a server.
 pub(super) fn restart(cluster: &mut Cluster, size: u64, node: NodeId) {
     let Server { identity, log, files, .. } = cluster.servers.remove(&node).unwrap();
@@ -95,12 +99,6 @@ pub(super) fn restart(cluster: &mut Cluster, size: u64, node: NodeId) {
         snapshot_worker::load(&file).unwrap()
     });
     cluster.start_on(size, identity, log, files, machine);
-}
-
-/// A follower, and another server.
-pub(super) fn follower_and_leader(cluster: &Cluster) -> (NodeId, NodeId) {
-    let leader = cluster.leader();
-    ((1..=3).map(id).find(|node| *node != leader).unwrap(), leader)
 }
 
 /// One server is offline. The others have taken snapshots and deleted the entries that it lacks.
@@ -143,15 +141,14 @@ fn a_full_log_is_replaced_by_a_snapshot() {
 }
 
 fn taken(cluster: &Cluster, node: NodeId) -> u64 {
-    cluster.servers[&node].replica.status().snapshots.taken
+    cluster.status(node).snapshots.taken
 }
 
 /// The log is far from its limit, but its small writes would take long to apply again.
 #[test]
 fn a_log_that_would_take_long_to_apply_is_replaced_by_a_snapshot() {
-    let mut cluster = Cluster::configured(3, |config| config.replay_work_max = 5_000);
-    cluster.run(100);
-    let (follower, leader) = follower_and_leader(&cluster);
+    let mut cluster = founded_with(3, |config| config.replay_work_max = 5_000);
+    let (follower, leader) = cluster.follower_and_leader();
     for _ in 0..2_000 {
         assert_eq!(cluster.call(leader, put("k", "v")), Reply::OK);
         run_keeping(&mut cluster, 1);
@@ -167,8 +164,7 @@ fn a_log_that_would_take_long_to_apply_is_replaced_by_a_snapshot() {
 /// Otherwise, a server with much data would write it all the time.
 #[test]
 fn a_large_state_is_written_less_often() {
-    let mut cluster = Cluster::configured(1, |config| config.replay_work_max = 5_000);
-    cluster.run(100);
+    let mut cluster = founded_with(1, |config| config.replay_work_max = 5_000);
     assert_eq!(cluster.call(id(1), put("large", &"x".repeat(1 << 20))), Reply::OK);
     for _ in 0..2_000 {
         assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
@@ -179,9 +175,7 @@ fn a_large_state_is_written_less_often() {
 
 #[test]
 fn a_failed_snapshot_is_tried_again_later() {
-    let mut cluster = with_snapshots(1, TAIL_BYTES, PIECE_BYTES);
-    fill(&mut cluster, id(1));
-    cluster.run(1);
+    let mut cluster = with_snapshot_due(TAIL_BYTES);
     let job = cluster.servers.get_mut(&id(1)).unwrap().jobs.pop_front();
     let Some(SnapshotJob::Take(snapshot)) = job else { panic!("{job:?}") };
     let last = snapshot.position();
@@ -202,9 +196,7 @@ fn a_failed_snapshot_is_tried_again_later() {
 /// A download for the same position is refused, because two snapshots would be written at the same time.
 #[test]
 fn a_failed_download_does_not_affect_the_snapshot_that_is_being_taken() {
-    let mut cluster = with_snapshots(1, TAIL_BYTES, PIECE_BYTES);
-    fill(&mut cluster, id(1));
-    cluster.run(1);
+    let mut cluster = with_snapshot_due(TAIL_BYTES);
     let job = cluster.servers.get_mut(&id(1)).unwrap().jobs.pop_front();
     let Some(SnapshotJob::Take(snapshot)) = job else { panic!("{job:?}") };
     let failed = SnapshotNews::Failed { last: snapshot.position(), why: "spoiled".to_owned() };
@@ -217,8 +209,7 @@ fn a_failed_download_does_not_affect_the_snapshot_that_is_being_taken() {
 #[test]
 fn a_server_starts_from_its_snapshot() {
     let mut cluster = with_snapshots(3, TAIL_BYTES, PIECE_BYTES);
-    let opened = cluster.call(id(2), Operation::Write(LoggedWrite::OpenSession { ttl_ms: None }));
-    let Reply::Session(session) = opened else { panic!("{opened:?}") };
+    let session = cluster.open_session(id(2));
     let append_once = once(session, 1, 0, add("once", "abc"));
     assert_eq!(cluster.call(id(2), append_once.clone()), Reply::integer(3));
     fill(&mut cluster, id(2));
@@ -243,9 +234,7 @@ fn a_server_starts_from_its_snapshot() {
 #[test]
 #[should_panic(expected = "the state does not belong to the log")]
 fn a_server_does_not_start_with_the_state_of_another_snapshot() {
-    let mut cluster = with_snapshots(1, TAIL_BYTES, PIECE_BYTES);
-    fill(&mut cluster, id(1));
-    cluster.run(1);
+    let mut cluster = with_snapshot_due(TAIL_BYTES);
     finish(&mut cluster, id(1));
     let Server { identity, log, files, .. } = cluster.servers.remove(&id(1)).unwrap();
     cluster.start_on(1, identity, log, files, None);
@@ -257,7 +246,7 @@ fn a_server_does_not_start_with_the_state_of_another_snapshot() {
 fn an_interrupted_download_of_a_snapshot_continues() {
     const BLOCK: u64 = 1 << 20;
     let mut cluster = with_snapshots(3, 0, 100 << 10);
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     cluster.cut.insert(away);
     let text = "x".repeat(900 << 10);
     for key in ["a", "b", "c"] {
@@ -291,32 +280,18 @@ fn an_interrupted_download_of_a_snapshot_continues() {
     assert_eq!(cluster.call(away, get("b")), value(&text));
 }
 
-/// Delivers all messages once, but not those that are sent in response.
-fn deliver_once(cluster: &mut Cluster) {
-    let sent: Vec<PeerEnvelope> = cluster.network.drain(..).collect();
-    for envelope in sent {
-        cluster.step(envelope.to, Event::Peer(envelope));
-    }
-}
-
 /// Two requests of a connection in one step, so that the read is attached to the write.
 fn write_and_read(cluster: &mut Cluster, node: NodeId, tag: u64, write: Operation, read: Operation) {
-    let request = |tag, operation| {
-        Event::Request(Request { connection: ConnectionId(9), tag, caller: Caller::default(), operation })
-    };
-    let now = at(cluster.now_ms);
-    let server = cluster.servers.get_mut(&node).unwrap();
-    let actions = server.replica.step(now, &mut vec![request(tag, write), request(tag + 1, read)]);
-    cluster.perform(node, actions);
+    cluster.step_at_once(node, vec![request_event(9, tag, write), request_event(9, tag + 1, read)]);
 }
 
 #[test]
 fn writes_in_a_downloaded_snapshot_are_answered_as_in_doubt_and_the_others_run_once() {
     let mut cluster = with_snapshots(3, 0, PIECE_BYTES);
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     // This write reaches the leader, but the reply is lost.
     write_and_read(&mut cluster, away, 1, append("k", "a"), get("k"));
-    deliver_once(&mut cluster);
+    cluster.deliver_once();
     cluster.cut.insert(away);
     // This one does not reach the leader.
     write_and_read(&mut cluster, away, 3, append("k", "b"), get("k"));
@@ -327,8 +302,7 @@ fn writes_in_a_downloaded_snapshot_are_answered_as_in_doubt_and_the_others_run_o
     cluster.cut.clear();
     run_keeping(&mut cluster, 300);
     assert!(raft(&cluster, away).snapshot().index > Index::ZERO);
-    let mut answers = cluster.take_answers(away);
-    answers.sort_by_key(|(tag, _)| *tag);
+    let answers = cluster.take_sorted_answers(away);
     let (overtaken, rest) = answers.split_at(2);
     assert_eq!(overtaken[0], (1, Reply::Error(ReplyError::InDoubt)));
     let (2, Reply::Error(error)) = &overtaken[1] else { panic!("{overtaken:?}") };
@@ -341,10 +315,10 @@ fn writes_in_a_downloaded_snapshot_are_answered_as_in_doubt_and_the_others_run_o
 #[test]
 fn a_gateway_whose_session_is_missing_in_a_snapshot_opens_a_new_one() {
     let mut cluster = with_snapshots(3, 0, PIECE_BYTES);
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     assert_eq!(cluster.call(away, append("k", "a")), Reply::integer(1));
     write_and_read(&mut cluster, away, 1, append("k", "b"), get("k"));
-    deliver_once(&mut cluster);
+    cluster.deliver_once();
     // It is offline for longer than its session lives.
     let paused = cluster.servers.remove(&away).unwrap();
     cluster.cut.insert(away);
@@ -358,8 +332,7 @@ fn a_gateway_whose_session_is_missing_in_a_snapshot_opens_a_new_one() {
     cluster.cut.clear();
     run_keeping(&mut cluster, 300);
     assert!(raft(&cluster, away).snapshot().index > Index::ZERO);
-    let mut answers = cluster.take_answers(away);
-    answers.sort_by_key(|(tag, _)| *tag);
+    let answers = cluster.take_sorted_answers(away);
     assert_eq!(answers.len(), 2, "{answers:?}");
     assert_eq!(answers[0], (1, Reply::Error(ReplyError::InDoubt)));
     let (2, Reply::Error(error)) = &answers[1] else { panic!("{answers:?}") };
@@ -386,7 +359,7 @@ fn corruption_warnings(cluster: &Cluster, node: NodeId) -> usize {
 #[test]
 fn a_corrupt_snapshot_is_not_sent_to_others_but_taken_again() {
     let mut cluster = with_snapshots(3, 0, PIECE_BYTES);
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     cluster.cut.insert(away);
     leave_behind(&mut cluster, away, leader);
     assert_eq!(raft(&cluster, leader).snapshot().index, raft(&cluster, leader).applied());
@@ -404,7 +377,7 @@ fn a_corrupt_snapshot_is_not_sent_to_others_but_taken_again() {
 #[test]
 fn a_snapshot_that_gets_corrupt_during_a_download_is_taken_again() {
     let mut cluster = with_snapshots(3, 0, 100 << 10);
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     cluster.cut.insert(away);
     for key in ["a", "b", "c"] {
         assert_eq!(cluster.call(leader, put(key, &"x".repeat(900 << 10))), Reply::OK);
@@ -422,9 +395,7 @@ fn a_snapshot_that_gets_corrupt_during_a_download_is_taken_again() {
 
 #[test]
 fn a_corrupt_snapshot_is_reported_once() {
-    let mut cluster = with_snapshots(1, 0, PIECE_BYTES);
-    fill(&mut cluster, id(1));
-    cluster.run(1);
+    let mut cluster = with_snapshot_due(0);
     let last = finish(&mut cluster, id(1));
     for to in [2, 3].map(id) {
         let why = "a bit has turned".to_owned();
@@ -440,7 +411,7 @@ fn a_corrupt_snapshot_is_reported_once() {
 fn a_downloaded_snapshot_does_not_delete_entries_that_are_not_applied() {
     let mut cluster = with_snapshots(3, 0, PIECE_BYTES);
     cluster.configure = |config| config.apply_bytes_max = 300;
-    let (away, leader) = follower_and_leader(&cluster);
+    let (away, leader) = cluster.follower_and_leader();
     let other = (1..=3).map(id).find(|node| *node != away && *node != leader).unwrap();
     restart(&mut cluster, 3, away);
     cluster.network.clear();

@@ -4,21 +4,25 @@ use quorate_replica::replica::PeerReport;
 
 use super::*;
 
+/// What a server without any ailment reports.
+pub(super) fn healthy(node: NodeId) -> PeerReport {
+    PeerReport {
+        node,
+        memory_bytes_max: 0,
+        memory_left_bytes: None,
+        has_caught_up: true,
+        has_slow_disk: false,
+        is_preferred_leader: false,
+        reaches: Some(nodes().collect()),
+    }
+}
+
 /// The next leader if each server says this about itself and the current one stops.
 fn successor(describe: impl Fn(&mut PeerReport)) -> (NodeId, NodeId) {
     let mut cluster = founded(3);
     let leader = cluster.leader();
     for node in (1..=3).map(id).filter(|node| *node != leader) {
-        let reaches = Some((1..=3).map(id).collect());
-        let mut report = PeerReport {
-            node,
-            memory_bytes_max: 0,
-            memory_left_bytes: None,
-            has_caught_up: true,
-            has_slow_disk: false,
-            is_preferred_leader: false,
-            reaches,
-        };
+        let mut report = healthy(node);
         describe(&mut report);
         cluster.step(leader, Event::Reported(report));
     }
@@ -56,15 +60,7 @@ fn leads_after(
     ailment: fn(&mut PeerReport),
 ) -> Option<u64> {
     (1..=seconds).find(|_| {
-        let mut report = PeerReport {
-            node: preferred,
-            memory_bytes_max: 0,
-            memory_left_bytes: None,
-            has_caught_up: true,
-            has_slow_disk: false,
-            is_preferred_leader: true,
-            reaches: Some((1..=3).map(id).collect()),
-        };
+        let mut report = PeerReport { is_preferred_leader: true, ..healthy(preferred) };
         ailment(&mut report);
         for other in (1..=3).map(id).filter(|other| *other != preferred) {
             cluster.step(other, Event::Reported(report.clone()));

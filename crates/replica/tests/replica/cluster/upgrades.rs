@@ -4,7 +4,6 @@
 use quorate_keyspace::levels::{LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_MEMORY};
 use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_replica::cluster::members::{ChangeStage, MembersAsk, MembersCall, MembersReply, Neighbour};
-use quorate_replica::cluster::versions::Greeted;
 
 use super::*;
 
@@ -25,21 +24,8 @@ impl Fleet {
 
     /// All servers connect to each other.
     fn greet(&mut self) {
-        let all: Vec<NodeId> = self.programs.keys().copied().collect();
-        for (from, level_max) in self.programs.clone() {
-            for to in all.iter().filter(|to| **to != from) {
-                let greeted = Greeted {
-                    node: from,
-                    incarnation: self.cluster.servers[&from].identity.incarnation,
-                    address: Box::default(),
-                    client_address: Box::default(),
-                    program: version(level_max),
-                    protocol: 4,
-                    level_min: 1,
-                    level_max,
-                };
-                self.cluster.step(*to, Event::Greeted(greeted));
-            }
+        for (&node, &level_max) in &self.programs {
+            self.cluster.greet(node, version(level_max), 4, level_max);
         }
     }
 
@@ -148,8 +134,7 @@ fn the_level_rises_when_the_operator_finishes_the_upgrade() {
     for node in 1..=3 {
         fleet.install(node, 2);
     }
-    let leader = fleet.cluster.leader();
-    let silent = (1..=3).map(id).find(|node| *node != leader).unwrap();
+    let (silent, _) = fleet.cluster.follower_and_leader();
     fleet.cluster.cut.insert(silent);
     fleet.cluster.run(300);
     fleet.refuses("is down");
@@ -174,7 +159,7 @@ fn afterwards_the_older_program_stops() {
 fn larger_values_are_accepted_only_after_the_upgrade_is_finished() {
     let mut fleet = Fleet::found(LEVEL_OF_LARGE_VALUES - 1);
     (1..=3).for_each(|node| fleet.install(node, LEVEL_OF_LARGE_VALUES));
-    let follower = (1..=3).map(id).find(|node| *node != fleet.cluster.leader()).unwrap();
+    let (follower, _) = fleet.cluster.follower_and_leader();
     let value = vec![b'x'; VALUE_BYTES_MAX as usize + 1];
     let largest = plain(set("k", &value[1..]));
     let far_bit = plain(Command::of(&[b"setbit", b"bits", b"134217728", b"1"]).unwrap());

@@ -11,6 +11,7 @@ fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
 }
 
 /// The view of the leader, server 1. At first all servers are up; each test changes what it needs.
+#[derive(Default)]
 struct Case {
     roster: Roster,
     is_new: bool,
@@ -22,14 +23,7 @@ struct Case {
 
 impl Case {
     fn of(voters: &[u64]) -> Self {
-        let mut case = Self {
-            roster: Roster::default(),
-            is_new: false,
-            is_pending: false,
-            transfer: None,
-            known: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-        };
+        let mut case = Self::default();
         for voter in voters {
             case.roster.voters.insert(id(*voter));
             case.sits(*voter);
