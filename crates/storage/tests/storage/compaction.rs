@@ -1,13 +1,9 @@
 //! Deleting segments that a snapshot covers, and logs that do not contain the position of the snapshot.
 
-use quorate_raft::{Entry, Index, Position, Restored, Term};
+use quorate_raft::{Entry, Index, Position, Restored};
 use quorate_storage::{LogError, OpenError, SimDisk, Wal, WalConfig, WriteError};
 
-use crate::support::{Content, entry, existing, new_log, open, seal_checksum, segment, vote};
-
-fn at(index: u64, term: u64) -> Position {
-    Position::new(Term(term), Index(index))
-}
+use crate::support::{Content, at, entry, existing, new_log, open, seal_checksum, segment, store, vote};
 
 /// The configuration of an existing log with this snapshot.
 fn behind(snapshot: Position) -> WalConfig {
@@ -20,8 +16,7 @@ fn thirds(count: u64) -> (SimDisk, Wal, Content) {
     let mut content = Content::default();
     for index in 1..=count {
         let write = ((index == 1).then(|| vote(1, 2)), [entry(index, 1, [index as u8; 150])]);
-        wal.append(write.0, &write.1).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, write.0, &write.1);
         content.write(write.0, &write.1);
     }
     (disk, wal, content)
@@ -48,8 +43,7 @@ fn reopened(disk: &SimDisk, snapshot: Position) -> (Wal, Restored) {
     let claimed = wal.claimed();
     // The log must continue after what was found.
     let next = entry(wal.last().index.next().0, restored.hard_state.term.0, [7; 500]);
-    wal.append(None, std::slice::from_ref(&next)).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, std::slice::from_ref(&next));
     disk.crash_power(0);
     let (wal, again) = open(&disk, &behind(snapshot)).unwrap();
     assert!(wal.claimed() >= claimed);
@@ -264,8 +258,7 @@ fn unlimited(disk: &SimDisk) -> SimDisk {
 fn forged_headers_do_not_panic() {
     let (disk, mut wal, _) = thirds(5);
     wal.reset_to(at(9, 1)).unwrap();
-    wal.append(Some(vote(2, 1)), &[entry(10, 2, [1; 700]), entry(11, 2, [1; 700])]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(2, 1)), &[entry(10, 2, [1; 700]), entry(11, 2, [1; 700])]);
     disk.crash_power(0);
     let alone = disk.fork();
     (1..=2).for_each(|number| alone.plant(&segment(number), None));
@@ -309,8 +302,7 @@ fn damage_below_a_snapshot_is_damage() {
 fn a_log_without_the_position_of_the_snapshot_is_restarted() {
     for (snapshot, what) in [(at(9, 1), "ahead of the log"), (at(3, 2), "of another term")] {
         let (disk, mut wal, _) = thirds(5);
-        wal.append(Some(vote(2, 3)), &[]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(2, 3)), &[]);
         // First case: recovery restarts the log.
         let found = disk.fork();
         let (_, restored) = reopened(&found, snapshot);
@@ -369,8 +361,7 @@ fn recovery_returns_the_newest_covered_entries() {
     // Truncated entries, before and after the start of the returned ones.
     for (first, term) in [(8, 2), (4, 3)] {
         let entries: Vec<Entry> = (first..first + 5).map(|index| entry(index, term, [7; 40])).collect();
-        wal.append(Some(vote(term, 0)), &entries).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(term, 0)), &entries);
         content.write(Some(vote(term, 0)), &entries);
     }
     for covered in 0_u64..=8 {

@@ -1,13 +1,13 @@
 //! Changed data is refused with a clear message, or removed if it was never promised. It is never accepted.
 
 use bytes::Bytes;
-use expect_test::{Expect, expect};
+use expect_test::expect;
 use quorate_raft::{Entry, Payload};
 use quorate_storage::{Cut, Incarnation, LogError, OpenError, Outcome, SimDisk, Wal, WalConfig};
 
 use crate::support::{
-    Content, Step, config, entry, existing, new_log, open, record_offsets, seal_checksum, segment, sentence,
-    vote, workload,
+    Content, Step, config, entry, existing, files, new_log, open, record_bytes, record_offsets,
+    seal_checksum, segment, sentence, store, vote, workload,
 };
 
 /// Two used segments and a prepared one. `marked`: the last write is followed by a marker.
@@ -15,8 +15,7 @@ fn small_log(marked: bool) -> (SimDisk, Content) {
     let (disk, mut wal) = new_log();
     let mut content = Content::default();
     let mut write = |wal: &mut Wal, hard_state, entries: &[Entry]| {
-        wal.append(hard_state, entries).unwrap();
-        wal.sync().unwrap();
+        store(wal, hard_state, entries);
         content.write(hard_state, entries);
     };
     write(&mut wal, Some(vote(1, 1)), &[]);
@@ -35,22 +34,21 @@ fn small_log(marked: bool) -> (SimDisk, Content) {
 
 /// Recovers the log. A refusal must not change anything.
 fn judge(disk: &SimDisk) -> Result<(Content, Outcome), LogError> {
-    let before: Vec<_> = disk.names().iter().map(|name| disk.content(name)).collect();
+    let before = files(disk);
     let operations = disk.operations();
     match open(disk, &existing()) {
         Ok((wal, restored)) => Ok((Content::from(restored), wal.outcome())),
         Err(OpenError::Log(error)) => {
-            let after: Vec<_> = disk.names().iter().map(|name| disk.content(name)).collect();
             assert_eq!(disk.operations(), operations, "a refusal touched the disk");
-            assert_eq!(before, after, "a refusal changed something");
+            assert_eq!(before, files(disk), "a refusal changed something");
             Err(error)
         }
         Err(error) => panic!("{error}"),
     }
 }
 
-fn says(error: &impl std::fmt::Display, expected: &Expect) {
-    expected.assert_eq(&sentence(error));
+fn refusal(disk: &SimDisk) -> String {
+    sentence(&judge(disk).unwrap_err())
 }
 
 #[test]
@@ -85,8 +83,7 @@ fn every_flipped_bit_below_a_marker_is_refused() {
 fn a_log_knows_its_highest_claim() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..60 {
-        let disk = SimDisk::new();
-        let (mut wal, _) = open(&disk, &config()).unwrap();
+        let (disk, mut wal) = new_log();
         for step in workload(seed, 60) {
             let _ = match step {
                 Step::Append(hard_state, entries) => wal.append(hard_state, &entries),
@@ -155,11 +152,6 @@ fn a_flipped_bit_after_the_last_claim_removes_only_the_last_write() {
     }
 }
 
-fn record_bytes(bytes: &[u8], at: usize) -> usize {
-    let length = u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
-    (48 + length).next_multiple_of(8)
-}
-
 #[test]
 fn a_sector_that_reads_as_zeros_is_refused() {
     let (disk, content) = small_log(true);
@@ -187,8 +179,7 @@ fn a_sector_that_reads_as_zeros_is_refused() {
 fn a_shortened_next_segment_is_refused() {
     for garbage in [0, 0xA5] {
         let (disk, mut wal) = new_log();
-        wal.append(Some(vote(1, 0)), &[entry(1, 1, [1; 600])]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(1, 0)), &[entry(1, 1, [1; 600])]);
         // Seals the first segment. The second is still empty.
         wal.append(None, &[entry(2, 1, [2; 600])]).unwrap();
         drop(wal);
@@ -233,8 +224,7 @@ fn no_number_of_zeros_hides_a_claim() {
         let disk = SimDisk::new();
         let (mut wal, _) = open(&disk, &config).unwrap();
         wal.append(Some(vote(1, 0)), &[entry(1, 1, "kept")]).unwrap();
-        wal.append(None, &[entry(2, 1, vec![1; words * 8])]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, None, &[entry(2, 1, vec![1; words * 8])]);
         wal.mark_synced().unwrap();
         let mut bytes = disk.content(&segment(1)).unwrap();
         let [.., lost, marker] = record_offsets(&bytes)[..] else { panic!("a write and a marker") };
@@ -269,14 +259,12 @@ fn a_file_of_another_length_is_refused() {
 fn the_error_for_damage_names_file_offset_and_index() {
     let (disk, _) = small_log(true);
     disk.flip_bit(&segment(1), 400, 0);
-    says(
-        &judge(&disk).unwrap_err(),
-        &expect![[r#"
-            log-0000000001 at offset 224 is not readable, although the log was synced up to
-            log-0000000002 at offset 904: it is damaged. Entries from index 1 on may be lost,
-            and votes with them, so no server may start on this directory
-        "#]],
-    );
+    expect![[r#"
+        log-0000000001 at offset 224 is not readable, although the log was synced up to
+        log-0000000002 at offset 904: it is damaged. Entries from index 1 on may be lost,
+        and votes with them, so no server may start on this directory
+    "#]]
+    .assert_eq(&refusal(&disk));
 }
 
 #[test]
@@ -292,14 +280,12 @@ fn a_missing_segment_is_refused() {
     assert_eq!(judge(&without_third).unwrap().0, content);
     // The seal of the first segment still requires a second one.
     without_third.plant(&segment(2), None);
-    says(
-        &judge(&without_third).unwrap_err(),
-        &expect![[r#"
-            the file log-0000000002 of the log is missing, and no snapshot makes up for it.
-            Entries from index 3 on may be lost, and votes with them, so no server may start
-            on this directory
-        "#]],
-    );
+    expect![[r#"
+        the file log-0000000002 of the log is missing, and no snapshot makes up for it.
+        Entries from index 3 on may be lost, and votes with them, so no server may start
+        on this directory
+    "#]]
+    .assert_eq(&refusal(&without_third));
     without_third.plant(&segment(1), None);
     assert!(matches!(judge(&without_third), Err(LogError::MissingSegment { .. })));
 }
@@ -319,14 +305,12 @@ fn a_segment_of_another_directory_is_refused() {
     let owner = Incarnation(7);
     open(&other, &WalConfig { owner, ..config() }).unwrap();
     disk.plant(&segment(1), other.content(&segment(1)));
-    says(
-        &judge(&disk).unwrap_err(),
-        &expect![[r#"
+    expect![[r#"
         log-0000000001 belongs to another data directory: its incarnation is
         0000000000000007, this directory's is 123456789abcdef0. The file was copied here:
         keep the directory for examination, and do not start a server on it
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk));
 }
 
 #[test]
@@ -338,14 +322,12 @@ fn a_segment_of_an_older_copy_of_the_directory_is_refused() {
     }
     wal.sync().unwrap();
     disk.plant(&segment(2), other.content(&segment(2)));
-    says(
-        &judge(&disk).unwrap_err(),
-        &expect![[r#"
-            the log makes no sense at log-0000000002 at offset 0: this segment does not
-            follow the one before it. Entries from index 3 on may be lost, and votes with
-            them, so no server may start on this directory
-        "#]],
-    );
+    expect![[r#"
+        the log makes no sense at log-0000000002 at offset 0: this segment does not
+        follow the one before it. Entries from index 3 on may be lost, and votes with
+        them, so no server may start on this directory
+    "#]]
+    .assert_eq(&refusal(&disk));
 }
 
 #[test]
@@ -355,33 +337,28 @@ fn a_newer_format_is_refused() {
     bytes[9] = 3;
     seal_checksum(&mut bytes, 0);
     disk.plant(&segment(2), Some(bytes));
-    says(
-        &judge(&disk).unwrap_err(),
-        &expect![[r#"
-            log-0000000002 at offset 0 has format 3, this binary reads up to 1: start a newer
-            version
-        "#]],
-    );
+    expect![[r#"
+        log-0000000002 at offset 0 has format 3, this binary reads up to 1: start a newer
+        version
+    "#]]
+    .assert_eq(&refusal(&disk));
 }
 
 #[test]
 fn a_gap_between_entries_is_refused() {
     let (disk, mut wal) = new_log();
-    wal.append(Some(vote(1, 0)), &[entry(1, 1, "a")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &[entry(1, 1, "a")]);
     let mut bytes = disk.content(&segment(1)).unwrap();
     let write = record_offsets(&bytes)[1];
     bytes[write + 48 + 24 + 8] = 2;
     seal_checksum(&mut bytes, write);
     disk.plant(&segment(1), Some(bytes));
-    says(
-        &judge(&disk).unwrap_err(),
-        &expect![[r#"
-            the log makes no sense at log-0000000001 at offset 152: entries are missing
-            before it. Entries from index 1 on may be lost, and votes with them, so no server
-            may start on this directory
-        "#]],
-    );
+    expect![[r#"
+        the log makes no sense at log-0000000001 at offset 152: entries are missing
+        before it. Entries from index 1 on may be lost, and votes with them, so no server
+        may start on this directory
+    "#]]
+    .assert_eq(&refusal(&disk));
 }
 
 /// All checksums are correct, but the server would have voted in a term that it does not know.
@@ -389,8 +366,7 @@ fn a_gap_between_entries_is_refused() {
 fn an_entry_of_a_later_term_than_the_hard_state_is_refused() {
     let (disk, mut wal) = new_log();
     wal.append(Some(vote(1, 1)), &[entry(1, 1, "a")]).unwrap();
-    wal.append(None, &[entry(2, 1, "b"), entry(3, 1, "c")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &[entry(2, 1, "b"), entry(3, 1, "c")]);
     let mut bytes = disk.content(&segment(1)).unwrap();
     let write = record_offsets(&bytes)[2];
     let last = write + 48 + 24 + 24 + "b".len();
@@ -398,34 +374,29 @@ fn an_entry_of_a_later_term_than_the_hard_state_is_refused() {
     bytes[last] = 2;
     seal_checksum(&mut bytes, write);
     disk.plant(&segment(1), Some(bytes));
-    says(
-        &judge(&disk).unwrap_err(),
-        &expect![[r#"
-            the log makes no sense at log-0000000001 at offset 256: an entry is of a later
-            term than the hard state. Entries from index 3 on may be lost, and votes with
-            them, so no server may start on this directory
-        "#]],
-    );
+    expect![[r#"
+        the log makes no sense at log-0000000001 at offset 256: an entry is of a later
+        term than the hard state. Entries from index 3 on may be lost, and votes with
+        them, so no server may start on this directory
+    "#]]
+    .assert_eq(&refusal(&disk));
 }
 
 #[test]
 fn an_entry_of_term_zero_is_refused() {
     let (disk, mut wal) = new_log();
-    wal.append(Some(vote(1, 1)), &[entry(1, 1, "a")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 1)), &[entry(1, 1, "a")]);
     let mut bytes = disk.content(&segment(1)).unwrap();
     let write = record_offsets(&bytes)[1];
     bytes[write + 48 + 24] = 0;
     seal_checksum(&mut bytes, write);
     disk.plant(&segment(1), Some(bytes));
-    says(
-        &judge(&disk).unwrap_err(),
-        &expect![[r#"
-            the log makes no sense at log-0000000001 at offset 152: an entry is of term zero,
-            in which nobody leads. Entries from index 1 on may be lost, and votes with them,
-            so no server may start on this directory
-        "#]],
-    );
+    expect![[r#"
+        the log makes no sense at log-0000000001 at offset 152: an entry is of term zero,
+        in which nobody leads. Entries from index 1 on may be lost, and votes with them,
+        so no server may start on this directory
+    "#]]
+    .assert_eq(&refusal(&disk));
 }
 
 /// Checked separately, although the checksum of the previous record implies it.
@@ -433,8 +404,7 @@ fn an_entry_of_term_zero_is_refused() {
 fn a_record_with_a_wrong_number_ends_the_log() {
     let (disk, mut wal) = new_log();
     wal.append(Some(vote(1, 0)), &[entry(1, 1, "a")]).unwrap();
-    wal.append(None, &[entry(2, 1, "b")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &[entry(2, 1, "b")]);
     let mut bytes = disk.content(&segment(1)).unwrap();
     let last = record_offsets(&bytes)[2];
     bytes[last + 24] += 1;
@@ -448,12 +418,10 @@ fn a_record_with_a_wrong_number_ends_the_log() {
 #[test]
 fn a_removed_record_does_not_become_valid_again() {
     let (disk, mut wal) = new_log();
-    wal.append(Some(vote(1, 0)), &[entry(1, 1, "1111")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &[entry(1, 1, "1111")]);
     let synced = disk.fork();
     wal.append(None, &[entry(2, 1, "2222")]).unwrap();
-    wal.append(None, &[entry(3, 1, "3333")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &[entry(3, 1, "3333")]);
     let old = disk.content(&segment(1)).unwrap();
     let third = record_offsets(&old)[3];
 
@@ -466,8 +434,7 @@ fn a_removed_record_does_not_become_valid_again() {
 
     // Even if it still existed, its checksum would not match.
     let (mut wal, _) = open(&synced, &existing()).unwrap();
-    wal.append(None, &[entry(2, 1, "two!")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &[entry(2, 1, "two!")]);
     let mut bytes = synced.content(&segment(1)).unwrap();
     assert_eq!(record_offsets(&bytes).len(), 3);
     bytes[third..].copy_from_slice(&old[third..]);
@@ -497,14 +464,10 @@ fn an_old_record_in_a_reused_segment_is_invalid() {
 /// Otherwise a client could make a torn end look like damage.
 #[test]
 fn a_value_that_looks_like_a_record_claims_nothing() {
-    let (other, mut wal) = {
-        let disk = SimDisk::new();
-        let wal = open(&disk, &WalConfig { owner: Incarnation(0), ..config() }).unwrap().0;
-        (disk, wal)
-    };
+    let other = SimDisk::new();
+    let (mut wal, _) = open(&other, &WalConfig { owner: Incarnation(0), ..config() }).unwrap();
     for index in 1..=5 {
-        wal.append(Some(vote(1, 0)), &[entry(index, 1, "x")]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(1, 0)), &[entry(index, 1, "x")]);
         wal.mark_synced().unwrap();
     }
     let forged = other.content(&segment(1)).unwrap();
@@ -512,8 +475,7 @@ fn a_value_that_looks_like_a_record_claims_nothing() {
 
     let (disk, mut wal) = new_log();
     let payload = Payload::Data(Bytes::from(forged.clone()));
-    wal.append(Some(vote(1, 0)), &[Entry { position: entry(1, 1, "").position, payload }]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &[Entry { position: entry(1, 1, "").position, payload }]);
     let bytes = disk.content(&segment(1)).unwrap();
     let at = bytes.windows(48).position(|window| window == forged).unwrap();
     assert_eq!(at % 8, 0, "where recovery looks for records");
@@ -528,8 +490,7 @@ fn a_value_that_looks_like_a_record_claims_nothing() {
 fn a_prepared_segment_claims_the_previous_header() {
     let (disk, mut wal) = new_log();
     for index in 1..=2 {
-        wal.append(Some(vote(1, 0)), &[entry(index, 1, [1; 600])]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(1, 0)), &[entry(index, 1, [1; 600])]);
     }
     wal.prepare_next().unwrap();
     disk.flip_bit(&segment(2), 20, 0);
@@ -546,8 +507,7 @@ fn a_prepared_segment_claims_the_previous_header() {
 fn a_full_segment_without_its_seal_is_refused() {
     let (disk, mut wal) = new_log();
     for index in 1..=2 {
-        wal.append(Some(vote(1, 0)), &[entry(index, 1, [1; 600])]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(1, 0)), &[entry(index, 1, [1; 600])]);
     }
     let mut bytes = disk.content(&segment(1)).unwrap();
     let seal = *record_offsets(&bytes).last().unwrap();
@@ -568,8 +528,7 @@ fn old_records_after_a_seal_are_ignored() {
     assert_eq!(found.entries, [entry(1, 1, [1; 600])]);
     assert!(matches!(outcome, Outcome::Torn(_)));
     let (mut wal, _) = open(&disk, &existing()).unwrap();
-    wal.append(None, &[entry(2, 1, "two")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &[entry(2, 1, "two")]);
     assert_eq!(judge(&disk).unwrap().0.entries, [entry(1, 1, [1; 600]), entry(2, 1, "two")]);
 }
 

@@ -2,39 +2,33 @@
 
 use std::sync::Arc;
 
-use expect_test::{Expect, expect};
+use expect_test::expect;
 use quorate_raft::{Index, Position, Term};
 use quorate_storage::{
-    ClusterId, DataDirectory, DirectoryError, Disk, Founder, Identity, Incarnation, SimDisk, SnapshotReader,
+    ClusterId, DataDirectory, DirectoryError, Disk, Identity, Incarnation, SimDisk, SnapshotReader,
     SnapshotWriter, StateError, identity,
 };
 
-use crate::support::{directory_config, entry, node, open_directory, segment, sentence, vote};
-
-fn members() -> Vec<Founder> {
-    [(1, 11), (2, 22), (3, 33)]
-        .map(|(id, number)| Founder { id: node(id), incarnation: Incarnation(number) })
-        .into()
-}
+use crate::support::{
+    directory_config, entry, files, members, node, open_directory, segment, sentence, store, vote,
+};
 
 /// The directory of server 1 in a cluster, with one entry.
 fn founded() -> SimDisk {
     let disk = SimDisk::new();
     let mut directory = open_directory(&disk, 1, 11).unwrap();
     identity::store(&disk, &directory.identity.founded(&members())).unwrap();
-    directory.wal.append(Some(vote(1, 1)), &[entry(1, 1, "a")]).unwrap();
-    directory.wal.sync().unwrap();
+    store(&mut directory.wal, Some(vote(1, 1)), &[entry(1, 1, "a")]);
     drop(directory);
     disk.crash_power(0);
     disk
 }
 
-fn refusal(disk: &SimDisk, id: u64, expected: &Expect) {
-    let before: Vec<_> = disk.names().iter().map(|name| disk.content(name)).collect();
+fn refusal(disk: &SimDisk, id: u64) -> String {
+    let before = files(disk);
     let error = open_directory(disk, id, 99).err().expect("refused");
-    expected.assert_eq(&sentence(&error));
-    let after: Vec<_> = disk.names().iter().map(|name| disk.content(name)).collect();
-    assert_eq!(before, after, "a refusal changes nothing");
+    assert_eq!(before, files(disk), "a refusal changes nothing");
+    sentence(&error)
 }
 
 #[test]
@@ -58,14 +52,11 @@ fn a_directory_keeps_what_it_is() {
 fn two_servers_cannot_use_one_directory() {
     let disk = founded();
     let first = open_directory(&disk, 1, 0).unwrap();
-    refusal(
-        &disk,
-        1,
-        &expect![[r#"
+    expect![[r#"
         the data directory is in use by another server: stop that server, or give this
         server a directory of its own
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk, 1));
     drop(first);
     let _held = open_directory(&disk, 1, 0).unwrap();
     disk.crash_process();
@@ -74,29 +65,23 @@ fn two_servers_cannot_use_one_directory() {
 
 #[test]
 fn a_directory_of_another_node_is_refused() {
-    refusal(
-        &founded(),
-        2,
-        &expect![[r#"
-            this data directory belongs to server 1, but server 2 was started on it: correct
-            --id or --data
-        "#]],
-    );
+    expect![[r#"
+        this data directory belongs to server 1, but server 2 was started on it: correct
+        --id or --data
+    "#]]
+    .assert_eq(&refusal(&founded(), 2));
 }
 
 #[test]
 fn a_founded_directory_without_its_log_is_refused() {
     let disk = founded();
     disk.plant(&segment(1), None);
-    refusal(
-        &disk,
-        1,
-        &expect![[r#"
-            the file log-0000000001 of the log is missing, and no snapshot makes up for it.
-            Entries from index 1 on may be lost, and votes with them, so no server may start
-            on this directory
-        "#]],
-    );
+    expect![[r#"
+        the file log-0000000001 of the log is missing, and no snapshot makes up for it.
+        Entries from index 1 on may be lost, and votes with them, so no server may start
+        on this directory
+    "#]]
+    .assert_eq(&refusal(&disk, 1));
     disk.plant(&segment(1), Some(vec![0; 1024]));
     assert!(matches!(open_directory(&disk, 1, 0), Err(DirectoryError::Log(_))));
 }
@@ -105,13 +90,10 @@ fn a_founded_directory_without_its_log_is_refused() {
 fn a_log_without_an_identity_is_refused() {
     let disk = founded();
     disk.plant("identity", None);
-    refusal(
-        &disk,
-        1,
-        &expect![[r#"
-            the data directory contains a log or a snapshot, but the file identity is missing
-        "#]],
-    );
+    expect![[r#"
+        the data directory contains a log or a snapshot, but the file identity is missing
+    "#]]
+    .assert_eq(&refusal(&disk, 1));
 }
 
 #[test]
@@ -132,13 +114,10 @@ fn every_flipped_bit_of_an_identity_is_refused() {
         disk.plant("identity", Some(bytes[..length].to_vec()));
         assert!(matches!(open_directory(&disk, 1, 0), Err(DirectoryError::File(_))), "cut to {length}");
     }
-    refusal(
-        &disk,
-        1,
-        &expect![[r#"
-            the file identity is damaged (its checksum is wrong)
-        "#]],
-    );
+    expect![[r#"
+        the file identity is damaged (its checksum is wrong)
+    "#]]
+    .assert_eq(&refusal(&disk, 1));
 }
 
 #[test]
@@ -149,22 +128,18 @@ fn a_newer_identity_is_refused() {
     let sum = crc32c::crc32c(&bytes[12..]);
     bytes[8..12].copy_from_slice(&sum.to_le_bytes());
     disk.plant("identity", Some(bytes));
-    refusal(
-        &disk,
-        1,
-        &expect![[r#"
-            the file identity has format 4, but this version reads only up to 1: start a
-            newer version
-        "#]],
-    );
+    expect![[r#"
+        the file identity has format 4, but this version reads only up to 1: start a
+        newer version
+    "#]]
+    .assert_eq(&refusal(&disk, 1));
 }
 
 /// The data directory of server 1 in a cluster, with entries 1 to 3 and two snapshots.
 fn with_snapshots() -> SimDisk {
     let disk = founded();
     let mut directory = open_directory(&disk, 1, 0).unwrap();
-    directory.wal.append(None, &[entry(2, 1, "b"), entry(3, 1, "c")]).unwrap();
-    directory.wal.sync().unwrap();
+    store(&mut directory.wal, None, &[entry(2, 1, "b"), entry(3, 1, "c")]);
     for index in [1, 2] {
         let position = Position::new(Term(1), Index(index));
         let cluster = ClusterId::of(&members());
@@ -253,18 +228,15 @@ fn a_damaged_newest_snapshot_is_refused() {
     assert!(open_directory(&disk, 1, 0).is_ok(), "the older one does not matter");
     disk.crash_power(0);
     disk.flip_bit(NEWEST, 90, 0);
-    refusal(
-        &disk,
-        1,
-        &expect![[r#"
+    expect![[r#"
         snapshot-00000000000000000002-1.snap is not readable at offset 64 (the checksum
         of a block is wrong): the snapshot of index 2 is damaged. No server may start on
         this directory as it is: keep a copy of it. An intact snapshot of the same
         cluster with the same or a higher index, from another server or from a copy of
         this directory, may be put beside the unusable snapshot or in its place. The
         votes are in the log, which must stay as it is
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk, 1));
     // A newer snapshot of any server repairs the directory, and the vote stays.
     let newer = Position::new(Term(1), Index(9));
     let cluster = ClusterId::of(&members());
@@ -279,30 +251,24 @@ fn a_snapshot_of_another_cluster_is_refused() {
     let position = Position::new(Term(1), Index(2));
     let other = ClusterId::new(77).unwrap();
     SnapshotWriter::create(Arc::new(disk.clone()), other, position).unwrap().finish(0).unwrap();
-    refusal(
-        &disk,
-        1,
-        &expect![[r#"
+    expect![[r#"
         snapshot-00000000000000000002-1.snap is a snapshot of cluster
         0000000000000000000000000000004d, and this directory is of cluster
         5916299f5e8061f057cd28b34a02216b: the file was copied here. Replace it with a
         snapshot of this cluster before you start a server
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk, 1));
     // Nor is it accepted in a directory without a cluster or an identity.
     let not_founded = SimDisk::new();
     drop(open_directory(&not_founded, 1, 11).unwrap());
     not_founded.plant(NEWEST, disk.content(NEWEST));
-    refusal(
-        &not_founded,
-        1,
-        &expect![[r#"
+    expect![[r#"
         snapshot-00000000000000000002-1.snap is a snapshot of cluster
         0000000000000000000000000000004d, and this directory is of no cluster yet: the
         file was copied here. Replace it with a snapshot of this cluster before you start
         a server
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&not_founded, 1));
     let nobodys = SimDisk::new();
     nobodys.plant(NEWEST, disk.content(NEWEST));
     assert!(matches!(open_directory(&nobodys, 1, 11), Err(DirectoryError::IdentityMissing)));

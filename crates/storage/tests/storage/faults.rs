@@ -4,7 +4,7 @@ use expect_test::expect;
 use quorate_storage::{SimDisk, Wal, WriteError};
 
 use crate::support::{
-    Content, Step, config, entry, existing, new_log, open, reopen, segment, sentence, vote, workload,
+    Content, Step, config, entry, existing, new_log, open, reopen, segment, sentence, store, vote, workload,
 };
 
 #[test]
@@ -117,8 +117,7 @@ fn each_operation_that_fails_stops_the_log_and_loses_nothing_synced() {
 #[test]
 fn a_full_disk_is_reported_before_anything_is_promised() {
     let (disk, mut wal) = new_log();
-    wal.append(Some(vote(1, 0)), &[entry(1, 1, vec![1; 500])]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &[entry(1, 1, vec![1; 500])]);
     disk.set_capacity_bytes(Some(1500));
     let write = [entry(2, 1, vec![2; 600])];
     let error = wal.append(None, &write).unwrap_err();
@@ -129,15 +128,13 @@ fn a_full_disk_is_reported_before_anything_is_promised() {
     .assert_eq(&sentence(&error));
     wal.prepare_next().unwrap_err();
     // Small writes still fit.
-    wal.append(None, &[entry(2, 1, "small")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &[entry(2, 1, "small")]);
     wal.mark_synced().unwrap();
     assert_eq!(reopen(&disk).entries, [entry(1, 1, vec![1; 500]), entry(2, 1, "small")]);
     // With more space, large writes work again.
     let (mut wal, _) = open(&disk, &existing()).unwrap();
     disk.set_capacity_bytes(None);
-    wal.append(None, &write).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &write);
     assert_eq!(reopen(&disk).entries, [entry(1, 1, vec![1; 500]), entry(2, 1, vec![2; 600])]);
 }
 
@@ -151,8 +148,7 @@ fn a_full_disk_in_the_middle_of_a_new_segment_breaks_nothing() {
     let write = [entry(2, 1, vec![2; 600])];
     assert!(matches!(wal.append(None, &write), Err(WriteError::Full { needed: 924, free: 76 })));
     disk.set_capacity_bytes(None);
-    wal.append(None, &write).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &write);
     assert_eq!(reopen(&disk).entries.len(), 2);
 }
 
@@ -162,8 +158,7 @@ fn an_entry_above_the_limit_is_refused_whole() {
     let huge = entry(2, 1, vec![0; quorate_storage::ENTRY_BYTES_MAX + 1]);
     let error = wal.append(Some(vote(1, 0)), &[entry(1, 1, "a"), huge]).unwrap_err();
     assert!(matches!(error, WriteError::EntryTooLarge { .. }));
-    wal.append(Some(vote(1, 0)), &[entry(1, 1, "b")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &[entry(1, 1, "b")]);
     assert_eq!(reopen(&disk).entries, [entry(1, 1, "b")]);
 }
 
@@ -171,7 +166,6 @@ fn an_entry_above_the_limit_is_refused_whole() {
 fn a_write_above_a_records_limit_spans_several() {
     let (disk, mut wal) = new_log();
     let entries: Vec<_> = (1..=3).map(|index| entry(index, 1, vec![index as u8; 14 << 20])).collect();
-    wal.append(Some(vote(1, 0)), &entries).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &entries);
     assert_eq!(reopen(&disk).entries, entries);
 }

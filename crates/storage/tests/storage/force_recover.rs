@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use expect_test::{Expect, expect};
+use expect_test::expect;
 use quorate_raft::{Index, NodeId, Position, Term};
 use quorate_storage::force_recover::{
     self, ForceRecoverError, Found, MemberDirectory, RECOVERING_FILE, Recovered,
@@ -12,7 +12,7 @@ use quorate_storage::{
     SnapshotFile, SnapshotReader, SnapshotWriter, StateError, identity, restore, verify,
 };
 
-use crate::support::{self, entry, node, segment, sentence, vote};
+use crate::support::{self, entry, files, node, segment, sentence, shared, store, vote};
 
 const OLD: Incarnation = Incarnation(0x11);
 const NEW: Incarnation = Incarnation(0x77);
@@ -53,10 +53,9 @@ fn founded() -> SimDisk {
     identity::store(&disk, &directory.identity.founded(&old_members())).unwrap();
     let entries = [entry(1, 1, "one"), entry(2, 1, "two"), entry(3, 1, "three")];
     directory.wal.append(Some(vote(1, 1)), &entries).unwrap();
-    directory.wal.append(Some(vote(3, 2)), &[entry(4, 3, "four")]).unwrap();
-    directory.wal.sync().unwrap();
+    store(&mut directory.wal, Some(vote(3, 2)), &[entry(4, 3, "four")]);
     let cluster = ClusterId::of(&old_members());
-    write(&(Arc::new(disk.clone()) as Arc<dyn Disk>), (cluster, SNAPSHOT), OLD_STATE).unwrap();
+    write(&shared(&disk), (cluster, SNAPSHOT), OLD_STATE).unwrap();
     drop(directory);
     disk.crash_power(0);
     disk
@@ -118,11 +117,7 @@ fn check_old_or_new(disk: &SimDisk, what: &str) -> bool {
 #[test]
 fn reading_a_member_does_not_change_it() {
     let disk = founded();
-    let image = |disk: &SimDisk| {
-        let names = disk.names().into_iter();
-        names.map(|name| (name.clone(), disk.content(&name))).collect::<Vec<_>>()
-    };
-    let before = image(&disk);
+    let before = files(&disk);
     let survivor = opened(&disk);
     assert_eq!(survivor.identity.founding, old_members());
     assert_eq!(survivor.hard_state, vote(3, 2));
@@ -132,14 +127,14 @@ fn reading_a_member_does_not_change_it() {
         [entry(3, 1, "three"), entry(4, 3, "four")]
     );
     drop(survivor);
-    assert_eq!(image(&disk), before);
+    assert_eq!(files(&disk), before);
     assert!(!check_old_or_new(&disk, "shown"));
 }
 
 #[test]
 fn a_member_becomes_a_new_cluster_and_keeps_its_old_files() {
     let disk = founded();
-    let before: Vec<_> = disk.names().into_iter().map(|name| (name.clone(), disk.content(&name))).collect();
+    let before = files(&disk);
     let recovered = recover(&disk).unwrap();
     assert_eq!(recovered.old_files, "before-0000000000000011-");
     assert_eq!(recovered.identity.cluster(), Some(new_cluster()));
@@ -258,20 +253,19 @@ fn a_full_disk_leaves_only_the_old_directory() {
     assert!(check_old_or_new(&disk, "done"));
 }
 
-fn refusal(disk: &SimDisk, expected: &Expect) {
+fn refusal(disk: &SimDisk) -> String {
     let before = disk.names();
-    expected.assert_eq(&sentence(&open(disk).err().expect("refused")));
+    let error = open(disk).err().expect("refused");
     assert_eq!(disk.names(), before);
+    sentence(&error)
 }
 
 #[test]
 fn unsuitable_directories_cannot_be_recovered() {
-    refusal(
-        &SimDisk::new(),
-        &expect![[r#"
+    expect![[r#"
         it is empty: no server was ever started on it
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&SimDisk::new()));
     let disk = founded();
     let directory = open_directory(&disk).unwrap();
     assert!(matches!(open(&disk), Err(ForceRecoverError::Directory(DirectoryError::InUse))));
@@ -279,23 +273,19 @@ fn unsuitable_directories_cannot_be_recovered() {
 
     let disk = SimDisk::new();
     drop(open_directory(&disk).unwrap());
-    refusal(
-        &disk,
-        &expect![[r#"
+    expect![[r#"
         its server was never a member of a founded cluster: there is nothing in it to
         recover; start the server with the members that it waits for, or remove the
         directory and start again
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk));
     let identity = identity::load(&disk).unwrap().unwrap();
     identity::store(&disk, &identity.founded(&old_members())).unwrap();
-    refusal(
-        &disk,
-        &expect![[r#"
+    expect![[r#"
         its log holds nothing, and there is no snapshot: there is nothing in it to
         recover; remove the directory and start again
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk));
 
     let disk = founded();
     disk.plant(restore::RESTORING_FILE, Some(Vec::new()));

@@ -8,16 +8,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use quorate_raft::{Entry, HardState, Index, Payload, Position, Restored};
 use quorate_storage::{
-    ClusterId, DataDirectory, DirectoryError, DirectoryLock, Disk, DiskBug, Founder, Identity, Incarnation,
-    SimDisk, SnapshotError, SnapshotFile, SnapshotReceiver, SnapshotWriter, Wal, identity,
+    ClusterId, DataDirectory, DirectoryError, DirectoryLock, Disk, DiskBug, Identity, Incarnation, SimDisk,
+    SnapshotError, SnapshotFile, SnapshotReceiver, SnapshotWriter, Wal, identity,
 };
 
-use crate::support::{Content, Dice, entry, node, open_directory, vote};
-
-fn members() -> Vec<Founder> {
-    let member = |id| Founder { id: node(id), incarnation: Incarnation(id * 11) };
-    (1..=3).map(member).collect()
-}
+use crate::support::{Content, Dice, entry, members, node, open_directory, shared, vote};
 
 fn cluster() -> ClusterId {
     ClusterId::of(&members())
@@ -325,10 +320,6 @@ impl Life {
         assert!(is_legal, "{what}: {content:?} behind {:?} is none of {legal:?}", snapshot.position());
         Some(((directory.wal, directory.lock), content, snapshot))
     }
-}
-
-fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
-    Arc::new(disk.clone())
 }
 
 /// The combined content of the snapshot and the log.

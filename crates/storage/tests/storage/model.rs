@@ -5,14 +5,13 @@ use proptest::prelude::*;
 use quorate_raft::{Entry, HardState};
 use quorate_storage::{PREPARE_STEP_BYTES, SEGMENT_BYTES_DEFAULT, SimDisk, WalConfig};
 
-use crate::support::{Content, config, entry, existing, new_log, noop, open, reopen, segment, vote};
+use crate::support::{Content, config, entry, existing, new_log, noop, open, reopen, segment, store, vote};
 
 #[test]
 fn a_log_returns_what_was_written() {
     let (disk, mut wal) = new_log();
     wal.append(Some(vote(1, 2)), &[noop(1, 1), entry(2, 1, "a")]).unwrap();
-    wal.append(None, &[entry(3, 1, "b")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, None, &[entry(3, 1, "b")]);
     let restored = reopen(&disk);
     assert_eq!(restored.hard_state, vote(1, 2));
     assert_eq!(restored.entries, [noop(1, 1), entry(2, 1, "a"), entry(3, 1, "b")]);
@@ -22,8 +21,7 @@ fn a_log_returns_what_was_written() {
 fn an_entry_at_or_below_the_end_truncates() {
     let (disk, mut wal) = new_log();
     wal.append(Some(vote(1, 0)), &[entry(1, 1, "a"), entry(2, 1, "b"), entry(3, 1, "c")]).unwrap();
-    wal.append(Some(vote(2, 1)), &[entry(2, 2, "B")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(2, 1)), &[entry(2, 2, "B")]);
     assert_eq!(reopen(&disk).entries, [entry(1, 1, "a"), entry(2, 2, "B")]);
 }
 
@@ -32,8 +30,7 @@ fn a_record_larger_than_a_segment_gets_a_segment_of_its_size() {
     let (disk, mut wal) = new_log();
     let big = vec![7; 5000];
     for index in 1..=3 {
-        wal.append(Some(vote(1, 0)), &[entry(index, 1, &big)]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(1, 0)), &[entry(index, 1, &big)]);
         wal.mark_synced().unwrap();
         wal.prepare_next().unwrap();
     }
@@ -43,8 +40,7 @@ fn a_record_larger_than_a_segment_gets_a_segment_of_its_size() {
 #[test]
 fn a_marker_is_written_once_and_survives_reopening() {
     let (disk, mut wal) = new_log();
-    wal.append(Some(vote(1, 0)), &[entry(1, 1, "a")]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &[entry(1, 1, "a")]);
     wal.mark_synced().unwrap();
     let marked = wal.synced();
     wal.mark_synced().unwrap();
@@ -61,8 +57,7 @@ fn a_prepared_segment_makes_the_change_of_segments_cheap() {
     wal.prepare_next().unwrap();
     let names = disk.names();
     assert_eq!(names, ["log-0000000001", "log-0000000002"]);
-    wal.append(Some(vote(1, 0)), &[entry(1, 1, vec![1; 600])]).unwrap();
-    wal.sync().unwrap();
+    store(&mut wal, Some(vote(1, 0)), &[entry(1, 1, vec![1; 600])]);
     let before = disk.operations();
     wal.append(None, &[entry(2, 1, vec![2; 600])]).unwrap();
     // Only the seal: one write and one sync.
@@ -86,8 +81,7 @@ fn segments_double_up_to_the_configured_size() {
     let config = WalConfig { segment_bytes: 16 << 10, ..config() };
     let (mut wal, _) = open(&disk, &config).unwrap();
     for index in 1..=50 {
-        wal.append(Some(vote(1, 0)), &[entry(index, 1, vec![1; 900])]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(1, 0)), &[entry(index, 1, vec![1; 900])]);
         if index % 7 == 0 {
             wal = open(&disk, &config).unwrap().0;
         }
@@ -106,8 +100,7 @@ fn the_next_segment_is_ready_before_the_current_one_is_full() {
     for index in 1.. {
         let number = wal.synced().segment;
         let before = bytes_of(number + 1);
-        wal.append(Some(vote(1, 0)), &[entry(index, 1, vec![1; 100_000])]).unwrap();
-        wal.sync().unwrap();
+        store(&mut wal, Some(vote(1, 0)), &[entry(index, 1, vec![1; 100_000])]);
         if wal.synced().segment == number {
             wal.prepare_step().unwrap();
             let grown = bytes_of(number + 1) - before;

@@ -6,7 +6,7 @@ use quorate_storage::{
     Boot, DataDirectory, DirectoryError, Founder, Identity, Incarnation, KnownBoots, SimDisk, identity,
 };
 
-use crate::support::{entry, node, open_directory, vote};
+use crate::support::{entry, node, open_directory, store, vote};
 
 const OLD: Incarnation = Incarnation(11);
 const FRESH: Incarnation = Incarnation(99);
@@ -21,8 +21,7 @@ fn member() -> (SimDisk, KnownBoots) {
     let mut directory = open(&disk).unwrap();
     let founders = [Founder { id: node(1), incarnation: OLD }];
     identity::store(&disk, &directory.identity.founded(&founders)).unwrap();
-    directory.wal.append(Some(vote(3, 1)), &[entry(1, 3, "a")]).unwrap();
-    directory.wal.sync().unwrap();
+    store(&mut directory.wal, Some(vote(3, 1)), &[entry(1, 3, "a")]);
     let mut boots = KnownBoots::default();
     let other = (node(2), Incarnation(22));
     assert!(boots.add(other, Boot { number: 5, nonce: 6 }, |_, _| true));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use expect_test::{Expect, expect};
+use expect_test::expect;
 use quorate_raft::{Index, Position, Term};
 use quorate_storage::restore::{self, RestoreDirectoryError};
 use quorate_storage::{
@@ -10,7 +10,7 @@ use quorate_storage::{
     SnapshotFile, SnapshotWriter, identity, verify,
 };
 
-use crate::support::{entry, node, open_directory, sentence, vote};
+use crate::support::{entry, node, open_directory, sentence, store, vote};
 
 const POSITION: Position = Position::new(Term(7), Index(1234));
 const BLOCKS: [&[u8]; 3] = [b"what", b"the state", b"was"];
@@ -38,12 +38,20 @@ fn restore(disk: &SimDisk, backup: &SnapshotFile) -> Result<Origin, RestoreDirec
     restore::restore(&disk, backup, (node(1), Incarnation(11)), &mut |_, _| {}).map(|(origin, _)| origin)
 }
 
+/// A directory into which a backup was restored, and the backup.
+fn restored() -> (SimDisk, SnapshotFile) {
+    let (_, backup) = shelf(old_cluster(), DIGEST);
+    let disk = SimDisk::new();
+    restore(&disk, &backup).unwrap();
+    (disk, backup)
+}
+
 fn open(disk: &SimDisk) -> Result<DataDirectory, DirectoryError> {
     open_directory(disk, 1, 99)
 }
 
-fn refusal(disk: &SimDisk, expected: &Expect) {
-    expected.assert_eq(&sentence(&open(disk).err().expect("refused")));
+fn refusal(disk: &SimDisk) -> String {
+    sentence(&open(disk).err().expect("refused"))
 }
 
 fn content(file: &SnapshotFile) -> Vec<Vec<u8>> {
@@ -78,9 +86,7 @@ fn found(disk: &SimDisk) -> ClusterId {
 
 #[test]
 fn a_backup_can_be_restored() {
-    let (_, backup) = shelf(old_cluster(), DIGEST);
-    let disk = SimDisk::new();
-    restore(&disk, &backup).unwrap();
+    let (disk, _) = restored();
     disk.crash_power(0);
     check_restored(&disk);
     disk.crash_power(0);
@@ -91,15 +97,12 @@ fn a_backup_can_be_restored() {
 /// The backup is used until the cluster has a snapshot of its own.
 #[test]
 fn a_new_cluster_starts_with_the_backup_and_then_uses_its_own_snapshot() {
-    let (_, backup) = shelf(old_cluster(), DIGEST);
-    let disk = SimDisk::new();
-    restore(&disk, &backup).unwrap();
+    let (disk, _) = restored();
     drop(open(&disk).unwrap());
     let cluster = found(&disk);
     let mut directory = open(&disk).unwrap();
     assert_eq!(directory.snapshot.unwrap().cluster(), old_cluster());
-    directory.wal.append(Some(vote(8, 1)), &[entry(1235, 8, "new")]).unwrap();
-    directory.wal.sync().unwrap();
+    store(&mut directory.wal, Some(vote(8, 1)), &[entry(1235, 8, "new")]);
     drop(directory.lock);
     assert_eq!(verify::directory(&disk, &mut |_, _| {}).unwrap().unwrap().snapshots.len(), 1);
 
@@ -118,9 +121,7 @@ fn a_new_cluster_starts_with_the_backup_and_then_uses_its_own_snapshot() {
 /// repeated.
 #[test]
 fn an_interrupted_restore_is_refused_until_it_is_repeated() {
-    let (_, backup) = shelf(old_cluster(), DIGEST);
-    let whole = SimDisk::new();
-    restore(&whole, &backup).unwrap();
+    let (whole, backup) = restored();
     let operations = whole.operations();
     assert!(operations > 10, "{operations} operations are too few to be all");
     let (mut untouched, mut refused, mut complete) = (0, 0, 0);
@@ -190,13 +191,11 @@ fn a_full_disk_leaves_a_directory_that_can_be_restored_again() {
         Err(RestoreDirectoryError::Disk(error)) => assert!(error.is_full()),
         other => panic!("{other:?}"),
     }
-    refusal(
-        &disk,
-        &expect![[r#"
+    expect![[r#"
         a restore into this data directory was interrupted, so the directory holds no
         server's data: run the same restore command again, or delete the directory
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk));
     disk.set_capacity_bytes(None);
     restore(&disk, &backup).unwrap();
     check_restored(&disk);
@@ -205,31 +204,25 @@ fn a_full_disk_leaves_a_directory_that_can_be_restored_again() {
 /// All founding members have agreed on one backup, so it cannot be replaced.
 #[test]
 fn the_restored_backup_cannot_be_replaced() {
-    let (_, backup) = shelf(old_cluster(), DIGEST);
+    let (disk, backup) = restored();
     let name = backup.name().to_owned();
-    let disk = SimDisk::new();
-    restore(&disk, &backup).unwrap();
 
     disk.plant(&name, None);
-    refusal(
-        &disk,
-        &expect![[r#"
+    expect![[r#"
         this data directory was restored from the backup of cluster
         0000000000000000000000000000004d at 1234@7 (digest 0000000000d16e57), which is
         not in it any more: restore the backup again, into an empty directory
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk));
     let (other, _) = shelf(old_cluster(), DIGEST + 1);
     disk.plant(&name, other.content(&name));
-    refusal(
-        &disk,
-        &expect![[r#"
+    expect![[r#"
         snapshot-00000000000000001234-7.snap holds the state with the digest
         0000000000d16e58, and this directory was restored from the backup of cluster
         0000000000000000000000000000004d at 1234@7 (digest 0000000000d16e57): replace the
         file with that backup before you start a server
-    "#]],
-    );
+    "#]]
+    .assert_eq(&refusal(&disk));
     found(&disk);
     assert!(matches!(open(&disk), Err(DirectoryError::Snapshot(SnapshotError::OtherOrigin { .. }))));
     let (other, _) = shelf(ClusterId::new(78).unwrap(), DIGEST);
@@ -239,9 +232,7 @@ fn the_restored_backup_cannot_be_replaced() {
 
 #[test]
 fn every_flipped_bit_of_a_restored_directory_is_refused() {
-    let (_, backup) = shelf(old_cluster(), DIGEST);
-    let disk = SimDisk::new();
-    restore(&disk, &backup).unwrap();
+    let (disk, backup) = restored();
     for name in ["identity", backup.name()] {
         for offset in 0..disk.content(name).unwrap().len() {
             for bit in 0..8 {

@@ -5,26 +5,18 @@ use std::sync::Arc;
 use expect_test::expect;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_raft::{Index, Position, Term};
+use quorate_raft::Position;
 use quorate_storage::snapshot::{self, BLOCK_BYTES_MAX, SYNC_STEP_BYTES};
 use quorate_storage::{
     ClusterId, Disk, SimDisk, SnapshotError, SnapshotFile, SnapshotReceiver, SnapshotWriter,
 };
 
-use crate::support::{hexdump, sentence};
+use crate::support::{at, hexdump, sentence, shared};
 
 const DIGEST: u64 = 0x0123_4567_89ab_cdef;
 
 pub(crate) fn cluster() -> ClusterId {
     ClusterId::new(0xc1c2_c3c4_c5c6_c7c8_c9ca_cbcc_cdce_cfd0).unwrap()
-}
-
-fn at(index: u64, term: u64) -> Position {
-    Position::new(Term(term), Index(index))
-}
-
-pub(crate) fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
-    Arc::new(disk.clone())
 }
 
 fn take(disk: &SimDisk, position: Position, blocks: &[&[u8]]) -> SnapshotFile {

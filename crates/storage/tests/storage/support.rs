@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_raft::{Entry, HardState, Index, NodeId, Payload, Position, Restored, Term};
 use quorate_storage::{
-    DataDirectory, DirectoryConfig, DirectoryError, IfMissing, Incarnation, OpenError, SEGMENT_BYTES_MIN,
-    SimDisk, Wal, WalConfig,
+    DataDirectory, DirectoryConfig, DirectoryError, Disk, Founder, IfMissing, Incarnation, OpenError,
+    SEGMENT_BYTES_MIN, SimDisk, Wal, WalConfig,
 };
 
 pub(crate) const OWNER: Incarnation = Incarnation(0x1234_5678_9abc_def0);
@@ -72,6 +72,32 @@ pub(crate) fn entry(index: u64, term: u64, data: impl AsRef<[u8]>) -> Entry {
 
 pub(crate) fn noop(index: u64, term: u64) -> Entry {
     Entry { position: Position::new(Term(term), Index(index)), payload: Payload::Noop }
+}
+
+pub(crate) fn at(index: u64, term: u64) -> Position {
+    Position::new(Term(term), Index(index))
+}
+
+pub(crate) fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
+    Arc::new(disk.clone())
+}
+
+/// The founders of a cluster of three.
+pub(crate) fn members() -> Vec<Founder> {
+    let member = |id| Founder { id: node(id), incarnation: Incarnation(id * 11) };
+    (1..=3).map(member).collect()
+}
+
+/// The names and contents of all files.
+pub(crate) fn files(disk: &SimDisk) -> Vec<(String, Option<Vec<u8>>)> {
+    disk.names().into_iter().map(|name| (name.clone(), disk.content(&name))).collect()
+}
+
+/// Appends and syncs.
+#[track_caller]
+pub(crate) fn store(wal: &mut Wal, hard_state: Option<HardState>, entries: &[Entry]) {
+    wal.append(hard_state, entries).unwrap();
+    wal.sync().unwrap();
 }
 
 /// The content of a log, for comparisons.
@@ -160,22 +186,26 @@ pub(crate) fn segment(number: u64) -> String {
     format!("log-{number:010}")
 }
 
+/// The size of the record at `at`.
+pub(crate) fn record_bytes(bytes: &[u8], at: usize) -> usize {
+    let length = u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
+    (48 + length).next_multiple_of(8)
+}
+
 /// The offsets of all records in a segment.
 pub(crate) fn record_offsets(bytes: &[u8]) -> Vec<usize> {
     let mut offsets = vec![];
     let mut at = 0;
     while at + 48 <= bytes.len() && bytes[at + 8] != 0 {
         offsets.push(at);
-        let length = u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
-        at += (48 + length).next_multiple_of(8);
+        at += record_bytes(bytes, at);
     }
     offsets
 }
 
 /// Corrects the checksum of the record at `at`.
 pub(crate) fn seal_checksum(bytes: &mut [u8], at: usize) {
-    let length = u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
-    let end = at + (48 + length).next_multiple_of(8);
+    let end = at + record_bytes(bytes, at);
     let sum = crc32c::crc32c(&OWNER.0.to_le_bytes());
     let sum = crc32c::crc32c_append(sum, &bytes[at..at + 4]);
     let sum = crc32c::crc32c_append(sum, &bytes[at + 8..end]);
