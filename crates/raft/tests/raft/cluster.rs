@@ -5,15 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_raft::{Body, Fetch, Index, Input, NodeId, ProgressState, ReadToken, Role};
 
-use crate::harness::{Cluster, node_id, test_limits};
-
-fn elect(cluster: &mut Cluster, id: u64) {
-    while cluster.node(node_id(id)).role() == Role::Follower {
-        cluster.tick(node_id(id));
-    }
-    cluster.deliver_all();
-    assert_eq!(cluster.leader(), Some(node_id(id)));
-}
+use crate::harness::{Cluster, elect, node_id, test_limits};
 
 #[test]
 fn cluster_elects_a_leader_and_commits() {
@@ -173,17 +165,9 @@ struct Weather {
     paused: Option<NodeId>,
 }
 
-struct Run {
-    cluster: Cluster,
-    dice: Dice,
-    weather: Weather,
-    /// For each read, the highest index applied anywhere when it started. The read must not return an older
-    /// state.
-    reads: Vec<Index>,
-    /// Reads without an outcome on nodes that have not crashed since.
-    unsettled: BTreeSet<ReadToken>,
-    asked: BTreeMap<ReadToken, NodeId>,
-    proposals: u64,
+/// What has happened in all runs so far.
+#[derive(Default)]
+struct Counts {
     /// Snapshots taken, and snapshots installed from another node.
     snapshots: usize,
     installs: usize,
@@ -197,8 +181,22 @@ struct Run {
     changes: usize,
 }
 
+struct Run {
+    cluster: Cluster,
+    dice: Dice,
+    weather: Weather,
+    /// For each read, the highest index applied anywhere when it started. The read must not return an older
+    /// state.
+    reads: Vec<Index>,
+    /// Reads without an outcome on nodes that have not crashed since.
+    unsettled: BTreeSet<ReadToken>,
+    asked: BTreeMap<ReadToken, NodeId>,
+    proposals: u64,
+    counts: Counts,
+}
+
 impl Run {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, counts: Counts) -> Self {
         let mut dice = Dice(seed);
         let nodes = dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5]);
         let spares = dice.pick(&[0, 0, 1, 2, 3]);
@@ -228,12 +226,7 @@ impl Run {
             unsettled: BTreeSet::new(),
             asked: BTreeMap::new(),
             proposals: 0,
-            snapshots: 0,
-            installs: 0,
-            forgotten: 0,
-            taken_for_laggards: 0,
-            loads: 0,
-            changes: 0,
+            counts,
         }
     }
 
@@ -318,7 +311,7 @@ impl Run {
             14 => self.change(),
             15 => self.transfer(id),
             16 if self.cluster.is_up(id) => self.forget(id),
-            17 => self.loads += usize::from(self.cluster.answer_load(id, self.dice.roll(3))),
+            17 => self.counts.loads += usize::from(self.cluster.answer_load(id, self.dice.roll(3))),
             _ => {}
         }
     }
@@ -356,13 +349,13 @@ impl Run {
         }
         let last = self.cluster.node(leader).last();
         self.cluster.step(leader, Input::Reconfigure { target });
-        self.changes += usize::from(self.cluster.node(leader).last() != last);
+        self.counts.changes += usize::from(self.cluster.node(leader).last() != last);
     }
 
     fn compact(&mut self, id: NodeId) {
         let applied = self.cluster.node(id).applied().0;
         let through = applied.saturating_sub(self.dice.roll(3) as u64 * self.weather.keep);
-        self.snapshots += usize::from(applied > 0);
+        self.counts.snapshots += usize::from(applied > 0);
         self.cluster.compact(id, Index(through));
     }
 
@@ -370,7 +363,7 @@ impl Run {
         let kept = self.dice.roll(3) as u64 * self.weather.keep;
         let before = self.cluster.node(id).base();
         self.cluster.forget(id, kept);
-        self.forgotten += usize::from(self.cluster.node(id).base() != before);
+        self.counts.forgotten += usize::from(self.cluster.node(id).base() != before);
         let node = self.cluster.node(id);
         if self.dice.roll(4) == 0 {
             self.cluster.step(id, Input::Unreadable { through: node.base().index.min(node.applied()) });
@@ -384,7 +377,7 @@ impl Run {
         let waits = followers.any(|(_, progress)| progress.state() == ProgressState::Snapshot);
         if waits && node.snapshot().index < node.start().index {
             self.compact(id);
-            self.taken_for_laggards += 1;
+            self.counts.taken_for_laggards += 1;
         }
     }
 
@@ -394,7 +387,8 @@ impl Run {
         if self.cluster.is_up(id) {
             let applied = self.cluster.node(id).applied();
             self.cluster.install(id, last);
-            self.installs += usize::from(self.cluster.node(id).snapshot() == last && applied < last.index);
+            self.counts.installs +=
+                usize::from(self.cluster.node(id).snapshot() == last && applied < last.index);
         }
     }
 
@@ -507,11 +501,10 @@ impl Run {
 
 #[test]
 fn random_schedules_keep_the_invariants() {
-    let (mut commits, mut confirmed, mut terms, mut snapshots, mut installs, mut changes) =
-        (0, 0, 0, 0, 0, 0);
-    let (mut forgotten, mut taken_for_laggards, mut loads) = (0, 0, 0);
+    let (mut commits, mut confirmed, mut terms) = (0, 0, 0);
+    let mut counts = Counts::default();
     for seed in 0..600 {
-        let mut run = Run::new(seed);
+        let mut run = Run::new(seed, counts);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             for event in 0..10_000 {
                 run.event();
@@ -526,15 +519,11 @@ fn random_schedules_keep_the_invariants() {
             run.check_reads();
             run.cluster.check_log_matching();
             terms += run.cluster.node(node_id(1)).term().0;
-            snapshots += run.snapshots;
-            installs += run.installs;
-            changes += run.changes;
-            forgotten += run.forgotten;
-            loads += run.loads;
-            taken_for_laggards += run.taken_for_laggards;
         }));
         assert!(outcome.is_ok(), "seed {seed}");
+        counts = run.counts;
     }
+    let Counts { snapshots, installs, forgotten, taken_for_laggards, loads, changes } = counts;
     // Without enough events, the test would prove nothing.
     println!(
         "{commits} commits, {confirmed} reads, {terms} terms, {snapshots} snapshots, {installs} installed, \

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_raft::{
     ClockReading, Config, Effects, Entry, Envelope, Fetch, HardState, Index, Input, Limits, Load, Membership,
     Message, Node, NodeId, OnDisk, Outline, Payload, Persist, Position, ReadOutcome, ReadToken, Refusal,
-    Restored, Term,
+    Restored, Role, Term,
 };
 
 use check::Checker;
@@ -409,4 +409,13 @@ impl Cluster {
         let nodes: Vec<&Node> = self.servers.values().filter_map(|server| server.node.as_ref()).collect();
         Checker::log_matching(&nodes);
     }
+}
+
+/// Ticks a node until it campaigns, and delivers all messages. The node must win.
+pub(crate) fn elect(cluster: &mut Cluster, id: u64) {
+    while cluster.node(node_id(id)).role() == Role::Follower {
+        cluster.tick(node_id(id));
+    }
+    cluster.deliver_all();
+    assert_eq!(cluster.leader(), Some(node_id(id)));
 }

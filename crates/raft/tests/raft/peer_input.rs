@@ -10,9 +10,7 @@ use quorate_raft::{
     Term, WriteId,
 };
 
-fn node_id(id: u64) -> NodeId {
-    NodeId::new(id).expect("not zero")
-}
+use crate::harness::node_id;
 
 /// Mostly small numbers, so that they are often equal, and sometimes the highest ones.
 fn number() -> impl Strategy<Value = u64> {
@@ -156,11 +154,8 @@ fn started() -> Node {
         [1, 1, 2, 4].iter().zip(1..).map(|(&term, index)| entry(Position::new(Term(term), Index(index))));
     let restored = Restored {
         hard_state: HardState { term: Term(4), vote: None },
-        on_disk: None,
-        base: Position::ZERO,
         entries: entries.collect(),
-        snapshot: Position::ZERO,
-        membership: None,
+        ..Restored::default()
     };
     let mut node = Node::new(
         Config {
@@ -422,18 +417,9 @@ fn answer_to_a_future_round_confirms_nothing() {
     let _ = node.step(Input::Persisted { write: node.issued() });
     let _ = hear(&mut node, 2, 5, Body::Appended { matched: last });
     assert!(node.is_leader_ready());
-    let _ = hear(
-        &mut node,
-        2,
-        5,
-        Body::HeartbeatReply { round: Round(9), clock: ClockReading::default(), received: Index::ZERO },
-    );
+    let reply = |round| Body::HeartbeatReply { round, clock: ClockReading::default(), received: Index::ZERO };
+    let _ = hear(&mut node, 2, 5, reply(Round(9)));
     assert!(node.step(Input::Read { token: ReadToken(1) }).reads.is_empty());
-    let effects = hear(
-        &mut node,
-        2,
-        5,
-        Body::HeartbeatReply { round: Round(1), clock: ClockReading::default(), received: Index::ZERO },
-    );
+    let effects = hear(&mut node, 2, 5, reply(Round(1)));
     assert_eq!(effects.reads, [ReadOutcome::Confirmed { token: ReadToken(1), index: last }]);
 }

@@ -69,6 +69,13 @@ fn next_node(args: &mut ArgumentConsumer<'_>) -> Result<NodeId, Box<dyn Error>> 
     parse_node(args.next_pos().ok_or("which node?")?)
 }
 
+/// The node named, after which no argument may follow.
+fn last_node(args: &mut ArgumentConsumer<'_>) -> Result<NodeId, Box<dyn Error>> {
+    let id = next_node(args)?;
+    args.reject_next()?;
+    Ok(id)
+}
+
 fn number<T: std::str::FromStr>(
     args: &mut ArgumentConsumer<'_>,
     key: &str,
@@ -102,7 +109,7 @@ impl goldenscript::Runner for Player {
             "tick" => self.tick(&mut args)?,
             "clock" => self.clock(&mut args)?,
             "forget-time" => self.forget_time(&mut args)?,
-            "campaign" => self.campaign(&mut args)?,
+            "campaign" => self.campaign(last_node(&mut args)?)?,
             "elect" => self.elect(&mut args)?,
             "deliver" => self.deliver(&mut args, true)?,
             "hop" => self.deliver(&mut args, false)?,
@@ -241,13 +248,7 @@ impl Player {
     }
 
     /// `campaign n2`: ticks the node until its election timer runs out.
-    fn campaign(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let id = next_node(args)?;
-        args.reject_next()?;
-        self.time_out(id)
-    }
-
-    fn time_out(&mut self, id: NodeId) -> Outcome {
+    fn campaign(&mut self, id: NodeId) -> Outcome {
         let role = self.cluster.node(id).role();
         if role == Role::Leader {
             return Err("it leads already".into());
@@ -274,8 +275,7 @@ impl Player {
 
     /// `withdraw n1`: its caller no longer trusts its state machine.
     fn withdraw(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         self.cluster.step(id, Input::Withdraw);
         Ok(())
     }
@@ -292,8 +292,7 @@ impl Player {
     /// `client_waiting n1 to=n2`: a client waits at `n2` for `n1` to commit entries.
     fn client_waiting(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let to = args.take_key("to").map(parse_node).transpose()?.ok_or("to whom?")?;
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         self.cluster.step(id, Input::ClientWaiting { to });
         Ok(())
     }
@@ -340,8 +339,7 @@ impl Player {
     /// `transfer n1 to=n2`: transfers leadership.
     fn transfer(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let to = args.take_key("to").map(parse_node).transpose()?;
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         self.cluster.step(id, Input::Transfer { to });
         let transfer = self.cluster.node(id).transfer().map_or("no node".to_owned(), |to| to.to_string());
         self.cluster.say(&format!("{id} hands over to {transfer}"));
@@ -350,8 +348,7 @@ impl Player {
 
     /// `elect n1`: ticks `n1` until it campaigns, and delivers all messages. Shows only the result.
     fn elect(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         let trace = self.cluster.trace.take();
         let auto_persist = std::mem::replace(&mut self.cluster.auto_persist, true);
         self.cluster.tick(id);
@@ -492,8 +489,7 @@ impl Player {
 
     /// `apply_later n1`: its state machine has worked for long.
     fn apply_later(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         self.cluster.step(id, Input::ApplyLater);
         Ok(())
     }

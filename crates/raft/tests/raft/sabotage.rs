@@ -5,9 +5,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use quorate_raft::sabotage::turn_on;
-use quorate_raft::{Entry, HardState, Index, Payload, Position, Role, Term};
+use quorate_raft::{Entry, HardState, Index, Payload, Position, Term};
 
-use crate::harness::{Cluster, node_id, test_limits};
+use crate::harness::{Cluster, elect, node_id, test_limits};
 
 fn at(term: u64, index: u64) -> Position {
     Position::new(Term(term), Index(index))
@@ -23,14 +23,6 @@ fn start(cluster: &mut Cluster, id: u64, term: u64, snapshot: Position, terms: &
     let payload = Payload::Data(Bytes::from_static(b"x"));
     disk.entries = positions.map(|position| Entry { position, payload: payload.clone() }).collect();
     cluster.start(node_id(id));
-}
-
-fn elect(cluster: &mut Cluster, id: u64) {
-    while cluster.node(node_id(id)).role() == Role::Follower {
-        cluster.tick(node_id(id));
-    }
-    cluster.deliver_all();
-    assert_eq!(cluster.leader(), Some(node_id(id)));
 }
 
 /// Whether the test passes with this bug in every node.

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use goldenscript::ArgumentConsumer;
 use quorate_raft::{Index, NodeId, Position, ProgressState};
 
-use super::{Outcome, Player, next_node, nodes};
+use super::{Outcome, Player, last_node, nodes};
 use crate::harness::show;
 
 impl Player {
@@ -45,8 +45,7 @@ impl Player {
 
     /// `progress n1`: what the leader knows about its followers.
     pub(super) fn progress(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         let node = self.cluster.node(id);
         let followers = node.progress().ok_or("it does not lead")?.iter().map(|(follower, progress)| {
             let state = match progress.state() {

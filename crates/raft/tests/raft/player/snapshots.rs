@@ -3,7 +3,7 @@
 use goldenscript::ArgumentConsumer;
 use quorate_raft::{Body, Index, Input, Message, Term};
 
-use super::{Outcome, Player, next_node, nodes, number, parse_node, parse_position};
+use super::{Outcome, Player, last_node, nodes, number, parse_node, parse_position};
 
 impl Player {
     /// `compact n1 keep=2`: takes a snapshot and removes all applied entries except two.
@@ -45,8 +45,7 @@ impl Player {
     pub(super) fn own(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let snapshot = parse_position(args.take_key("snapshot").ok_or("of what?")?)?;
         let through = Index(number(args, "through", 0)?);
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         self.cluster.step(id, Input::Compact { snapshot, through });
         Ok(())
     }
@@ -54,8 +53,7 @@ impl Player {
     /// `install n1`: the download of the snapshot is complete; `install n1 last=3@1`: uses this one instead.
     pub(super) fn install(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let last = args.take_key("last").map(parse_position).transpose()?;
-        let id = next_node(args)?;
-        args.reject_next()?;
+        let id = last_node(args)?;
         let fetched = self.cluster.servers[&id].fetch.map(|fetch| fetch.last);
         let last = last.or(fetched).ok_or("it fetches nothing")?;
         self.cluster.install(id, last);
