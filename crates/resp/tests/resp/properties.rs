@@ -29,15 +29,18 @@ fn pieces<'a>(stream: &'a [u8], cuts: &[usize]) -> Vec<&'a [u8]> {
     cuts.windows(2).map(|pair| &stream[pair[0]..pair[1]]).collect()
 }
 
-fn commands(limits: CommandLimits, pieces: &[&[u8]]) -> Commands {
-    let mut decoder = CommandDecoder::new(limits);
+/// Everything that a decoder finds in these pieces, and the error that has ended the stream.
+fn decode_all<T, E>(
+    pieces: &[&[u8]],
+    mut decode: impl FnMut(&mut BytesMut) -> Result<Option<T>, E>,
+) -> (Vec<T>, Option<E>) {
     let mut buffer = BytesMut::new();
     let mut all = Vec::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
-            match decoder.decode(&mut buffer) {
-                Ok(Some(incoming)) => all.push(incoming),
+            match decode(&mut buffer) {
+                Ok(Some(found)) => all.push(found),
                 Ok(None) => break,
                 Err(error) => return (all, Some(error)),
             }
@@ -46,21 +49,14 @@ fn commands(limits: CommandLimits, pieces: &[&[u8]]) -> Commands {
     (all, None)
 }
 
+fn commands(limits: CommandLimits, pieces: &[&[u8]]) -> Commands {
+    let mut decoder = CommandDecoder::new(limits);
+    decode_all(pieces, |buffer| decoder.decode(buffer))
+}
+
 fn replies(limits: ReplyLimits, pieces: &[&[u8]]) -> Replies {
     let mut decoder = ReplyDecoder::new(limits);
-    let mut buffer = BytesMut::new();
-    let mut all = Vec::new();
-    for piece in pieces {
-        buffer.extend_from_slice(piece);
-        loop {
-            match decoder.decode(&mut buffer) {
-                Ok(Some(reply)) => all.push(reply),
-                Ok(None) => break,
-                Err(error) => return (all, Some(error)),
-            }
-        }
-    }
-    (all, None)
+    decode_all(pieces, |buffer| decoder.decode(buffer))
 }
 
 /// Bytes that are likely to mean something to a decoder: random bytes would be refused at the first byte.

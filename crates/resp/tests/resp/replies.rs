@@ -15,18 +15,14 @@ fn check(input: &[u8], reply: Frame) {
     assert_eq!(decode(ReplyLimits::default(), input), Ok(Some(reply)), "{}", input.escape_ascii());
 }
 
-fn bulk(text: &'static str) -> Frame {
-    Frame::bulk(text)
-}
-
 #[test]
 fn each_kind_of_reply() {
     check(b"+OK\r\n", Frame::simple("OK"));
     check(b"-ERR no\r\n", Frame::Error(Bytes::from_static(b"ERR no")));
     check(b"!9\r\nERR a\r\nbb\r\n", Frame::Error(Bytes::from_static(b"ERR a\r\nbb")));
     check(b":-7\r\n", Frame::Integer(-7));
-    check(b"$4\r\na\r\nb\r\n", bulk("a\r\nb"));
-    check(b"$0\r\n\r\n", bulk(""));
+    check(b"$4\r\na\r\nb\r\n", Frame::bulk("a\r\nb"));
+    check(b"$0\r\n\r\n", Frame::bulk(""));
     for null in [&b"$-1\r\n"[..], b"*-1\r\n", b"_\r\n"] {
         check(null, Frame::Null);
     }

@@ -8,17 +8,13 @@ use quorate_resp::{
 };
 use redis_protocol::{resp2, resp3};
 
-fn bulk(data: Vec<u8>) -> Frame {
-    Frame::bulk(data)
-}
-
 fn from_resp2(frame: resp2::types::OwnedFrame) -> Frame {
     use resp2::types::OwnedFrame as Other;
     match frame {
         Other::SimpleString(data) => Frame::Simple(data.into()),
         Other::Error(data) => Frame::Error(data.into()),
         Other::Integer(value) => Frame::Integer(value),
-        Other::BulkString(data) => bulk(data),
+        Other::BulkString(data) => Frame::bulk(data),
         Other::Array(items) => Frame::Array(items.into_iter().map(from_resp2).collect()),
         Other::Null => Frame::Null,
     }
@@ -30,7 +26,7 @@ fn from_resp3(frame: resp3::types::OwnedFrame) -> Option<Frame> {
     use resp3::types::OwnedFrame as Other;
     let list = |items: Vec<Other>| items.into_iter().map(from_resp3).collect::<Option<Vec<_>>>();
     match frame {
-        Other::BlobString { data, .. } => Some(bulk(data)),
+        Other::BlobString { data, .. } => Some(Frame::bulk(data)),
         Other::BlobError { data, .. } => Some(Frame::Error(data.into())),
         Other::SimpleString { data, .. } => Some(Frame::Simple(data.into())),
         Other::SimpleError { data, .. } => Some(Frame::Error(data.into())),
