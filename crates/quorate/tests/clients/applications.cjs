@@ -60,7 +60,4 @@ async function withConnectRedis(store, round) {
   ioredis.disconnect();
   nodeRedis.destroy();
   console.log("all applications ok");
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+})();

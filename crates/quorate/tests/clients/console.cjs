@@ -90,7 +90,4 @@ async function check(page, place) {
   assert.deepStrictEqual(errors, []);
   await browser.close();
   console.log("console ok");
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+})();

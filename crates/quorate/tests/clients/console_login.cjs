@@ -36,7 +36,4 @@ const WAIT = { timeout: 30000 };
   await other.getByRole("heading", { level: 1, name: "Log in to see the cluster" }).waitFor(WAIT);
   await browser.close();
   console.log("login ok");
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+})();

@@ -43,7 +43,4 @@ async function main() {
   console.log("all forms ok");
 }
 
-main().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+main();

@@ -49,7 +49,4 @@ async function main() {
   console.log("all applications ok");
 }
 
-main().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+main();

@@ -16,7 +16,4 @@ const Redis = require("ioredis");
     client.disconnect();
   }
   console.log("ioredis", require("ioredis/package.json").version, "ok");
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+})();

@@ -29,7 +29,4 @@ const { createClient } = require("redis");
   keeper.destroy();
   writer.destroy();
   console.log("node-redis", require("redis/package.json").version, "ok");
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+})();

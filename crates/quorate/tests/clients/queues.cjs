@@ -44,7 +44,4 @@ async function main() {
   process.exit();
 }
 
-main().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+main();

@@ -57,7 +57,4 @@ async function main() {
   console.log("no sessions left");
 }
 
-main().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+main();

@@ -34,7 +34,4 @@ async function check(adapter) {
   await check(createShardedAdapter);
   console.log("socket.io", require("socket.io/package.json").version, "ok");
   process.exit(0);
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+})();
