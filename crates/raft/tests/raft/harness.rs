@@ -390,14 +390,9 @@ impl Cluster {
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leaders = self.servers.iter().filter_map(|(id, server)| {
             let node = server.node.as_ref()?;
-            (node.role() == quorate_raft::Role::Leader).then(|| (node.term(), *id))
+            (node.role() == Role::Leader).then(|| (node.term(), *id))
         });
         leaders.max().map(|(_, id)| id)
-    }
-
-    /// Loses all messages from this node.
-    pub(crate) fn lose_sent_by(&mut self, id: NodeId) {
-        self.network.retain(|flight| flight.from != id);
     }
 
     /// The highest index that any node has ever applied.
