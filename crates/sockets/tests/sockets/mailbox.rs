@@ -2,11 +2,11 @@
 
 #[allow(dead_code, reason = "the rest concerns only one thread")]
 #[path = "../../src/mailbox.rs"]
-mod mailbox;
+mod source;
 
 use loom::future::block_on;
 use loom::{sync, thread};
-use mailbox::Mailbox;
+use source::Mailbox;
 
 #[test]
 fn all_items_arrive_in_order_before_the_end() {
