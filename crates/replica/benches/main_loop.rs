@@ -11,7 +11,7 @@
     clippy::print_stdout,
     reason = "a measurement that cannot go on panics, and prints its result"
 )]
-#![allow(clippy::disallowed_methods, reason = "it measures time")]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it measures time")]
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

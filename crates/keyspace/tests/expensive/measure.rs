@@ -57,6 +57,7 @@ fn thread_time() -> Duration {
 pub(crate) fn measure<R>(run: impl FnOnce() -> R) -> (R, Duration, u64) {
     MEMORY.reset_peak_usage();
     // Begins to count the memory that the system gives.
+    #[expect(clippy::disallowed_methods, reason = "the test measures its process")]
     let is_reset = std::fs::write("/proc/self/clear_refs", "5").is_ok();
     let (memory, began) = (MEMORY.current_usage(), thread_time());
     let result = run();

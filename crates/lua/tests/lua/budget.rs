@@ -1,6 +1,6 @@
 //! Scripts that try to run or grow without end, or to break the machine.
 
-#![expect(clippy::disallowed_methods, reason = "the test has a clock")]
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "the test has a clock")]
 
 use std::time::{Duration, Instant};
 

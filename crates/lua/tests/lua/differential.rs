@@ -2,7 +2,12 @@
 //!
 //! `QUORATE_LUA_SECONDS=3600` runs them for an hour, and `QUORATE_LUA_SEED` begins with another one.
 
-#![allow(clippy::disallowed_methods, clippy::zombie_processes, reason = "the test has a clock")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    clippy::zombie_processes,
+    reason = "the test has a clock"
+)]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
