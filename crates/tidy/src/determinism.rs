@@ -6,12 +6,13 @@ use super::root;
 
 /// The crates that may read a clock. Every other crate counts as deterministic, so that a further crate
 /// cannot be forgotten.
-const WITH_CLOCK: [&str; 13] = [
+const WITH_CLOCK: [&str; 14] = [
     "backup",
     "basis",
     "bench",
     "faults",
     "harness",
+    "http",
     "migration",
     "proxy",
     "quorate",
