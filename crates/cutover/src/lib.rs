@@ -27,18 +27,14 @@
 
 #![forbid(unsafe_code)]
 
-#[cfg(feature = "sabotage")]
+/// Lets a deliberate bug replace the result of a function. Without the feature `sabotage`, it does nothing.
 macro_rules! sabotage {
     ($wrong:ident($($argument:expr),*)) => {
+        #[cfg(feature = "sabotage")]
         if let Some(wrong) = crate::sabotage::$wrong($($argument),*) {
             return wrong;
         }
     };
-}
-
-#[cfg(not(feature = "sabotage"))]
-macro_rules! sabotage {
-    ($wrong:ident($($argument:expr),*)) => {};
 }
 
 mod groups;
