@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command, Error};
+use clap::{Arg, ArgAction, ArgMatches, Command, Error};
 
 pub use secrets::{password_doubt, password_variable};
 use values::ValueKind;
@@ -30,6 +30,25 @@ pub use variables::UnknownVariable;
 
 /// The id of the flag that names a file with settings.
 const FILE_FLAG: &str = "config";
+
+/// Adds `switch = DEFAULT` to what `#[arg]` accepts.
+pub trait Switch {
+    /// Makes this a setting that is on or off. `--flag` alone means `--flag=true`. Unlike a plain flag, it can
+    /// also turn off what a variable or the file has turned on.
+    #[must_use]
+    fn switch(self, default: bool) -> Self;
+}
+
+impl Switch for Arg {
+    fn switch(self, default: bool) -> Self {
+        self.value_name("true|false")
+            .action(ArgAction::Set)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_value(if default { "true" } else { "false" })
+            .default_missing_value("true")
+    }
+}
 
 /// The place in which a setting was given.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command};
+use clap::{Arg, ArgMatches, Args, Command};
 use quorate_basis::address::{Address, parse_id, parse_peers, parse_zone};
 use quorate_basis::certificates::PEER_NAME;
 use quorate_basis::log_output::LogFormat;
-use quorate_basis::settings::{Notes, is_in_file};
+use quorate_basis::settings::{Notes, Switch as _, is_in_file};
 use quorate_basis::units::{parse_bytes, parse_delay, parse_duration};
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::NodeId;
@@ -105,30 +105,12 @@ pub struct ServeConfig {
     #[arg(long, value_name = "NAME", env = "QUORATE_LEADER_ZONE", value_parser = parse_zone)]
     leader_zone: Option<String>,
     /// Whether a machine that leads more groups than another machine transfers leadership to it
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_SPREAD_LEADERS",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "true",
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "QUORATE_SPREAD_LEADERS", switch = true)]
     spread_leaders: bool,
     /// In a sharded cluster: the proxy of the machine sends a pipeline to all its groups at once, and splits
     /// MGET, MSET, DEL, UNLINK, EXISTS and TOUCH by group. Commands for different groups then take effect in
     /// any order, and a split command is atomic only within each group
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_PARALLEL_GROUPS",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "false",
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "QUORATE_PARALLEL_GROUPS", switch = false)]
     parallel_groups: bool,
     /// Number of groups (shards) among which the keys are split. It cannot be changed later
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX)), default_value = "1")]
@@ -162,48 +144,18 @@ pub struct ServeConfig {
     #[arg(long, value_name = "HOST,…", env = "QUORATE_TLS_NAMES", value_delimiter = ',')]
     pub(crate) tls_names: Vec<String>,
     /// Refuses all clients that do not use TLS, including clients on this machine
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_REQUIRE_TLS",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "false",
-        default_missing_value = "true",
-        hide_default_value = true
-    )]
+    #[arg(long, env = "QUORATE_REQUIRE_TLS", switch = false, hide_default_value = true)]
     pub(crate) require_tls: bool,
     /// Refuses clients without a certificate that is signed by a certificate authority in this file
     #[arg(long, value_name = "FILE", env = "QUORATE_CLIENT_CA")]
     pub(crate) client_ca: Option<PathBuf>,
     /// Also accepts clients on other machines that do not use TLS. Their passwords can then be read on the
     /// network
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_PLAIN_CLIENTS",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "false",
-        default_missing_value = "true",
-        hide_default_value = true
-    )]
+    #[arg(long, env = "QUORATE_PLAIN_CLIENTS", switch = false, hide_default_value = true)]
     pub(crate) plain_clients: bool,
     /// Also serves clients on other machines whose user has no password, such as the default user of a new
     /// cluster
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_NO_PASSWORDS",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "false",
-        default_missing_value = "true",
-        hide_default_value = true
-    )]
+    #[arg(long, env = "QUORATE_NO_PASSWORDS", switch = false, hide_default_value = true)]
     pub(crate) no_passwords: bool,
     /// File with the first password of the user admin. Used only until the users are changed for the first
     /// time. From then on, the default user cannot log in
@@ -221,17 +173,7 @@ pub struct ServeConfig {
     pub(crate) stop_delay: Duration,
     /// During --stop-delay, redirects clients that support `CLIENT MAINT_NOTIFICATIONS` to the other servers.
     /// Use it only if clients connect directly to the servers, not through a load balancer
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_ANNOUNCE_STOPS",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "false",
-        default_missing_value = "true",
-        hide_default_value = true
-    )]
+    #[arg(long, env = "QUORATE_ANNOUNCE_STOPS", switch = false, hide_default_value = true)]
     pub(crate) announce_stops: bool,
     /// Address that clients are told to use for this server, if it differs from --listen
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_ADVERTISE")]

@@ -24,10 +24,10 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 use quorate_basis::address::{Address, BadAddress};
 use quorate_basis::certificates::{CERTIFICATE_FILE, KEY_FILE};
-use quorate_basis::settings::password_variable;
+use quorate_basis::settings::{Switch as _, password_variable};
 use quorate_basis::units::parse_duration;
 use quorate_basis::{log_output, text_file};
 use quorate_client::{Config, Login, Tls};
@@ -109,18 +109,7 @@ struct Flags {
     group: Option<u8>,
     /// Looks for the groups only at the addresses of --servers, and not at the addresses that the cluster
     /// reports. Use it if those addresses lead elsewhere from this machine
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_NO_DISCOVERY",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "false",
-        default_missing_value = "true",
-        hide_default_value = true,
-        global = true
-    )]
+    #[arg(long, env = "QUORATE_NO_DISCOVERY", switch = false, hide_default_value = true, global = true)]
     no_discovery: bool,
     /// Connects with TLS. The file contains the authorities that sign the servers' certificates; see
     /// `quorate certs ca`

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::{ArgAction, Args};
+use clap::Args;
 use quorate_basis::address::{Address, unreachable_ports};
 use quorate_basis::certificates::{self, CERTIFICATE_FILE, KEY_FILE};
 use quorate_basis::log_output::{self, LogFormat};
-use quorate_basis::settings::Notes;
+use quorate_basis::settings::{Notes, Switch as _};
 use quorate_basis::units::{parse_bytes, parse_duration};
 use quorate_basis::{open_files, text_file};
 use quorate_client::upstream::Upstream;
@@ -53,16 +53,7 @@ pub(crate) struct ProxyArgs {
     /// In a sharded cluster (--groups): sends a pipeline to all its groups at once, and splits MGET, MSET,
     /// DEL, UNLINK, EXISTS and TOUCH by group. Commands for different groups then take effect in any order,
     /// and a split command is atomic only within each group
-    #[arg(
-        long,
-        value_name = "true|false",
-        env = "QUORATE_PROXY_PARALLEL_GROUPS",
-        action = ArgAction::Set,
-        num_args = 0..=1,
-        require_equals = true,
-        default_value = "false",
-        default_missing_value = "true"
-    )]
+    #[arg(long, env = "QUORATE_PROXY_PARALLEL_GROUPS", switch = false)]
     parallel_groups: bool,
     /// Availability zone of the proxy. The proxy prefers a server with the same --zone, if that server is no
     /// slower [default: none]
