@@ -12,7 +12,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use quorate_keyspace::collection::Id;
 use quorate_keyspace::{Call, matches};
-use quorate_raft::{Entry, Index, NodeId, Payload};
+use quorate_raft::{Entry, Index, Payload};
 use quorate_replica::Machine;
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::ApplyObserver;
@@ -204,8 +204,6 @@ impl Printer<'_> {
 }
 
 impl ApplyObserver for Printer<'_> {
-    fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}
-
     fn runs(&mut self, place: WritePlace) {
         self.place = Some(place);
     }
@@ -218,8 +216,6 @@ impl ApplyObserver for Printer<'_> {
         self.changes(state);
         self.place = None;
     }
-
-    fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
 impl Watcher for Printer<'_> {
@@ -275,15 +271,9 @@ impl LatestWrite {
 }
 
 impl ApplyObserver for LatestWrite {
-    fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}
-
     fn runs(&mut self, place: WritePlace) {
         self.place = Some(place);
     }
-
-    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
-    fn after(&mut self, _: SessionKey, _: Seq, _: &Reply, _: &Machine) {}
-    fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
 impl Watcher for LatestWrite {

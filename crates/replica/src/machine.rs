@@ -55,29 +55,24 @@ const EXPIRED_KEYS_PER_COMMAND: u64 = 2;
 
 /// An observer of each command while an entry is applied. The gateway is the observer that answers clients.
 pub trait ApplyObserver {
-    /// A gateway's session was opened. `boot_nonce` and `opening` identify the request.
-    fn opened(&mut self, node: NodeId, boot_nonce: u64, opening: u64, session: SessionKey);
+    /// A gateway's session was opened. The boot nonce and the opening identify the request.
+    fn opened(&mut self, _node: NodeId, _boot_nonce: u64, _opening: u64, _session: SessionKey) {}
     /// This write runs next: if the process crashes before [`Self::has_run`], the write may be the reason.
     fn runs(&mut self, _: WritePlace) {}
     /// The write has run.
     fn has_run(&mut self) {}
     /// This command runs next, on this state.
-    fn before(&mut self, session: SessionKey, seq: Seq, state: &Machine);
-    /// This command has run. `state` is the state after it.
-    fn after(&mut self, session: SessionKey, seq: Seq, reply: &Reply, state: &Machine);
+    fn before(&mut self, _session: SessionKey, _seq: Seq, _state: &Machine) {}
+    /// This command has run, and has left this state.
+    fn after(&mut self, _session: SessionKey, _seq: Seq, _reply: &Reply, _state: &Machine) {}
     /// This command and the rest of its bundle were skipped, because an earlier sequence number has not run.
-    fn gap(&mut self, session: SessionKey, attempt: u64);
+    fn gap(&mut self, _session: SessionKey, _attempt: u64) {}
 }
 
 /// Ignores everything: used when no clients are waiting.
 pub struct NoObserver;
 
-impl ApplyObserver for NoObserver {
-    fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}
-    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
-    fn after(&mut self, _: SessionKey, _: Seq, _: &Reply, _: &Machine) {}
-    fn gap(&mut self, _: SessionKey, _: u64) {}
-}
+impl ApplyObserver for NoObserver {}
 
 /// This version does not understand an entry. The server must stop, or its state would differ from the states
 /// of the other servers.

@@ -12,8 +12,7 @@ use quorate_storage::{
     DirectoryError, Disk, DiskError, DiskFile, Identity, ProcessRecord, QuarantinedWrites, WritePlace,
 };
 
-use crate::command::{Reply, Seq, SessionKey};
-use crate::machine::{ApplyObserver, Machine};
+use crate::machine::ApplyObserver;
 
 /// While a recovery applies the log, it records the running write in this file, as a server does in
 /// [`PROCESS_FILE`].
@@ -72,10 +71,6 @@ impl ApplyObserver for RecoveryMarks {
         // running.
         let _ = self.file.write_at(0, &self.record.encode());
     }
-    fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}
-    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
-    fn after(&mut self, _: SessionKey, _: Seq, _: &Reply, _: &Machine) {}
-    fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use quorate_keyspace::{Command, Message, Reply as Data};
-use quorate_raft::{Entry, NodeId, Payload};
+use quorate_raft::{Entry, Payload};
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::entry::{self, EntryPayload, Item, LoggedWrite};
 use quorate_replica::machine::{ApplyObserver, Machine};
@@ -162,10 +162,6 @@ impl Record {
 }
 
 impl ApplyObserver for Record {
-    fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}
-
-    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
-
     fn after(&mut self, session: SessionKey, seq: Seq, reply: &Reply, state: &Machine) {
         if matches!(reply, Reply::Error(_) | Reply::Data(Data::Error(_))) {
             return;
@@ -207,6 +203,4 @@ impl ApplyObserver for Record {
             ran.changes += usize::from(changed);
         }
     }
-
-    fn gap(&mut self, _: SessionKey, _: u64) {}
 }

@@ -68,10 +68,6 @@ fn apply(machine: &mut Machine, payload: Bytes) -> Option<Reply> {
 struct LastReply(Option<Reply>);
 
 impl ApplyObserver for LastReply {
-    fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}
-    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
-    fn gap(&mut self, _: SessionKey, _: u64) {}
-
     fn after(&mut self, _: SessionKey, _: Seq, reply: &Reply, _: &Machine) {
         self.0 = Some(reply.clone());
     }

@@ -35,11 +35,9 @@ impl ApplyObserver for Answer {
     fn opened(&mut self, _: NodeId, _: u64, _: u64, session: SessionKey) {
         self.opened = Some(session);
     }
-    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
     fn after(&mut self, _: SessionKey, _: Seq, reply: &Reply, _: &Machine) {
         self.reply = Some(reply.clone());
     }
-    fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
 /// The command that adds a number to the list.

@@ -73,15 +73,12 @@ struct Replies {
 }
 
 impl ApplyObserver for Replies {
-    fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}
-    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
     fn after(&mut self, _: SessionKey, seq: Seq, reply: &Reply, _: &Machine) {
         if let Reply::Session(id) = reply {
             self.opened.push(id.key);
         }
         self.replies.push((seq, reply.clone()));
     }
-    fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
 /// A machine and the entries for it.
