@@ -235,20 +235,9 @@ impl World {
     }
 
     pub(super) fn probes(&self) -> impl Iterator<Item = &ProbeClient> {
-        self.clients.iter().filter_map(|client| match client {
-            Client::Probe(probe) => Some(probe),
-            Client::Clerk(_)
-            | Client::Pipelined(_)
-            | Client::Backups(_)
-            | Client::Transactions(_)
-            | Client::Guests(_)
-            | Client::Mover(_)
-            | Client::Archiver(_)
-            | Client::Visitor(_)
-            | Client::Regular(_)
-            | Client::Relayed(_)
-            | Client::Acting => None,
-        })
+        self.clients
+            .iter()
+            .filter_map(|client| if let Client::Probe(probe) = client { Some(probe) } else { None })
     }
 
     pub(crate) fn probe<R>(&mut self, act: impl FnOnce(&mut ProbeClient) -> R) -> Option<R> {

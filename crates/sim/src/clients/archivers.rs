@@ -20,7 +20,6 @@ use quorate_storage::entry_bytes;
 use crate::checks::ledger::Chain;
 use crate::invariants::{Violation, violation};
 use crate::run::options::Options;
-use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
@@ -117,11 +116,7 @@ impl Archiver {
     }
 
     fn ask(&mut self, world: &mut World, question: Question, operation: Operation) {
-        let connection = match self.connection {
-            Some(connection) => connection,
-            None => world.dial(self.client, self.prng.below(self.hosts) as HostIndex),
-        };
-        self.connection = Some(connection);
+        let connection = world.connect(&mut self.connection, self.client, self.hosts, &mut self.prng);
         let (at, committed) = (world.now(), world.invariants.committed.index());
         self.asked = world.ask(connection, operation).map(|tag| Asked { question, tag, at, committed });
     }

@@ -102,10 +102,7 @@ impl BackupTaker {
             }
             self.host = self.prng.below(self.hosts) as HostIndex;
         }
-        let connection = match self.connection {
-            Some(connection) => connection,
-            None => *self.connection.insert(world.dial(self.client, self.host)),
-        };
+        let connection = *self.connection.get_or_insert_with(|| world.dial(self.client, self.host));
         let call = match &self.stage {
             Stage::Resting => {
                 // Everything that any client has seen until now is committed, so the backup must include it.

@@ -14,7 +14,6 @@ use quorate_replica::machine::users::{Caller, Login, UserChange};
 
 use crate::invariants::{Violation, violation};
 use crate::run::options::Options;
-use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
@@ -86,10 +85,6 @@ impl GuestClient {
         }
     }
 
-    fn dial(&mut self, world: &mut World) -> u64 {
-        world.dial(self.client, self.prng.below(self.hosts) as HostIndex)
-    }
-
     pub(crate) fn wake(&mut self, world: &mut World) {
         let pause = world.workload.think().max(MS);
         world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
@@ -114,11 +109,7 @@ impl GuestClient {
         if let Some(connection) = self.administrator.take_if(|_| self.prng.chance(0.3)) {
             world.hang_up(connection);
         }
-        let connection = match self.administrator {
-            Some(connection) => connection,
-            None => self.dial(world),
-        };
-        self.administrator = Some(connection);
+        let connection = world.connect(&mut self.administrator, self.client, self.hosts, &mut self.prng);
         let operation = match &self.stage {
             Stage::New => self.set_user(&["on", "nopass", "~*", "+@all"]),
             Stage::Allowed if self.prng.chance(0.8) => return,
@@ -142,11 +133,7 @@ impl GuestClient {
         if self.waiting.len() >= IN_FLIGHT_MAX {
             return;
         }
-        let connection = match self.connection {
-            Some(connection) => connection,
-            None => self.dial(world),
-        };
-        self.connection = Some(connection);
+        let connection = world.connect(&mut self.connection, self.client, self.hosts, &mut self.prng);
         let name = self.name();
         let operation = match self.prng.chance(0.7) {
             true => Operation::Write(LoggedWrite::Plain(command(&["append", &name, "x"]))),

@@ -52,6 +52,7 @@ use crate::clients::transactions::TransactionClient;
 use crate::clients::visitors::Visitor;
 use crate::invariants::Violation;
 use crate::run::options::Options;
+use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
@@ -256,6 +257,11 @@ impl Client {
 }
 
 impl World {
+    /// The connection in `slot`. If there is none, `client` first connects to a random one of the `hosts`.
+    fn connect(&mut self, slot: &mut Option<u64>, client: ClientIndex, hosts: u64, prng: &mut Prng) -> u64 {
+        *slot.get_or_insert_with(|| self.dial(client, prng.below(hosts) as HostIndex))
+    }
+
     pub(crate) fn client_wakes(&mut self, client: ClientIndex) {
         self.with_client(client, Client::wake);
     }

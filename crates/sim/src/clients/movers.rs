@@ -14,7 +14,6 @@ use quorate_storage::ClusterId;
 
 use crate::invariants::{Violation, violation};
 use crate::run::options::Options;
-use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
@@ -83,10 +82,6 @@ impl Mover {
         }
     }
 
-    fn dial(&mut self, world: &mut World) -> u64 {
-        world.dial(self.client, self.prng.below(self.hosts) as HostIndex)
-    }
-
     pub(crate) fn wake(&mut self, world: &mut World) {
         let pause = world.workload.think().max(MS);
         world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
@@ -106,11 +101,7 @@ impl Mover {
         if let Some(connection) = self.connection.take_if(|_| self.prng.chance(0.1)) {
             world.hang_up(connection);
         }
-        let connection = match self.connection {
-            Some(connection) => connection,
-            None => self.dial(world),
-        };
-        self.connection = Some(connection);
+        let connection = world.connect(&mut self.connection, self.client, self.hosts, &mut self.prng);
         let now = world.now();
         let operation = self.next();
         self.asked = world.ask(connection, operation).map(|tag| (tag, now));
@@ -158,11 +149,7 @@ impl Mover {
         if self.prng.chance(0.7) || self.intrusions.len() > 4 {
             return;
         }
-        let connection = match self.intruder {
-            Some(connection) => connection,
-            None => self.dial(world),
-        };
-        self.intruder = Some(connection);
+        let connection = world.connect(&mut self.intruder, self.client, self.hosts, &mut self.prng);
         let operation = Operation::Write(LoggedWrite::Plain(command(&["set", "intruder", "x"])));
         if let Some(tag) = world.ask(connection, operation) {
             let is_open = matches!(self.stage, Stage::Set | Stage::Expire | Stage::Prolong);

@@ -289,19 +289,10 @@ impl Service {
     }
 
     pub(crate) fn submit(&mut self, client: ClientIndex, host: HostIndex, key: Bytes, action: Action) {
-        self.world.with_client(client, |client, world| match client {
-            Client::Pipelined(plain) => plain.submit(world, host, key, action),
-            Client::Clerk(_)
-            | Client::Backups(_)
-            | Client::Transactions(_)
-            | Client::Guests(_)
-            | Client::Mover(_)
-            | Client::Archiver(_)
-            | Client::Visitor(_)
-            | Client::Regular(_)
-            | Client::Relayed(_)
-            | Client::Probe(_)
-            | Client::Acting => {}
+        self.world.with_client(client, |client, world| {
+            if let Client::Pipelined(plain) = client {
+                plain.submit(world, host, key, action);
+            }
         });
     }
 

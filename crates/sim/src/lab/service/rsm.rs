@@ -142,6 +142,11 @@ pub(crate) fn restart_replay(seed: u64) -> Verdict {
     for _ in 0..100 {
         submit_all(&mut service, client, leader, 1)?;
     }
+    restart_and_count(service)
+}
+
+/// Restarts all servers after a hundred submits. One more submit must then continue the count.
+fn restart_and_count(mut service: Service) -> Verdict {
     (0..SERVERS).for_each(|host| service.stop(host, true));
     service.run_for(SECOND)?;
     (0..SERVERS).for_each(|host| service.start(host));
@@ -212,15 +217,5 @@ pub(crate) fn snapshot(seed: u64) -> Verdict {
     must_count(&mut service, 100)?;
     service.look_at_logs();
     demand(service.largest_snapshot() > 0, || "there is no snapshot".to_owned())?;
-    (0..SERVERS).for_each(|host| service.stop(host, true));
-    service.run_for(SECOND)?;
-    (0..SERVERS).for_each(|host| service.start(host));
-    let began = service.now();
-    service.run_for(10_000)?;
-    let leader = service.leader()?;
-    let after = service.plain();
-    submit_all(&mut service, after, leader, 1)?;
-    let took = service.now() - began;
-    must_count(&mut service, 101)?;
-    service.check(vec![Figure::ms("served after the restart, ms", took, 10_000, 1_100)])
+    restart_and_count(service)
 }
