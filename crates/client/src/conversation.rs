@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::Frame;
 
-use crate::relay::{Answer, Leave, Output, Relay};
+use crate::relay::{Answer, Leave, Output, Relay, take_number};
 
 /// How long a server may take to answer. A server answers within 4 seconds, if only with an error.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -238,14 +238,6 @@ fn take_command<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
         name.get_or_insert(text);
     }
     name
-}
-
-fn take_number(rest: &mut &[u8], kind: u8) -> Option<usize> {
-    let line = rest.strip_prefix(&[kind])?;
-    let end = line.iter().position(|byte| *byte == b'\r')?;
-    let number = std::str::from_utf8(&line[..end]).ok()?.parse().ok()?;
-    *rest = line[end..].strip_prefix(b"\r\n")?;
-    Some(number)
 }
 
 #[cfg(test)]

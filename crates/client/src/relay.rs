@@ -92,6 +92,7 @@ use bytes::{Bytes, BytesMut};
 
 use listening::Listener;
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
+pub(crate) use request::take_number;
 use request::{Request, Role};
 use settings::Setting;
 use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};

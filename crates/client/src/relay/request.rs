@@ -244,7 +244,7 @@ pub(super) fn words(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn take_number(rest: &mut &[u8], kind: u8) -> Option<usize> {
+pub(crate) fn take_number(rest: &mut &[u8], kind: u8) -> Option<usize> {
     let line = rest.strip_prefix(&[kind])?;
     let end = line.iter().position(|byte| *byte == b'\r')?;
     let number = std::str::from_utf8(&line[..end]).ok()?.parse().ok()?;
