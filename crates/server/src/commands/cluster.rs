@@ -12,8 +12,9 @@ use quorate_resp::Encoder;
 use quorate_routing::{ClusterMap, ClusterNode};
 
 use super::info::{describe_server, line};
+use super::sentinel::{myid, run_id};
 use super::table::{Found, port_spec};
-use super::{Call, CommandError, Handler, Outcome, integer, is_word, sentinel::run_id};
+use super::{Call, CommandError, Handler, Outcome, integer, is_word};
 use crate::config::PortKind;
 use crate::server::Server;
 
@@ -191,13 +192,6 @@ fn getkeysinslot(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         reply.array(keys.len().min(count));
         keys.into_iter().take(count).for_each(|key| reply.bulk(key));
     })
-}
-
-/// `CLUSTER MYID`.
-fn myid(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let id = run_id(call.server, call.server.config.id);
-    call.reply().bulk(id.as_bytes());
-    Ok(Outcome::Answered)
 }
 
 /// `CLUSTER MYSHARDID`: all servers belong to one shard.

@@ -296,8 +296,8 @@ fn ckquorum(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `SENTINEL MYID`.
-fn myid(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+/// `SENTINEL MYID` and `CLUSTER MYID`.
+pub(super) fn myid(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let id = run_id(call.server, call.server.config.id);
     call.reply().bulk(id.as_bytes());
     Ok(Outcome::Answered)
