@@ -33,8 +33,8 @@ const FILE_FLAG: &str = "config";
 
 /// Adds `switch = DEFAULT` to what `#[arg]` accepts.
 pub trait Switch {
-    /// Makes this a setting that is on or off. `--flag` alone means `--flag=true`. Unlike a plain flag, it can
-    /// also turn off what a variable or the file has turned on.
+    /// Makes this a setting that is on or off. `--flag` alone means `--flag=true`. Unlike a plain flag, it
+    /// can also turn off what a variable or the file has turned on.
     #[must_use]
     fn switch(self, default: bool) -> Self;
 }
