@@ -14,8 +14,12 @@ from harness.steps import Failed, require
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
-BINARY = os.path.abspath(os.environ.get("QUORATE_TEST_BINARY", TARGET / "release" / "quorate"))
-BENCH = os.path.abspath(os.environ.get("QUORATE_TEST_BENCH", Path(BINARY).with_name("quorate-bench")))
+# The variables are removed, because Quorate warns about each variable of its prefix that is no setting.
+GIVEN = {name: os.environ.pop(name) for name in ("QUORATE_TEST_BINARY", "QUORATE_TEST_BENCH") if name in os.environ}
+BINARY = os.path.abspath(GIVEN.get("QUORATE_TEST_BINARY", TARGET / "release" / "quorate"))
+BENCH = os.path.abspath(GIVEN.get("QUORATE_TEST_BENCH", Path(BINARY).with_name("quorate-bench")))
+# Runs a script with the same binaries.
+PYTHON = ["env", f"QUORATE_TEST_BINARY={BINARY}", f"QUORATE_TEST_BENCH={BENCH}", sys.executable]
 # The programs that use other projects' client libraries. The server tests run them, too.
 CLIENTS = ROOT / "crates/quorate/tests/clients"
 # The last commit of the last release.
