@@ -67,6 +67,11 @@ class Quorate(Cluster):
     def processes(self) -> list[Server]:
         return [*self.servers, *self.proxies]
 
+    def settle(self) -> None:
+        """A cluster that is being founded answers reads, but refuses newer commands until it has its format level."""
+        super().settle()
+        wait_until("the cluster is founded", lambda: all(it.number("quorate_level") > 1 for it in self.servers if it.is_present))
+
     def entrances(self) -> Sequence[Server]:
         """For each machine, the process that accepts commands for all keys."""
         return self.proxies or self.servers
