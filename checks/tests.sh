@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # ./check: the tests of Quorate and its client libraries. .config/nextest.toml says which tests run at the same time.
 
-# Most tests with servers wait most of the time.
-tests_at_once=$((6 * $(nproc)))
+# This many tests keep all cores busy. With more, servers answer too late for the tests that limit a time.
+tests_at_once=$((5 * $(nproc) / 2))
 
 # The tests whose names end in these words are skipped.
 lacking=()
@@ -18,6 +18,8 @@ install_for_tests() {
     )
     install_packages "${missing[@]}"
     install_nextest
+    # The tests start Python hundreds of times, and the launcher of a tool such as pyenv takes longer than Python itself.
+    PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH
 }
 
 # A test that needs root, mounts or a network says so at the end of its name, and fails without them. In CI, it must run.
@@ -48,16 +50,14 @@ run_tests() {
 }
 
 check_tests() {
-    local instructions
     build_tests
 
-    # The count does not depend on what else the machine does.
-    step "instructions of SET and GET; order, limits, TLS and shutdown with socket threads"
-    scripts/instructions &
-    instructions=$!
+    step "instructions of SET and GET"
+    scripts/instructions
+
+    step "order, limits, TLS and shutdown with socket threads"
     QUORATE_SOCKET_THREADS=2 run_tests \
         'binary(server) & test(/(bad_input|basics|client_tls|leaving|capacity|long_writes|subscribers|users|blocking)::/) - test(disk)'
-    wait "$instructions"
 
     # The summary of the runner comes last, and has the time of this step.
     print_times

@@ -1,8 +1,6 @@
 //! Any program as a child process, with its log.
 
-use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
-use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 
@@ -28,22 +26,14 @@ impl Process {
     /// becomes the log.
     #[track_caller]
     pub fn spawn_as(command: &mut Command) -> Self {
-        let started = Self::try_spawn_as(command);
-        started.unwrap_or_else(|error| panic!("{command:?}: {error}; ./check installs what the tests need"))
-    }
-
-    /// Starts a program that appends all its output to a file, instead of [`Process::log`].
-    pub fn try_spawn_into(command: &mut Command, file: &Path) -> io::Result<Self> {
-        let file = File::options().create(true).append(true).open(file)?;
-        Self::try_spawn_as(command.stdout(file.try_clone()?).stderr(file))
-    }
-
-    fn try_spawn_as(command: &mut Command) -> io::Result<Self> {
-        let mut process = Self { child: command.spawn()?, log: Arc::default() };
+        let child = command.spawn();
+        let child = child
+            .unwrap_or_else(|error| panic!("{command:?}: {error}; ./check installs what the tests need"));
+        let mut process = Self { child, log: Arc::default() };
         if let Some(err) = process.child.stderr.take() {
             process.read_log(err);
         }
-        Ok(process)
+        process
     }
 
     /// Begins to read the log from here, until its end.

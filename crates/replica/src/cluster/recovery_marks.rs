@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use quorate_raft::NodeId;
 use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{
     DirectoryError, Disk, DiskError, DiskFile, Identity, ProcessRecord, QuarantinedWrites, WritePlace,
@@ -77,6 +76,7 @@ impl ApplyObserver for RecoveryMarks {
 mod tests {
     use super::*;
     use quorate_raft::Index;
+    use quorate_raft::NodeId;
     use quorate_storage::{Incarnation, SimDisk};
 
     const MACHINE: u128 = 7;
