@@ -68,11 +68,11 @@ pub const LEVEL_OF_LARGE_COLLECTIONS: u16 = 12;
 pub const LEVEL_OF_LARGE_VALUES: u16 = 12;
 /// Keys can be JSON documents and Bloom filters, which Redis has as modules.
 pub const LEVEL_OF_MODULE_TYPES: u16 = 12;
-/// The log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the groups of a sharded cluster
-/// that have not run it.
+/// The log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the groups of a sharded
+/// cluster that have not run it.
 pub const LEVEL_OF_REMEMBERED_SCRIPTS: u16 = 12;
-/// In a sharded cluster, the rules in [`scope`](crate::scripts::scope) limit the commands of a script on whole
-/// databases, and [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP) is accepted.
+/// In a sharded cluster, the rules in [`scope`](crate::scripts::scope) limit the commands of a script on
+/// whole databases, and [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP) is accepted.
 pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
 /// `SCAN` and `RANDOMKEY` look at a part of a key table, so they cost the same at every size.
 pub const LEVEL_OF_SHORT_SCANS: u16 = 12;

@@ -1,4 +1,5 @@
-//! The Clerk and the relay against scripted servers, and the relays of the three languages against each other.
+//! The Clerk and the relay against scripted servers, and the relays of the three languages against each
+//! other.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

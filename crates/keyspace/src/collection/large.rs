@@ -6,8 +6,8 @@
 //! | *huge* | [`HUGE_BYTES`] | it is never rebuilt, and each byte that a command reads is charged in full |
 //!
 //! **Every number in this file is part of the log format.** Below
-//! [`LEVEL_OF_LARGE_COLLECTIONS`](crate::levels::LEVEL_OF_LARGE_COLLECTIONS), no collection can be huge, so the
-//! rules for huge collections need not ask for the format level.
+//! [`LEVEL_OF_LARGE_COLLECTIONS`](crate::levels::LEVEL_OF_LARGE_COLLECTIONS), no collection can be huge, so
+//! the rules for huge collections need not ask for the format level.
 
 use std::ops::Range;
 

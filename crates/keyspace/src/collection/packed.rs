@@ -133,8 +133,8 @@ impl<'a> Packed<'a> {
     }
 
     /// The accounted length of the block at format levels below
-    /// [`LEVEL_OF_REAL_MEMORY`](crate::levels::LEVEL_OF_REAL_MEMORY). Those format levels also count the hash codes
-    /// of the fields, although the block does not store them.
+    /// [`LEVEL_OF_REAL_MEMORY`](crate::levels::LEVEL_OF_REAL_MEMORY). Those format levels also count the
+    /// hash codes of the fields, although the block does not store them.
     pub(crate) fn counted_bytes(self) -> usize {
         if self.kind == Kind::Hash { HEAD_BYTES + self.bytes() } else { self.block.len() }
     }

@@ -165,7 +165,7 @@ struct Weather {
     paused: Option<NodeId>,
 }
 
-/// What has happened in all runs so far.
+/// Counts of the events in all runs.
 #[derive(Default)]
 struct Counts {
     /// Snapshots taken, and snapshots installed from another node.

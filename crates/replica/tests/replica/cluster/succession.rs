@@ -4,7 +4,7 @@ use quorate_replica::replica::PeerReport;
 
 use super::*;
 
-/// What a server without any ailment reports.
+/// The report of a server that is not degraded.
 pub(super) fn healthy(node: NodeId) -> PeerReport {
     PeerReport {
         node,
