@@ -1,6 +1,6 @@
 //! The tests of the key/value service in MIT 6.5840: parts 3A and 3B, and the tests that the course added in
 //! 2025. They run whole servers and Clerks in the [`crate::world`], with all its invariants and checks.
-//! [`cluster`] contains what a script can do, and [`load`] the general test of the MIT course.
+//! `cluster` contains what a script can do, and `load` the general test of the MIT course.
 
 pub mod cluster;
 pub(crate) mod load;
