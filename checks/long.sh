@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# ./check --long: what takes too long for each change. Each part can run alone, and needs at most an hour on two cores.
+# ./check --long: what takes too long for each change. Each part can run alone, and is sized for at most an hour on two cores.
 
 deny_version=0.20.2
 

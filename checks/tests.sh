@@ -39,6 +39,7 @@ build_tests() {
     install_for_tests "$@"
     find_lacking
     step "build the tests"
+    # A developer's own wrapper, such as sccache, stays.
     RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/checks/rustc} cargo nextest run --workspace --locked --no-run
 }
 
