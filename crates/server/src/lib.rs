@@ -7,6 +7,7 @@
 //! | part | contents | begin with |
 //! |---|---|---|
 //! | `serve` | start and end of the process | |
+//! | `restart` | the process restarts itself, prints `ready` once, and ends after a panic | |
 //! | `main_loop` | the loop that steps the replica, and its threads | `replica_loop.rs` |
 //! | `http` | health, metrics and console | `commands.rs` |
 //! | `dispatch` | accepting clients, running a fair share of each client's commands, sending answers | `fair_share.rs` |
@@ -38,6 +39,7 @@ mod main_loop;
 mod peers;
 mod problem;
 mod replica;
+mod restart;
 mod serve;
 mod server;
 mod system_memory;
@@ -56,7 +58,8 @@ pub use config::ServeConfig;
 pub use config::machine::{Assignment, MachineSettings};
 pub use problem::{Kind, degrades};
 pub use replica::running_write::machine_start;
-pub use serve::{exit_on_panic, print_ready_line, replace_process, serve};
+pub use restart::{exit_on_panic, print_ready_line, replace_process};
+pub use serve::serve;
 pub use tls::machine::MachineTls;
 pub use tls::peers::PeerTls;
 pub use users::first_user::ADMIN;

@@ -1,15 +1,11 @@
 //! One server process: opens its ports, loads the data directory, and runs until it is told to stop or cannot
 //! continue.
 
-use std::backtrace::{Backtrace, BacktraceStatus};
 use std::convert::Infallible;
-use std::io::{self, Write};
-use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::io;
+use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -38,7 +34,8 @@ use crate::main_loop::replica_loop::{Ended, ReplicaLoop, now};
 use crate::main_loop::shutdown::{self, StopRequests};
 use crate::main_loop::snapshot_thread::SnapshotThread;
 use crate::replica::loading::{self, Loaded};
-use crate::replica::running_write::{self, RunningWrite};
+use crate::replica::running_write::RunningWrite;
+use crate::restart::{EXIT_REFUSED, exit_on_panic, print_ready_line, replace_process, wait_for_restart};
 use crate::server::Server;
 use crate::tls::{self, Tls};
 use crate::users::first_user;
@@ -59,22 +56,17 @@ const ANSWER_LOOK_EVERY: Duration = Duration::from_millis(20);
 /// The number of polls of tasks between two checks of timers and sockets. Each poll is short, but a busy
 /// server must not miss its ticks, because they tell it whether it is still the leader.
 const TURNS_PER_LOOK: u32 = 16;
-/// An environment variable. It tells a restarted process that its predecessor has already printed `ready`.
-const READY_PRINTED: &str = "QUORATE_READY_SAID";
-/// Exit code: the server cannot start, or cannot continue.
-const EXIT_REFUSED: u8 = 1;
 /// Exit code: the disk failed.
 const EXIT_DISK_FAILED: u8 = 4;
-
-/// Whether this process has printed `ready`.
-static IS_READY_PRINTED: AtomicBool = AtomicBool::new(false);
 
 /// Runs the server until it is told to stop, or cannot continue.
 pub fn serve(config: ServeConfig) -> ExitCode {
     exit_on_panic();
     config.log_warnings();
     let notes = config.notes.clone();
-    let code = match run(config) {
+    let ran = run(config);
+    wait_for_restart();
+    let code = match ran {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(Ended::Halted(reason))) => {
             error!("this server stops: {reason}");
@@ -95,37 +87,6 @@ pub fn serve(config: ServeConfig) -> ExitCode {
     };
     log_output::finish();
     code
-}
-
-/// Restarts the server: replaces this process by the same command (`exec`).
-pub fn replace_process(why: &str) -> ExitCode {
-    info!("this server restarts {why}");
-    log_output::finish();
-    // If a package manager has replaced the binary, its old path ends with " (deleted)". The link in `/proc`
-    // still leads to the running binary, but would change the name of the process.
-    let path = std::env::current_exe().ok().filter(|path| path.exists());
-    let mut command = Command::new(path.unwrap_or_else(|| PathBuf::from("/proc/self/exe")));
-    let mut arguments = std::env::args_os();
-    command.envs(IS_READY_PRINTED.load(Ordering::Relaxed).then_some((READY_PRINTED, "1")));
-    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
-    error!("this server stops, because it could not restart ({error}): start it again");
-    ExitCode::from(EXIT_REFUSED)
-}
-
-/// Makes every panic exit the process, because the memory of the process can no longer be trusted.
-pub fn exit_on_panic() {
-    std::panic::set_hook(Box::new(|panic| {
-        // The message goes through the log output. A direct write to standard error would block if nothing
-        // reads it, and this process would not end.
-        error!("{panic}");
-        running_write::note_panic();
-        let trace = Backtrace::capture();
-        if trace.status() == BacktraceStatus::Captured {
-            error!("{trace}");
-        }
-        log_output::finish();
-        std::process::exit(i32::from(EXIT_REFUSED));
-    }));
 }
 
 /// Returns `None` if the server was told to stop.
@@ -416,18 +377,4 @@ fn print_ready(server: &Server) {
     }
     print_ready_line(line);
     info!(name: "ready", "server {id} listens on {} for clients and on {} for servers", config.listen, config.peer_listen());
-}
-
-/// Prints the line `ready`, unless this process has printed it before it restarted itself.
-pub fn print_ready_line(line: String) {
-    if IS_READY_PRINTED.swap(true, Ordering::Relaxed) || std::env::var_os(READY_PRINTED).is_some() {
-        return;
-    }
-    // A separate thread prints the line, so that the server does not block if nothing reads standard output.
-    std::thread::spawn(move || {
-        let mut out = io::stdout().lock();
-        if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {
-            warn!("standard output cannot be written: {error}");
-        }
-    });
 }

@@ -1,8 +1,14 @@
 //! The processes of a machine behave like one service.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
 
-use quorate_harness::{Client, Fleet, Server, free_port, host, ok, quorate, succeeds, text, wait_for};
+use quorate_harness::{
+    Client, Fleet, Process, SOON, Server, free_port, host, ok, quorate, succeeds, text, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process, test_kill_process};
 
@@ -49,6 +55,26 @@ fn the_supervisor_restarts_its_children_and_they_end_with_it() {
     };
     wait_for("the end of the children", || children.values().all(has_ended).then_some(()));
     shop.close();
+}
+
+#[test]
+fn a_machine_that_restarts_itself_before_its_ready_line_is_written_still_prints_it() {
+    let mut fleet = Fleet::plan(1);
+    let (output, mut full) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(&[b'\n'; 4_096]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    let mut serve = quorate();
+    serve.args(["serve", "--config"]).arg(fleet.write_settings(1));
+    let machine = Process::spawn_as(serve.stdout(OwnedFd::from(full)).stderr(Stdio::piped()));
+    machine.has_logged("this machine is ready");
+    fleet.start([2, 3]);
+    fleet.succeeds(1, "machines bootstrap");
+    machine.has_logged("this server restarts");
+
+    output.set_read_timeout(Some(SOON)).unwrap();
+    let line = BufReader::new(output).lines().map_while(Result::ok).find(|line| !line.is_empty());
+    assert!(line.is_some_and(|line| line.starts_with("ready id=")), "{}", machine.log());
 }
 
 #[test]
