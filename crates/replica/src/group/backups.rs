@@ -42,6 +42,7 @@ impl Group {
                     let why = "too many pieces of this backup were requested at once: wait for some of them";
                     Reply::Error(ReplyError::NotServing(why.to_owned()))
                 }
+                Some((_, Backup { stage: BackupStage::Failed(_), .. })) => self.backup_state(id),
                 Some(_) => {
                     let why = "the backup is not ready yet: repeat BACKUP STATE until it is";
                     Reply::Error(ReplyError::NotServing(why.to_owned()))
@@ -184,6 +185,24 @@ impl Group {
         }
         if is_missed {
             self.replace_snapshot(out);
+        }
+    }
+
+    /// Ends the backups that read a replaced snapshot, if the next snapshot needs that space. Otherwise the
+    /// log would grow until the disk is full, and writes would be refused.
+    pub(super) fn end_backups_in_the_way(&mut self, out: &mut Outbox) {
+        let newest = self.node.snapshot();
+        if self.log_disk_bytes() + self.backups.replaced_bytes(newest) <= self.log_room_bytes() {
+            return;
+        }
+        for (number, backup) in &mut self.backups.open {
+            if backup.replaced_file(newest).is_some() {
+                let why = "the next snapshot has needed its space on the server's disk. Repeat the backup; if \
+                           this happens again, give the server a larger disk";
+                out.warn(format!("the snapshot of a running backup is deleted: {why}"));
+                backup.stage = BackupStage::Failed(why.to_owned());
+                submit(BackupJob::Close { number: *number }, out);
+            }
         }
     }
 

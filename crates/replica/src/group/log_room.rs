@@ -15,7 +15,8 @@ const SETTLE_MS: u64 = 1_000;
 /// The space that the log and the next snapshot share.
 #[derive(Debug)]
 pub(super) struct LogRoom {
-    /// The free space plus the size of the log, in bytes. Unlimited until the disk has reported.
+    /// The free space plus what can be deleted for a snapshot, in bytes: the log, and the replaced snapshots
+    /// that backups read. Unlimited until the disk has reported.
     capacity: u64,
     /// Bytes that stay free at any size of the data.
     fixed_bytes: u64,
@@ -41,7 +42,8 @@ impl Group {
     /// Records the free space of the disk. A report cannot lower the room while a snapshot is written,
     /// because that snapshot uses the space that was kept for it.
     pub(crate) fn note_free_space(&mut self, free_bytes: u64) {
-        let capacity = free_bytes.saturating_add(self.log_disk_bytes());
+        let replaced_bytes = self.backups.replaced_bytes(self.node.snapshot());
+        let capacity = free_bytes.saturating_add(self.log_disk_bytes() + replaced_bytes);
         let is_steady = self.transfers.taking().is_none() && self.uptime_ms >= self.room.settled_ms;
         self.room.capacity = if is_steady { capacity } else { capacity.max(self.room.capacity) };
     }

@@ -5,7 +5,7 @@
 //! guarantee this on any server, `BACKUP BEGIN` first waits for a read index, like a read. Then the server
 //! takes a snapshot of its state, if it has no current one. The client downloads the file piece by piece, on
 //! any connection, so neither side holds more than a piece in memory. The file stays open and readable even
-//! if newer snapshots replace it.
+//! if newer snapshots replace it, unless the next snapshot needs its space.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -152,7 +152,7 @@ pub(crate) enum BackupStage {
         position: Position,
         bytes: u64,
     },
-    /// The reason why there is no snapshot.
+    /// The reason why there is no snapshot, or none any more.
     Failed(String),
 }
 
@@ -240,6 +240,13 @@ impl Backups {
         self.open.extract_if(.., is_idle).map(|(number, _)| number).collect()
     }
 
+    /// The size of the snapshots that are only on the disk because backups read them.
+    pub(crate) fn replaced_bytes(&self, newest: Position) -> u64 {
+        let files: BTreeMap<Index, u64> =
+            self.open.values().filter_map(|backup| backup.replaced_file(newest)).collect();
+        files.values().sum()
+    }
+
     /// The snapshot could not be written.
     pub(crate) fn not_taken(&mut self, why: &str) {
         for backup in self.open.values_mut().filter(|backup| backup.stage == BackupStage::Taking) {
@@ -249,6 +256,12 @@ impl Backups {
 }
 
 impl Backup {
+    /// The index and the size of the snapshot that this backup reads, if a newer snapshot has replaced it.
+    pub(crate) fn replaced_file(&self, newest: Position) -> Option<(Index, u64)> {
+        let BackupStage::Ready { position, bytes } = self.stage else { return None };
+        (position != newest).then_some((position.index, bytes))
+    }
+
     /// Counts another piece that is being read. Returns `false` if there are too many.
     pub(crate) fn begin_read(&mut self) -> bool {
         let has_room = self.reading < READING_MAX;

@@ -242,6 +242,36 @@ fn an_abandoned_backup_is_closed() {
 }
 
 #[test]
+fn a_backup_ends_only_if_the_next_snapshot_needs_the_space_of_its_file() {
+    const DATA_BYTES: u64 = 1 << 20;
+    let mut cluster =
+        Cluster::configured(0, |config| (config.disk_reserve_bytes, config.log_bytes_max) = (0, 1 << 22));
+    cluster.start(1, Identity::new(id(1), Incarnation(101)), Restored::default());
+    cluster.run(100);
+    assert_eq!(cluster.call(id(1), put("large", &"x".repeat(DATA_BYTES as usize))), Reply::OK);
+    let (backup, _) = begin(&mut cluster, id(1));
+    let snapshot_with = |cluster: &mut Cluster, free_bytes| {
+        // The server ignores a report that lowers its room until its last deletion has settled.
+        run(cluster, 200);
+        cluster.step(id(1), Event::DiskSpace(DiskSpace { free_bytes, held_bytes: 0, is_held: false }));
+        assert_eq!(cluster.call(id(1), put("k", "v")), Reply::OK);
+        cluster.step(id(1), Event::TakeSnapshot);
+        run(cluster, 3);
+        cluster.servers[&id(1)].files.files()
+    };
+    // The first snapshot replaces that of the backup, and the second has room beside it.
+    snapshot_with(&mut cluster, 4 * DATA_BYTES);
+    let files = snapshot_with(&mut cluster, 3 * DATA_BYTES);
+    let read = Operation::Backup(BackupCall::Read { id: backup, offset: 0, count: 1 });
+    assert_eq!(texts(&cluster.call(id(1), Operation::Backup(BackupCall::State(backup))))[0], "ready");
+
+    assert_eq!(snapshot_with(&mut cluster, 2 * DATA_BYTES), files - 1, "the file of the backup is closed");
+    let refused = cluster.call(id(1), read);
+    assert!(matches!(&refused, Reply::Error(ReplyError::BackupFailed(why)) if why.contains("a larger disk")));
+    assert_eq!(cluster.status(id(1)).backups, 0);
+}
+
+#[test]
 fn a_failed_backup_returns_the_reason() {
     let mut cluster = founded(1);
     let (backup, floor) = begin(&mut cluster, id(1));
