@@ -10,7 +10,7 @@ use crate::checks::history::{Action, Operation, Outcome};
 use crate::checks::verdict;
 use crate::clients::Client;
 use crate::clients::transactions;
-use crate::invariants::{Violation, connection_order, exactly_once};
+use crate::invariants::{Violation, connection_order, exactly_once, violation};
 use crate::report::timeline::Kind;
 use crate::world::host::{Host, host_of, node_id};
 use crate::world::network::HostIndex;
@@ -196,18 +196,12 @@ impl World {
     /// Checks everything that the clients saw.
     pub(crate) fn judge(&mut self) -> Result<(), Violation> {
         let Some(effects) = &self.effects else {
-            return Err(Violation {
-                invariant: "liveness",
-                details: "nothing was ever committed".to_owned(),
-            });
+            return violation("liveness", "nothing was ever committed".to_owned());
         };
         let first = self.living_members().next().map_or(0, |(host, _)| host);
         let Some(machine) = self.hosts[first].process.as_ref().and_then(|process| process.replica.machine())
         else {
-            return Err(Violation {
-                invariant: "liveness",
-                details: format!("n{} is not a member", first + 1),
-            });
+            return violation("liveness", format!("n{} is not a member", first + 1));
         };
         if machine.digest() != effects.machine().digest() {
             let details =

@@ -207,6 +207,5 @@ impl GuestClient {
 }
 
 fn command(words: &[&str]) -> Command {
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    Command::of(&words).expect("a valid command")
+    Command::Single(super::transactions::call(words))
 }

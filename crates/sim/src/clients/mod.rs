@@ -77,36 +77,28 @@ impl Client {
     pub fn all(options: &Options, prng: &mut Prng) -> Vec<Self> {
         let mut clients = Vec::new();
         for _ in 0..options.workload.clerks {
-            let client = clients.len();
-            clients.push(Self::Clerk(Box::new(ClerkClient::new(client, options, prng.fork()))));
+            clients.push(Self::Clerk(Box::new(ClerkClient::new(clients.len(), options, prng.fork()))));
         }
         for _ in 0..options.workload.pipelined_clients {
-            let client = clients.len();
-            clients.push(Self::Pipelined(PipelinedClient::new(client, options, prng.fork())));
+            clients.push(Self::Pipelined(PipelinedClient::new(clients.len(), options, prng.fork())));
         }
         for _ in 0..options.workload.backups {
-            let client = clients.len();
-            clients.push(Self::Backups(BackupTaker::new(client, options, prng.fork())));
+            clients.push(Self::Backups(BackupTaker::new(clients.len(), options, prng.fork())));
         }
         for _ in 0..options.workload.transactions {
-            let client = clients.len();
-            clients.push(Self::Transactions(TransactionClient::new(client, options, prng.fork())));
+            clients.push(Self::Transactions(TransactionClient::new(clients.len(), options, prng.fork())));
         }
         for _ in 0..options.workload.guests {
-            let client = clients.len();
-            clients.push(Self::Guests(GuestClient::new(client, options, prng.fork())));
+            clients.push(Self::Guests(GuestClient::new(clients.len(), options, prng.fork())));
         }
         for _ in 0..options.workload.visitors {
-            let client = clients.len();
-            clients.push(Self::Visitor(Box::new(Visitor::new(client, options, prng.fork()))));
+            clients.push(Self::Visitor(Box::new(Visitor::new(clients.len(), options, prng.fork()))));
         }
         for _ in 0..options.workload.regulars {
-            let client = clients.len();
-            clients.push(Self::Regular(Box::new(Regular::new(client, options, prng.fork()))));
+            clients.push(Self::Regular(Box::new(Regular::new(clients.len(), options, prng.fork()))));
         }
         for _ in 0..options.workload.relayed {
-            let client = clients.len();
-            clients.push(Self::Relayed(Box::new(Relayed::new(client, options, prng.fork()))));
+            clients.push(Self::Relayed(Box::new(Relayed::new(clients.len(), options, prng.fork()))));
         }
         if options.workload.moves {
             clients.push(Self::Mover(Mover::new(clients.len(), options, prng.fork())));

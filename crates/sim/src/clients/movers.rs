@@ -224,8 +224,7 @@ fn step(cluster: Option<ClusterId>, step: MigrationStep) -> Operation {
 }
 
 fn command(words: &[&str]) -> Command {
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    let mut call = Command::of(&words).expect("a valid command").calls()[0].clone();
+    let mut call = super::transactions::call(words);
     call.database = DATABASE;
     Command::Single(call)
 }

@@ -175,31 +175,22 @@ impl Search<'_> {
 
     /// All possible events.
     fn moves(&self, world: &World) -> Vec<Move> {
-        let Left {
-            crashes,
-            proposals,
-            heartbeats,
-            duplicates,
-            reads,
-            follower_reads,
-            replaced_reads,
-            compactions,
-        } = world.left;
-        let token = reads + follower_reads + replaced_reads;
+        let left = world.left;
+        let token = left.reads + left.follower_reads + left.replaced_reads;
         let acts = [
             (true, Act::TimeOut),
             (self.bounds.granted_pre_votes, Act::GrantPreVote),
             (true, Act::Sync),
-            (heartbeats > 0, Act::Heartbeat),
-            (proposals > 0, Act::Propose(proposals)),
-            (reads > 0, Act::Read(token)),
-            (replaced_reads > 0, Act::ReplacedRead(token)),
-            (crashes > 0, Act::Crash),
-            (compactions > 0, Act::Compact),
+            (left.heartbeats > 0, Act::Heartbeat),
+            (left.proposals > 0, Act::Propose(left.proposals)),
+            (left.reads > 0, Act::Read(token)),
+            (left.replaced_reads > 0, Act::ReplacedRead(token)),
+            (left.crashes > 0, Act::Crash),
+            (left.compactions > 0, Act::Compact),
             (true, Act::Install),
         ];
         let asked = 0..self.bounds.start.nodes() as u8;
-        let questions = asked.map(|asked| (follower_reads > 0, Act::FollowerRead(token, asked)));
+        let questions = asked.map(|asked| (left.follower_reads > 0, Act::FollowerRead(token, asked)));
         let acts: Vec<_> = acts.into_iter().chain(questions).collect();
         let mut moves = Vec::new();
         for (place, &local) in self.locals(world).iter().enumerate() {
@@ -216,7 +207,7 @@ impl Search<'_> {
             let place = place_of(self.catalog.packet(packet).to) as u8;
             let arrives = Move { place, event: Event::Deliver(packet), stays: false };
             moves.push(arrives);
-            if duplicates > 0 && matches!(self.catalog.packet(packet).content, Content::Raft(_)) {
+            if left.duplicates > 0 && matches!(self.catalog.packet(packet).content, Content::Raft(_)) {
                 moves.push(Move { stays: true, ..arrives });
             }
             if self.bounds.in_flight < usize::MAX {

@@ -30,12 +30,9 @@ pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
 pub(super) fn poison_for_all(options: &mut Options, prng: &mut Prng) {
     poison_for_some(options, prng);
     options.workload.pipelined_clients = 6;
-    options
-        .faults
-        .flags
-        .poison
-        .iter_mut()
-        .for_each(|poison| (poison.spares_from, poison.every) = (u64::MAX, 4));
+    if let Some(poison) = &mut options.faults.flags.poison {
+        (poison.spares_from, poison.every) = (u64::MAX, 4);
+    }
 }
 
 /// Like [`poison_for_some`], and the server with enough memory runs an older version.

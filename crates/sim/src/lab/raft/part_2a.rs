@@ -5,10 +5,6 @@ use crate::lab::raft::cluster::Cluster;
 use crate::lab::{Figure, Verdict};
 use crate::world::schedule::MS;
 
-fn finished(cluster: &Cluster, list: Vec<Figure>) -> Verdict {
-    Ok(cluster.figures(0, list))
-}
-
 /// One leader is elected, and stays leader. The MIT course only warns if the leader changes.
 pub(crate) fn initial_election(seed: u64) -> Verdict {
     let mut cluster = Cluster::new(3, seed)?;
@@ -24,7 +20,7 @@ pub(crate) fn initial_election(seed: u64) -> Verdict {
     // An election takes two pre-votes and two votes. A second candidate may start within the same 2 ms, so
     // our limit allows for two candidates.
     let campaigns = cluster.traffic.campaigns;
-    finished(&cluster, vec![Figure::of_ours("campaign messages", campaigns, 8)])
+    Ok(cluster.figures(0, vec![Figure::of_ours("campaign messages", campaigns, 8)]))
 }
 
 /// A leader is disconnected and replaced, and its return causes no further election. Without a majority there
@@ -54,7 +50,7 @@ pub(crate) fn re_election(seed: u64) -> Verdict {
     cluster.one_leader()?;
     cluster.connect(leader);
     cluster.one_leader()?;
-    finished(&cluster, Vec::new())
+    Ok(cluster.figures(0, Vec::new()))
 }
 
 /// Three of seven servers are disconnected again and again; there is always a leader.
@@ -69,7 +65,7 @@ pub(crate) fn many_elections(seed: u64) -> Verdict {
         cut.iter().for_each(|server| cluster.connect(*server));
     }
     cluster.one_leader()?;
-    finished(&cluster, Vec::new())
+    Ok(cluster.figures(0, Vec::new()))
 }
 
 #[cfg(test)]
