@@ -3,6 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use crate::waits::LATE;
+
 /// Asks a port of 127.0.0.1 for a path.
 pub fn ask(port: u16, path: &str) -> (u16, String) {
     ask_at("127.0.0.1", port, path)
@@ -20,6 +22,7 @@ pub fn ask_with(port: u16, path: &str, headers: &str) -> (u16, String) {
 
 fn request(host: &str, port: u16, path: &str, headers: &str) -> (u16, String) {
     let mut stream = TcpStream::connect((host, port)).unwrap();
+    stream.set_read_timeout(Some(LATE)).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nConnection: close\r\n{headers}\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();

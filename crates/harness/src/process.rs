@@ -3,10 +3,12 @@
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::wait_for;
+use crate::waits::{LATE, try_closely};
+use crate::{SOON, try_for, wait_for};
 
 /// A child process. Dropping this kills it, so a test that fails leaves no process behind.
 pub struct Process {
@@ -56,7 +58,8 @@ impl Process {
     /// Waits until the log contains `text`: a client can see what happened before the line arrives here.
     #[track_caller]
     pub fn has_logged(&self, text: &str) {
-        wait_for(&format!("'{text}' in the log"), || self.log.lock().unwrap().contains(text).then_some(()));
+        let found = try_for(SOON, || self.log.lock().unwrap().contains(text).then_some(()).ok_or(()));
+        assert!(found.is_ok(), "timeout while waiting for '{text}' in the log:\n{}", self.log());
     }
 
     /// The id of the process.
@@ -74,6 +77,15 @@ impl Process {
         self.child.try_wait().unwrap()
     }
 
+    /// Waits until the process exits, and returns its status.
+    #[track_caller]
+    pub(crate) fn wait(&mut self, limit: Duration) -> ExitStatus {
+        let Ok(status) = try_closely(limit, || self.status().ok_or(())) else {
+            panic!("the process still runs after {limit:?}; the log says:\n{}", self.log())
+        };
+        status
+    }
+
     /// Sends SIGKILL and waits for the end.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
@@ -81,9 +93,10 @@ impl Process {
     }
 
     /// Sends SIGTERM and waits for the end.
+    #[track_caller]
     pub fn stop(mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        self.child.wait().unwrap()
+        self.wait(LATE)
     }
 
     /// Waits until a process that says little exits. Returns its exit code, and all its output.
@@ -97,7 +110,7 @@ impl Process {
     /// Waits until the process exits. Returns its exit code and log.
     #[track_caller]
     pub fn ended(mut self) -> (Option<i32>, String) {
-        let status = wait_for("the end of the process", || self.status());
+        let status = self.wait(SOON);
         // The thread that reads the log holds it until the end.
         wait_for("the end of the log", || (Arc::strong_count(&self.log) == 1).then_some(()));
         (status.code(), self.log())

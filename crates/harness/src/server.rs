@@ -1,14 +1,16 @@
 //! One server or proxy, and how to start it.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::mpsc;
 
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
+use crate::waits::LATE;
 use crate::{Client, Preload, Process, binary, free_port, quorate, quorate_at, wait_closely, wait_for};
 
 /// How to start a server.
@@ -138,9 +140,12 @@ impl Plan {
     /// Expects that the server refuses to start. Returns its exit code and log.
     #[track_caller]
     pub fn refused(&self) -> (i32, String) {
-        let output = self.command().output().unwrap();
-        assert_eq!(String::from_utf8_lossy(&output.stdout), "", "it must not get ready");
-        (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
+        let mut process = Process::spawn(&mut self.command());
+        process.wait(LATE);
+        let out = io::read_to_string(process.child.stdout.take().unwrap()).unwrap();
+        assert_eq!(out, "", "it must not get ready");
+        let (code, log) = process.ended();
+        (code.unwrap(), log)
     }
 }
 
@@ -201,10 +206,19 @@ impl Server {
     }
 
     /// Waits for the `ready` line and returns it. Call it once.
+    #[track_caller]
     pub fn ready_line(&mut self) -> String {
         let out = self.process.child.stdout.take().expect("it is waited for once");
-        let mut line = String::new();
-        BufReader::new(out).read_line(&mut line).unwrap();
+        let (sender, receiver) = mpsc::channel();
+        // A read from a pipe has no time limit. The thread ends when the server is killed.
+        std::thread::spawn(move || {
+            let mut line = String::new();
+            BufReader::new(out).read_line(&mut line).unwrap();
+            sender.send(line)
+        });
+        let Ok(line) = receiver.recv_timeout(LATE) else {
+            panic!("the server has printed no `ready` line within {LATE:?}; the log says:\n{}", self.log())
+        };
         line
     }
 
@@ -259,6 +273,7 @@ impl Server {
     }
 
     /// Sends SIGTERM and waits for the end.
+    #[track_caller]
     pub fn stop(self) -> ExitStatus {
         self.process.stop()
     }

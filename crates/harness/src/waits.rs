@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 /// The longest wait for a condition. The machine may be busy with other tests.
 pub const SOON: Duration = Duration::from_secs(30);
 
+/// The longest wait for something slow, such as the start of a server with much data.
+pub(crate) const LATE: Duration = SOON.saturating_mul(4);
+
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -25,7 +28,7 @@ pub fn wait_closely<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
 /// Like [`wait_for`], for something that the product itself delays by ten seconds or more, and may put off.
 #[track_caller]
 pub fn wait_long<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
-    wait_at_most(4 * SOON, PAUSE_MAX, what, condition)
+    wait_at_most(LATE, PAUSE_MAX, what, condition)
 }
 
 #[track_caller]
@@ -44,6 +47,11 @@ fn wait_at_most<T>(
 /// Tries until `attempt` succeeds. After `limit`, returns its last error.
 pub fn try_for<T, E>(limit: Duration, attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     poll(limit, PAUSE_MAX, attempt)
+}
+
+/// Like [`try_for`], but tries every few milliseconds until the end.
+pub(crate) fn try_closely<T, E>(limit: Duration, attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    poll(limit, PAUSE_MIN, attempt)
 }
 
 /// Each attempt costs processor time, which other tests need. So the pause between two attempts grows with
