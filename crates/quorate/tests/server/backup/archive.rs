@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Process, bulk, ok, quorate, run, succeeds, wait_for, words};
+use quorate_harness::{Client, Cluster, Over, Process, bulk, ok, quorate, run, succeeds, wait_for, words};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -108,6 +108,7 @@ fn a_flushall_under_load_is_undone_exactly() {
                 }
             });
         }
+        let until = Over(&stops);
         let goes_on = |more: u64| {
             let before = load(&done);
             wait_for("more writes", || {
@@ -129,7 +130,7 @@ fn a_flushall_under_load_is_undone_exactly() {
         assert_eq!(client.call(&["FLUSHALL"]), ok());
         let most = load(&begun);
         goes_on(100);
-        stops.store(true, Ordering::SeqCst);
+        drop(until);
         fs::rename(directory.path().join("away"), &archive).unwrap();
         history(&archive, &["--command", "flushall"]);
         (least, most)

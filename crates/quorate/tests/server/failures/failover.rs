@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Plan, bulk, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, ok, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -114,6 +114,7 @@ fn sixteen_clerks_append_while_leaders_die() {
             scope.spawn(move || append_until(clerk, servers, over, KEYS))
         };
         let clerks: Vec<_> = (0..CLERKS).map(clerk).collect();
+        let until = Over(&over);
         for kill in 0..KILLS {
             let leader = cluster.leader();
             cluster.take(leader).kill();
@@ -129,7 +130,7 @@ fn sixteen_clerks_append_while_leaders_die() {
             cluster.restart(at);
         }
         cluster.leader();
-        over.store(true, Ordering::Relaxed);
+        drop(until);
         clerks.into_iter().map(|clerk| clerk.join().unwrap()).collect()
     });
     let all = each_append_is_there_once(&mut cluster.server(0).client(), &acknowledged, KEYS);

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use quorate_harness::{Client, Cluster, Plan, Server, ok, pause, text, wait_closely, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, Server, ok, pause, text, wait_closely, wait_for};
 use quorate_replica::wire::PROTOCOL_VERSION;
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -245,6 +245,7 @@ fn a_restarted_server_joins_although_silent_connections_crowd_the_peer_ports() {
         ports.iter().enumerate().filter(|(at, _)| *at != restarted).map(|(_, port)| *port).collect();
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let _over = Over(&stop);
         scope.spawn(|| crowd(&up, &stop));
         wait_for("the first refusal", || {
             (cluster.server(leader).log().contains("closed a connection to the peer port")).then_some(())
@@ -256,7 +257,6 @@ fn a_restarted_server_joins_although_silent_connections_crowd_the_peer_ports() {
         wait_for("service", || {
             (cluster.server(restarted).client().call(&["SET", "k", "v"]) == ok()).then_some(())
         });
-        stop.store(true, Ordering::Relaxed);
     });
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, Preload, ok, wait_for};
+use quorate_harness::{Client, Cluster, Over, Preload, ok, wait_for};
 use quorate_resp::Frame;
 
 const MIB: usize = 1 << 20;
@@ -42,8 +42,9 @@ fn while_others_write<T>(cluster: &Cluster, work: impl FnOnce() -> T) -> (T, usi
             })
         };
         let writers: Vec<_> = cluster.servers.iter().flatten().map(|server| write(server.client())).collect();
+        let until = Over(&over);
         let done = work();
-        over.store(true, Ordering::Relaxed);
+        drop(until);
         (done, writers.into_iter().map(|writer| writer.join().unwrap()).sum())
     })
 }

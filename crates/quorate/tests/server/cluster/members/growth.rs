@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Plan, ok, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, ok, wait_for};
 
 use super::cases::{VOTE, column, join, members};
 use crate::failures::failover::{append_until, each_append_is_there_once};
@@ -28,6 +28,7 @@ fn a_cluster_grows_from_three_to_seven_and_shrinks_to_three_others() {
         let clerks: Vec<_> =
             (0..CLERKS).map(|clerk| scope.spawn(move || append_until(clerk, servers, over, KEYS))).collect();
         let plain = scope.spawn(move || sets_until(stays, over));
+        let until = Over(over);
         for id in 4..=7 {
             let new = join(&mut cluster, id);
             change(&cluster, &["add", &id.to_string(), &cluster.plans[new].peer_address()]);
@@ -36,7 +37,7 @@ fn a_cluster_grows_from_three_to_seven_and_shrinks_to_three_others() {
         for id in [1, 7, 2, 6] {
             change(&cluster, &["remove", &id.to_string()]);
         }
-        over.store(true, Ordering::Relaxed);
+        drop(until);
         let acknowledged: Vec<_> = clerks.into_iter().map(|clerk| clerk.join().unwrap()).collect();
         (acknowledged, plain.join().unwrap())
     });
