@@ -1,7 +1,6 @@
 """Tables of the results: as text, and with charts in docs/guides/performance.md. All figures are medians."""
 
 import json
-import os
 import statistics
 import subprocess
 
@@ -203,7 +202,7 @@ def text(runs):
 def document(runs, root):
     """Replaces the tables and charts of docs/guides/performance.md."""
     results = Results(runs)
-    folder = os.path.join(root, "docs", "guides", "performance")
+    folder = root / "docs/guides/performance"
     systems = results.systems("table")
     tests = ["SET ×1", "SET ×64", "SET 64 × pipeline 16", "GET ×64"]
     for name, title, figures, tests in (
@@ -217,13 +216,10 @@ def document(runs, root):
                 groups.append({"name": test + label, "values": values})
         names = [NAMES[system].replace(", `WAIT 1`", "") for system in systems]
         chart = {"title": title, "systems": names, "groups": groups}
-        with open(os.path.join(folder, f"{name}.svg"), "wb") as file:
+        with open(folder / f"{name}.svg", "wb") as file:
             subprocess.run([BENCH, "--chart", "/dev/stdin"], input=json.dumps(chart).encode(), stdout=file, check=True)
-    with open(os.path.join(folder, "figures.json"), "w") as file:
-        file.write(json.dumps(runs).replace("}, {", "},\n{") + "\n")
-    path = os.path.join(root, "docs", "guides", "performance.md")
-    with open(path) as file:
-        before, rest = file.read().split(BEGIN)
+    (folder / "figures.json").write_text(json.dumps(runs).replace("}, {", "},\n{") + "\n")
+    page = root / "docs/guides/performance.md"
+    before, rest = page.read_text().split(BEGIN)
     parts = [conditions(results) + "\n", *(table.markdown() for table in tables(results))]
-    with open(path, "w") as file:
-        file.write(f"{before}{BEGIN}\n\n" + "\n".join(parts) + f"\n{END}{rest.split(END)[1]}")
+    page.write_text(f"{before}{BEGIN}\n\n" + "\n".join(parts) + f"\n{END}{rest.split(END)[1]}")

@@ -3,10 +3,8 @@
 import contextlib
 import shutil
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol
 
@@ -15,7 +13,7 @@ from harness.others import DURABLE, Redis, RedisServer
 from harness.processes import Scope
 from harness.quorate import Quorate
 from harness.servers import Cluster, Server
-from harness.steps import require, run, wait_until
+from harness.steps import repeating, require, run, wait_until
 
 # The keys of `quorate-bench` have this many bytes.
 KEY_BYTES = 16
@@ -43,24 +41,19 @@ class Load:
     @contextlib.contextmanager
     def overwriting(self, system: "System", per_second: float | None = None) -> Iterator[None]:
         """Overwrites random keys meanwhile, at full speed or at this rate."""
-        load, is_over = Bench(system.cluster, "set", *self.options, "--duration", "1h", servers=[system.first]), threading.Event()
-        with ThreadPoolExecutor() as threads:
-            try:
-                if per_second:
-                    threads.submit(throttle, load, system.first, per_second, is_over)
-                yield
-                load.check_running()
-            finally:
-                is_over.set()
-                load.kill()
+        load = Bench(system.cluster, "set", *self.options, "--duration", "1h", servers=[system.first])
+        begun, before = time.monotonic(), commands(system.first)
 
+        def throttle() -> None:
+            """Suspends the load whenever it is ahead of the rate, because `quorate-bench --rate` does not pipeline."""
+            if per_second:
+                is_ahead = commands(system.first) - before > per_second * (time.monotonic() - begun)
+                load.freeze() if is_ahead else load.thaw()
 
-def throttle(load: Bench, server: Server, per_second: float, is_over: threading.Event) -> None:
-    """Suspends the load whenever it is ahead of this rate, because `quorate-bench --rate` does not pipeline."""
-    begun, before = time.monotonic(), commands(server)
-    while not is_over.wait(THROTTLE_SECONDS):
-        is_ahead = commands(server) - before > per_second * (time.monotonic() - begun)
-        load.freeze() if is_ahead else load.thaw()
+        with repeating(throttle, THROTTLE_SECONDS):
+            yield
+        load.check_running()
+        load.kill()
 
 
 def commands(server: Server) -> int:

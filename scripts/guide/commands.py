@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Sequence
 
 from harness.script import ROOT
-from harness.steps import Failed
+from harness.steps import require
 
 from guide.hosts import Host
 
@@ -44,13 +44,11 @@ class Operator:
         for line in guide.stdout or []:
             said += line
             self.follow(on_named, re.findall(r"^Machine (\S+) .*is next", line))
-        if guide.wait() or f"All servers run quorate {self.version}" not in said:
-            raise Failed(f"{first}:\n{said}")
+        require(guide.wait() == 0 and f"All servers run quorate {self.version}" in said, f"{first}:\n{said}")
         self.follow([last])
 
     def count(self, job: str, most: int) -> None:
         """Reports the number of commands since the last count."""
         typed, self.typed = self.typed, 0
         print(f"{typed:3} of at most {most:2} commands: {job}", flush=True)
-        if typed > most:
-            raise Failed(f"too many commands to {job}")
+        require(typed <= most, f"too many commands to {job}")

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 from harness.network import create_machine, create_switch
-from harness.steps import Failed, run, wait_until
+from harness.steps import Failed, require, run, wait_until
 
 NETWORK = "10.89.0."
 # The machine of the applications, which is the namespace of this script.
@@ -74,8 +74,7 @@ class Host:
             return ""
         process = self.begin(line, variables, typed)
         output, _ = process.communicate(timeout=COMMAND_SECONDS_MAX)
-        if process.returncode:
-            raise Failed(f"{self.name}: {line} failed with {process.returncode}:\n{output}")
+        require(process.returncode == 0, f"{self.name}: {line} failed with {process.returncode}:\n{output}")
         return output
 
     def says(self, line: str, text: str) -> str:
@@ -95,8 +94,7 @@ class Host:
             if verb in ("stop", "restart", "disable"):
                 service = self.services.pop(unit)
                 service.terminate()
-                if service.wait(timeout=60) not in (0, -signal.SIGTERM):
-                    raise Failed(f"{self.name}: {unit} has ended with {service.returncode}")
+                require(service.wait(timeout=60) in (0, -signal.SIGTERM), f"{self.name}: {unit} has ended with {service.returncode}")
             if verb in ("start", "restart", "enable"):
                 self.start(unit)
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.script import CLIENTS, ROOT
-from harness.steps import Failed, wait_until
+from harness.steps import require, wait_until
 
 PROGRAMS = {"Python": [sys.executable, "machine_shop.py"], "JavaScript": ["node", "machine_shop.cjs"]}
 ANSWER_SECONDS = 30
@@ -49,8 +49,7 @@ class Shop:
         print(file=self.process.stdin, flush=True)
         output = self.process.stdout
         line = output.readline() if output and select.select([output], [], [], ANSWER_SECONDS)[0] else ""
-        if not line:
-            raise Failed(f"the shop {self.name} has ended, or cannot connect")
+        require(line, f"the shop {self.name} has ended, or cannot connect")
         return Figures(**json.loads(line))
 
     def payments(self) -> int:
@@ -65,6 +64,5 @@ class Shop:
     def close(self) -> Figures:
         """Ends the shop after its current payment, and checks that each payment has run exactly once."""
         figures = Figures(**json.loads(self.process.communicate(timeout=ANSWER_SECONDS)[0]))
-        if figures.errors or figures.wrong:
-            raise Failed(f"the shop {self.name} has seen {figures}")
+        require(not figures.errors and not figures.wrong, f"the shop {self.name} has seen {figures}")
         return figures

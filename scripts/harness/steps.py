@@ -1,10 +1,12 @@
 """Failures, waits and commands."""
 
+import contextlib
 import shlex
 import subprocess
 import sys
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 WAIT_SECONDS = 180
@@ -38,6 +40,25 @@ def wait_until(what: str, condition: Callable[[], Found | None], seconds: float 
             error = f" ({cause})"
         time.sleep(every)
     raise Failed(f"not within {seconds} s: {what}{error}")
+
+
+@contextlib.contextmanager
+def repeating(task: Callable[[], object], every: float) -> Iterator[None]:
+    """Runs the task on another thread, at once and then after each pause, until the `with` statement ends."""
+    is_over = threading.Event()
+
+    def repeat() -> None:
+        task()
+        while not is_over.wait(every):
+            task()
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        thread.join()
 
 
 def attempt(*command: object, text: str = "", seconds: float | None = COMMAND_SECONDS, **popen: Any) -> subprocess.CompletedProcess[str]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from harness.steps import COMMAND_SECONDS, Failed, run
+from harness.steps import Failed, attempt, run
 
 from pods.steps import Json
 
@@ -91,7 +91,7 @@ class Process:
 
     def pid(self) -> int | None:
         """`None` shortly after the start, and after the end."""
-        found = subprocess.run(["pgrep", "-P", str(self.parent.pid)], capture_output=True, check=False).stdout
+        found = attempt("pgrep", "-P", self.parent.pid).stdout
         return int(found) if found and self.exit_code() is None else None
 
     def send(self, number: signal.Signals) -> None:
@@ -102,12 +102,4 @@ class Process:
     def execute(self, command: list[str]) -> subprocess.CompletedProcess[str]:
         """Does what `kubectl exec` does."""
         enter = ["nsenter", f"--target={self.pid()}", "--mount", "--uts", "--net", "--pid", "--root", "--wd"]
-        return subprocess.run(
-            [*enter, *self.identity, *command],
-            env=self.launch.environment,
-            stdin=subprocess.DEVNULL,
-            text=True,
-            capture_output=True,
-            timeout=COMMAND_SECONDS,
-            check=False,
-        )
+        return attempt(*enter, *self.identity, *command, env=self.launch.environment)

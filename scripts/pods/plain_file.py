@@ -1,6 +1,5 @@
 """deploy/kubernetes.yaml, behind HAProxy with deploy/haproxy.cfg."""
 
-import signal
 import socket
 import subprocess
 from http import HTTPStatus
@@ -11,6 +10,7 @@ from harness.steps import require, run, wait_until
 
 from pods.clients import Writer
 from pods.cluster import Cluster
+from pods.life import kill_leader
 from pods.network import DOMAIN
 
 NAMES = ["quorate-1", "quorate-2", "quorate-3"]
@@ -63,10 +63,7 @@ def test(cluster: Cluster) -> None:
         sidecar = cluster.start_sidecar()
         cluster.writers = [start_haproxy(cluster), sidecar]
     with cluster.step("the leader is killed"):
-        container = cluster.pod(cluster.leader()).containers[0]
-        cluster.process(container.pod.name).send(signal.SIGKILL)
-        wait_until("the container starts again", lambda: container.restarts and container.is_ready)
-        cluster.wait_until_healthy(3)
+        kill_leader(cluster)
     with cluster.step("a deleted pod returns at another address"):
         pod = cluster.pod(cluster.leader())
         process = cluster.process(pod.name)
