@@ -65,4 +65,5 @@ jobs:
           if-no-files-found: ignore
           path: |
             target/faults/
+            target/logs/
             fuzz/artifacts/
