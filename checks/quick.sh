@@ -17,7 +17,7 @@ quick_tests() {
         quorate) package=quorate targets=(--bins) ;;
         sim) targets=(--lib --bins) ;;
         faults) targets=(--lib) ;;
-        # This leaves out `everyday` and `expensive`.
+        # This leaves out `everyday`.
         keyspace) targets=(--lib --test keyspace --test large_collections --test memory) ;;
     esac
     if has_nextest; then

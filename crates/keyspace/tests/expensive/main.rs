@@ -3,8 +3,7 @@
 //! A server applies a write on the thread that also sends heartbeats, and every server applies it. So
 //! whatever a client sends must end soon.
 //!
-//! Time means something only with optimisations: `cargo test --profile expensive -p quorate-keyspace --test
-//! expensive`. Without them, only a few cases run, and none is too slow.
+//! Time means something only with optimisations, so only `./check --long costs` runs this test.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 #![allow(clippy::print_stdout, reason = "the figures are for people")]
@@ -39,7 +38,6 @@ const TIME_MAX: Duration = Duration::from_millis(1_200);
 const MEMORY_MAX: u64 = SCRIPT_MEMORY_MAX + 256 * MIB;
 /// The share of the script itself, plus what the process needs besides, such as the growing list of a reply.
 const SCRIPT_MEMORY_MAX: u64 = (64 + 24) * MIB;
-const HAS_OPTIMISATIONS: bool = !cfg!(debug_assertions);
 
 fn cases() -> impl Iterator<Item = &'static Case> {
     issue::CASES
@@ -65,7 +63,7 @@ fn fault_of_case(name: &str, cost: &Cost) -> Option<&'static str> {
 fn fault(cost: &Cost) -> Option<&'static str> {
     match cost {
         Cost { end: Some(_), .. } => Some("never ends, or fails"),
-        Cost { time, .. } if HAS_OPTIMISATIONS && *time > TIME_MAX => Some("takes too long"),
+        Cost { time, .. } if *time > TIME_MAX => Some("takes too long"),
         Cost { memory, .. } if *memory > MEMORY_MAX => Some("needs too much memory"),
         _ => None,
     }
@@ -73,8 +71,7 @@ fn fault(cost: &Cost) -> Option<&'static str> {
 
 #[test]
 fn no_command_is_too_expensive() {
-    let step = if HAS_OPTIMISATIONS { 1 } else { 10 };
-    let names: Vec<&str> = cases().map(|case| case.0).step_by(step).collect();
+    let names: Vec<&str> = cases().map(|case| case.0).collect();
     let mut faults = Vec::new();
     for (name, cost) in measure_in_children(&names) {
         let fault = fault_of_case(name, &cost);
@@ -100,7 +97,7 @@ fn one_case() {
 }
 
 /// The seeds of the random programs, so that each run tries the same ones.
-const SEEDS: Range<u64> = if HAS_OPTIMISATIONS { 0..300 } else { 0..20 };
+const SEEDS: Range<u64> = 0..300;
 /// The nanoseconds and bytes that a program may use in any case (`FREE`), and for each unit of work that it
 /// was charged (`FOR_WORK`). A unit takes 100 ns on the machine for which the costs were set, and another
 /// machine may need twice that.
@@ -112,9 +109,7 @@ const FOR_WORK: (u64, u64) = (200, 128);
 fn fault_of_program(cost: &Cost) -> Option<&'static str> {
     let time = cost.time.as_nanos() as u64;
     match fault(cost) {
-        None if HAS_OPTIMISATIONS && time > FREE.0 + cost.work * FOR_WORK.0 => {
-            Some("pays too little for its time")
-        }
+        None if time > FREE.0 + cost.work * FOR_WORK.0 => Some("pays too little for its time"),
         None if cost.memory > FREE.1 + cost.work * FOR_WORK.1 => Some("pays too little for its memory"),
         fault => fault,
     }
@@ -169,7 +164,7 @@ fn random_programs_are_charged_what_they_cost() {
 }
 
 /// At least three seeds for each command.
-const COMMAND_SEEDS: Range<u64> = if HAS_OPTIMISATIONS { 0..800 } else { 0..20 };
+const COMMAND_SEEDS: Range<u64> = 0..800;
 
 /// A script can run a command again and again until its budget ends. That must not take much longer than it
 /// should.

@@ -10,12 +10,12 @@ use quorate_keyspace::mix;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::{HAS_OPTIMISATIONS, MEMORY};
+use crate::MEMORY;
 
 pub(crate) const MIB: u64 = 1 << 20;
 /// A case that takes longer, with its preparation, counts as endless. This limit does not judge the time of a
 /// command: on a slow machine, preparing the data alone can take several seconds.
-const PROCESS_SECONDS_MAX: u64 = if HAS_OPTIMISATIONS { 20 } else { 60 };
+const PROCESS_SECONDS_MAX: u64 = 20;
 /// If a command takes longer, a slow machine is no excuse: its time is not corrected.
 const CORRECTED_TIME_MAX: Duration = Duration::from_secs(3);
 /// The most memory of a process that runs a case.
