@@ -102,6 +102,11 @@ impl Call<'_> {
         Encoder::new(self.out, self.protocol())
     }
 
+    /// Fails with `LOADING` while this server loads its data.
+    pub(crate) fn check_loaded(&self) -> Result<(), CommandError> {
+        self.server.replica.loading().map_or(Ok(()), |loading| Err(CommandError::loading(loading.percent())))
+    }
+
     /// The protocol version of the client that sent this command.
     pub(crate) fn protocol(&self) -> Protocol {
         self.server.clients.states().get(self.client.id).map(|state| state.protocol).unwrap_or_default()
@@ -126,9 +131,7 @@ impl Call<'_> {
 
     /// The users with all changes that were acknowledged before this command.
     pub(crate) fn latest_users(&self) -> Result<Arc<Users>, CommandError> {
-        if let Some(loading) = self.server.replica.loading() {
-            return Err(CommandError::loading(loading.percent()));
-        }
+        self.check_loaded()?;
         match &self.known.has_latest_users {
             Some(Ok(())) => Ok(Arc::clone(&self.server.users.current())),
             Some(Err(error)) => Err(CommandError::Reply(error.clone())),

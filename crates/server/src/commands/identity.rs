@@ -60,9 +60,7 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         check_admin(call.server)?;
     }
     if !has_password && !call.server.config.no_passwords && !is_trusted(call.server, call.client.address) {
-        if let Some(loading) = call.server.replica.loading() {
-            return Err(CommandError::loading(loading.percent()));
-        }
+        call.check_loaded()?;
         call.check_users()?;
         if users.changes() > 0 {
             return Err(CommandError::Text(NO_PASSWORD.to_owned()));

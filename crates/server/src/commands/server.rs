@@ -79,9 +79,7 @@ pub(super) fn bgsave(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     if !is_plain {
         return Err(CommandError::Syntax);
     }
-    if let Some(loading) = call.server.replica.loading() {
-        return Err(CommandError::loading(loading.percent()));
-    }
+    call.check_loaded()?;
     let status = call.server.replica.status();
     if status.standing != Standing::Member {
         let why = "this server is not a member of a cluster; see quorate_notice in INFO".to_owned();
@@ -95,9 +93,7 @@ pub(super) fn bgsave(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 
 /// `LASTSAVE`: the replicated time in the newest snapshot of this server, in seconds since 1970.
 pub(super) fn lastsave(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    if let Some(loading) = call.server.replica.loading() {
-        return Err(CommandError::loading(loading.percent()));
-    }
+    call.check_loaded()?;
     let seconds = last_save_seconds(call.server, call.server.replica.status().snapshots.time_ms);
     call.reply().integer(i64::try_from(seconds).unwrap_or(i64::MAX));
     Ok(Outcome::Answered)

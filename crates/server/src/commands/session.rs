@@ -29,9 +29,7 @@ pub(super) fn open(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }
         _ => return Err(CommandError::Syntax),
     };
-    if let Some(loading) = call.server.replica.loading() {
-        return Err(CommandError::loading(loading.percent()));
-    }
+    call.check_loaded()?;
     if call.client.identity.is_owner() {
         return Err(CommandError::err("the owner of the server has no sessions: log in as a user"));
     }
