@@ -177,11 +177,7 @@ impl DataDirectory {
         load: &mut LoadState<'_>,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<Self, DirectoryError> {
-        let lock = disk.lock().map_err(|error| match error.is_in_use() {
-            true => DirectoryError::InUse,
-            false => DirectoryError::Disk(error),
-        })?;
-        check_restored(&*disk)?;
+        let lock = lock_for_use(&*disk)?;
         force_recover::finish_replacement(&*disk)?;
         reinit::execute(&disk)?;
         let identity = match identity::load(&*disk)? {
@@ -234,9 +230,13 @@ impl DataDirectory {
     }
 }
 
-/// A directory in the middle of a restore must not be used.
-pub(crate) fn check_restored(disk: &dyn Disk) -> Result<(), DirectoryError> {
-    if disk.exists(RESTORING_FILE)? { Err(DirectoryError::RestoreUnfinished) } else { Ok(()) }
+/// Locks the directory. A directory in the middle of a restore must not be used.
+pub(crate) fn lock_for_use(disk: &dyn Disk) -> Result<Box<dyn DirectoryLock>, DirectoryError> {
+    let lock = disk.lock().map_err(|error| match error.is_in_use() {
+        true => DirectoryError::InUse,
+        false => DirectoryError::Disk(error),
+    })?;
+    if disk.exists(RESTORING_FILE)? { Err(DirectoryError::RestoreUnfinished) } else { Ok(lock) }
 }
 
 /// Checks that a restored directory still has its backup, as long as the server is in no cluster. Later,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use quorate_raft::{Entry, HardState, Position};
 
-use crate::directory::{DirectoryError, check_origin, check_restored};
+use crate::directory::{DirectoryError, check_origin, lock_for_use};
 use crate::disk::{DirectoryLock, Disk, DiskError, LOCK_FILE};
 use crate::identity::{self, ClusterId, Founder, Identity, Incarnation};
 use crate::known_boots::KnownBoots;
@@ -124,11 +124,7 @@ pub fn open(
     load: &mut LoadState<'_>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Found, ForceRecoverError> {
-    let lock = disk.lock().map_err(|error| match error.is_in_use() {
-        true => DirectoryError::InUse,
-        false => DirectoryError::Disk(error),
-    })?;
-    check_restored(&*disk)?;
+    let lock = lock_for_use(&*disk)?;
     if disk.exists(RECOVERING_FILE)? {
         return Ok(Found::Unfinished(Unfinished { disk, lock }));
     }

@@ -3,7 +3,7 @@
 use quorate_raft::Position;
 
 use crate::LogOffset;
-use crate::directory::{DirectoryError, check_origin, check_restored};
+use crate::directory::{DirectoryError, check_origin, lock_for_use};
 use crate::disk::{Disk, DiskError};
 use crate::force_recover::RECOVERING_FILE;
 use crate::identity::{self, Identity};
@@ -35,11 +35,7 @@ pub fn directory(
     disk: &dyn Disk,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Option<Verified>, DirectoryError> {
-    let _lock = disk.lock().map_err(|error| match error.is_in_use() {
-        true => DirectoryError::InUse,
-        false => DirectoryError::Disk(error),
-    })?;
-    check_restored(disk)?;
+    let _lock = lock_for_use(disk)?;
     if disk.exists(RECOVERING_FILE)? {
         return Err(DirectoryError::RecoveryUnfinished);
     }
