@@ -116,6 +116,29 @@ impl Client {
         self.receive()
     }
 
+    /// Calls these commands, whose words have no quotes. Each reply must be `OK`.
+    #[track_caller]
+    pub fn call_all(&mut self, commands: &[&str]) {
+        for command in commands {
+            assert_eq!(self.call(&words(command)), ok(), "{command}");
+        }
+    }
+
+    /// Sets this many keys, from `k0` on, to the same value.
+    #[track_caller]
+    pub fn set_keys(&mut self, count: usize, value: &str) {
+        for key in 0..count {
+            assert_eq!(self.call(&["SET", &format!("k{key}"), value]), ok());
+        }
+    }
+
+    /// Sends a command, whose reply must be an error that begins with this text.
+    #[track_caller]
+    pub fn is_refused<A: AsRef<[u8]>>(&mut self, command: &[A], beginning: &str) {
+        let reply = self.call(command);
+        assert!(matches!(reply, Frame::Error(_)) && text(&reply).starts_with(beginning), "{reply:?}");
+    }
+
     /// The value of a field of `INFO`.
     #[track_caller]
     pub fn info(&mut self, field: &str) -> String {

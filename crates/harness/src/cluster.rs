@@ -39,12 +39,7 @@ impl Cluster {
 
     /// Gives each server a further port with this flag, such as `--http-listen`. Returns these ports.
     pub fn add_ports(&mut self, flag: &str) -> Vec<u16> {
-        let add = |plan: &mut Plan| {
-            let port = free_port();
-            plan.flags.push(format!("{flag}=127.0.0.1:{port}"));
-            port
-        };
-        self.plans.iter_mut().map(add).collect()
+        self.plans.iter_mut().map(|plan| plan.add_port(flag)).collect()
     }
 
     /// Starts all servers, which must be down, and waits until they are ready.
@@ -53,6 +48,11 @@ impl Cluster {
         for at in 0..self.plans.len() {
             self.restart(at);
         }
+    }
+
+    /// Kills all servers, which must be up.
+    pub fn kill_all(&mut self) {
+        (0..self.plans.len()).for_each(|at| self.take(at).kill());
     }
 
     /// Waits until all servers that are up answer reads.
@@ -82,6 +82,13 @@ impl Cluster {
     pub fn restart(&mut self, at: usize) {
         assert!(self.servers[at].is_none(), "it is up");
         self.servers[at] = Some(self.plans[at].start());
+    }
+
+    /// Kills a server, starts it again, and waits until it is ready.
+    #[track_caller]
+    pub fn kill_and_restart(&mut self, at: usize) {
+        self.take(at).kill();
+        self.restart(at);
     }
 
     /// Waits for a leader that serves, and returns its index.

@@ -13,6 +13,7 @@
 //! | `server` | one server or proxy, and how to start it |
 //! | `preload` | C libraries that give a server a slow disk, a wrong clock or little memory |
 //! | `binary` | the binary under test, and its subcommands |
+//! | `outcome` | assertions about a command that has ended |
 //! | `process` | any program as a child process, with its log |
 //! | `client` | a raw connection, without a client library |
 //! | `http` | requests to an HTTP port |
@@ -27,6 +28,7 @@ mod cluster;
 mod fleet;
 mod http;
 mod machines;
+mod outcome;
 mod ports;
 mod preload;
 mod process;
@@ -40,9 +42,10 @@ pub use cluster::Cluster;
 pub use fleet::{Fleet, host};
 pub use http::{ask, ask_at, ask_with};
 pub use machines::Machines;
+pub use outcome::{Outcome, assert_says};
 pub use ports::{free_port, free_ports, port_for};
 pub use preload::Preload;
 pub use process::{Dialogue, Process};
 pub use redis::Redis;
 pub use server::{Plan, Server};
-pub use waits::{Over, SOON, pause, try_for, wait_closely, wait_for, wait_long, wait_until};
+pub use waits::{Over, SOON, eventually, pause, try_for, wait_closely, wait_for, wait_long, wait_until};

@@ -2,7 +2,7 @@
 
 use tempfile::TempDir;
 
-use crate::{Plan, Server, port_for, run};
+use crate::{Outcome as _, Plan, Server, port_for, run};
 
 /// Machines that each run one server of every group.
 pub struct Machines {
@@ -54,9 +54,7 @@ impl Machines {
     /// Runs a command for all groups, which must succeed. Returns its output.
     #[track_caller]
     pub fn succeeds(&self, words: &[&str]) -> String {
-        let (status, said) = self.run(words);
-        assert_eq!(status, 0, "{said}");
-        said
+        self.run(words).succeeded()
     }
 
     /// The path of a file that is removed with these machines.

@@ -11,7 +11,10 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::waits::LATE;
-use crate::{Client, Preload, Process, binary, free_port, quorate, quorate_at, wait_closely, wait_for};
+use crate::{
+    Client, Preload, Process, binary, eventually, free_port, quorate, quorate_at, text, wait_closely,
+    wait_for,
+};
 
 /// How to start a server.
 #[derive(Clone, Debug)]
@@ -38,6 +41,20 @@ impl Plan {
         Self { id: 1, port, peer_port, peers, data: data.to_owned(), flags: Vec::new() }
     }
 
+    /// A cluster of one server, and the directory that holds its data.
+    pub fn temporary() -> (TempDir, Self) {
+        let directory = TempDir::new().unwrap();
+        let plan = Self::alone(directory.path());
+        (directory, plan)
+    }
+
+    /// A new server that looks for its cluster at these addresses for servers.
+    pub fn joining(id: u64, data: &Path, addresses: &str) -> Self {
+        let plan = Self { id, peers: String::new(), ..Self::alone(data) };
+        let own = plan.peer_address();
+        plan.with_flags(&["--join", addresses, "--peer-listen", &own])
+    }
+
     /// The servers of a group, with their data below this directory. `free_port` chooses each port.
     pub(crate) fn group(count: usize, directory: &Path, free_port: impl Fn() -> u16) -> Vec<Self> {
         let plan = |id: u64| {
@@ -54,6 +71,13 @@ impl Plan {
     pub fn with_flags(mut self, flags: &[&str]) -> Self {
         self.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
         self
+    }
+
+    /// Gives the server a further port with this flag, such as `--http-listen`. Returns that port.
+    pub fn add_port(&mut self, flag: &str) -> u16 {
+        let port = free_port();
+        self.flags.push(format!("{flag}=127.0.0.1:{port}"));
+        port
     }
 
     /// The server's address for clients.
@@ -170,8 +194,8 @@ impl Server {
     /// Starts a cluster of one server with these flags, and waits until it serves.
     #[track_caller]
     pub fn alone(flags: &[&str]) -> Self {
-        let directory = TempDir::new().unwrap();
-        let server = Plan::alone(directory.path()).with_flags(flags).start_serving();
+        let (directory, plan) = Plan::temporary();
+        let server = plan.with_flags(flags).start_serving();
         Self { _directory: Some(directory), ..server }
     }
 
@@ -231,9 +255,7 @@ impl Server {
     /// Waits until the server answers reads.
     #[track_caller]
     pub fn serving(&self) {
-        wait_for("a server that serves", || {
-            matches!(self.client().call(&["DBSIZE"]), Frame::Integer(_)).then_some(())
-        });
+        eventually("a server that serves", || matches!(self.client().call(&["DBSIZE"]), Frame::Integer(_)));
     }
 
     /// Waits until the server answers reads, at the newest format level. Until all servers of a group have
@@ -241,7 +263,7 @@ impl Server {
     #[track_caller]
     pub fn serving_at_newest_level(&self) {
         self.serving();
-        wait_for("the newest level", || (self.number("quorate_level") == u64::from(LEVEL_MAX)).then_some(()));
+        eventually("the newest level", || self.number("quorate_level") == u64::from(LEVEL_MAX));
     }
 
     /// The address for clients.
@@ -265,6 +287,17 @@ impl Server {
     #[track_caller]
     pub fn number(&self, field: &str) -> u64 {
         self.client().number(field)
+    }
+
+    /// Waits until `INFO` shows this problem with a text that contains `part`. Returns the text.
+    #[track_caller]
+    pub fn has_problem(&self, name: &str, part: &str) -> String {
+        let field = format!("quorate_problem_{name}:");
+        wait_for(&format!("the problem {name} with '{part}'"), || {
+            let info = text(&self.client().call(&["INFO"]));
+            let found = info.lines().find_map(|line| line.strip_prefix(&field));
+            found.filter(|found| found.contains(part)).map(str::to_owned)
+        })
     }
 
     /// Sends SIGKILL and waits for the end.

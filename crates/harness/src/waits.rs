@@ -18,6 +18,12 @@ pub fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
     wait_at_most(SOON, PAUSE_MAX, what, condition)
 }
 
+/// Like [`wait_for`], for a condition without a value.
+#[track_caller]
+pub fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
+    wait_for(what, || is_true().then_some(()));
+}
+
 /// Like [`wait_for`], but looks every few milliseconds until the end. This is for a state that passes
 /// quickly, and for a condition that also does the work which leads to it.
 #[track_caller]

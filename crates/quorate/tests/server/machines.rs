@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use quorate_harness::{Client, Server, ok, pause, wait_for};
+use quorate_harness::{Client, Server, eventually, ok, pause};
 use quorate_resp::Frame;
 
 /// A database in each of the first two groups.
@@ -49,9 +49,9 @@ impl Shop {
     #[track_caller]
     fn goes_on(&self) {
         let enough = self.paid.load(Ordering::Relaxed) + 5;
-        wait_for("more payments", || {
+        eventually("more payments", || {
             assert!(!self.thread.is_finished(), "the shop has failed. Its proxy says:\n{}", self.proxy.log());
-            (self.paid.load(Ordering::Relaxed) >= enough).then_some(())
+            self.paid.load(Ordering::Relaxed) >= enough
         });
     }
 

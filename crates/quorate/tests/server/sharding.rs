@@ -17,7 +17,7 @@ mod tools;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_harness::{Client, Machines, Plan, Server, bulk, ok, run, succeeds, text, wait_for, words};
+use quorate_harness::{Client, Machines, Plan, Server, bulk, eventually, ok, run, succeeds, text, words};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 use rustix::process::Signal;
@@ -165,7 +165,7 @@ fn no_element_is_taken_for_a_client_that_has_gone() {
     let machines = Machines::start(1, 2, &[]);
     let proxy = machines.proxy(&[]);
     let blocked = |count: &str| {
-        wait_for("the worker", || (machines.groups[1][0].info("blocked_clients") == count).then_some(()));
+        eventually("the worker", || machines.groups[1][0].info("blocked_clients") == count);
     };
     let mut worker = proxy.client();
     worker.send_raw(b"blpop a 0\r\nget b\r\n");
@@ -242,7 +242,7 @@ fn each_payment_counts_once_while_servers_and_a_whole_group_die() {
                 let before = paid.each_ref().map(|count| count.load(Ordering::Relaxed));
                 for at in (0..keys.len()).filter(|at| group_of(*at) != down) {
                     let enough = before[at] + 20;
-                    wait_for("more payments", || (paid[at].load(Ordering::Relaxed) >= enough).then_some(()));
+                    eventually("more payments", || paid[at].load(Ordering::Relaxed) >= enough);
                 }
             };
             for (machine, group) in (0..3).flat_map(|machine| (1..=3).map(move |group| (machine, group))) {
@@ -303,9 +303,7 @@ fn a_proxy_keeps_to_the_cluster_that_it_knows() {
     std::fs::rename(machines.plans[0].data.join("group-2"), machines.directory.path().join("old")).unwrap();
     machines.start_group(2);
     let mut client = proxy.client();
-    wait_for("the reason", || {
-        text(&call(&mut client, "set a 2")).contains("restart all proxies").then_some(())
-    });
+    eventually("the reason", || text(&call(&mut client, "set a 2")).contains("restart all proxies"));
     answers(&mut machines.proxy(&[]).client(), &[("get a", "$-1")]);
 
     let other = Machines::start(1, 2, &[]);

@@ -1,13 +1,16 @@
 //! `quorate backup --continuous`, and point-in-time recovery.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Over, Process, bulk, ok, quorate, run, succeeds, wait_for, words};
+use quorate_harness::{
+    Client, Cluster, Outcome, Over, Process, assert_says, bulk, eventually, ok, quorate, run, succeeds,
+    wait_for, words,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -51,6 +54,14 @@ pub(crate) fn directory() -> (TempDir, String) {
     fs::create_dir(directory.path().join("archive")).unwrap();
     let archive = directory.path().join("archive").to_str().unwrap().to_owned();
     (directory, archive)
+}
+
+/// The files in an archive with this ending, the oldest first.
+pub(crate) fn files(archive: &str, ending: &str) -> Vec<PathBuf> {
+    let mut files: Vec<_> = fs::read_dir(archive).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.retain(|path| path.extension().is_some_and(|end| end == ending));
+    files.sort();
+    files
 }
 
 /// What `quorate history` shows, as soon as it shows something.
@@ -111,8 +122,8 @@ fn a_flushall_under_load_is_undone_exactly() {
         let until = Over(&stops);
         let goes_on = |more: u64| {
             let before = load(&done);
-            wait_for("more writes", || {
-                load(&done).iter().zip(before).all(|(now, before)| *now >= before + more).then_some(())
+            eventually("more writes", || {
+                load(&done).iter().zip(before).all(|(now, before)| *now >= before + more)
             });
         };
         goes_on(300);
@@ -218,10 +229,7 @@ fn errors_name_the_latest_point_in_time_that_can_be_restored() {
     let (status, said, _) = run(&["verify", &archive], b"");
     assert!(status == 0 && said.contains("can be restored") && !said.contains("gap"), "{said}");
 
-    let mut logs: Vec<_> = fs::read_dir(&archive).unwrap().map(|entry| entry.unwrap().path()).collect();
-    logs.retain(|path| path.extension().is_some_and(|end| end == "log"));
-    logs.sort();
-    let second = &logs[1];
+    let second = &files(&archive, "log")[1];
     let bytes = fs::read(second).unwrap();
     fs::write(second, &bytes[..bytes.len() - 1]).unwrap();
     let error = restore(&[]);
@@ -239,9 +247,8 @@ fn errors_name_the_latest_point_in_time_that_can_be_restored() {
     assert_eq!(Client::connect(other.plans[0].port).call(&["SET", "a", "1"]), ok());
     let arguments = ["backup", "--continuous", "--servers", &other.addresses(), "--to", &archive];
     let spool = directory.path().join("other");
-    let (status, _, error) = run(&[&arguments[..], &["--spool", spool.to_str().unwrap()]].concat(), b"");
-    assert_eq!(status, 1);
-    assert!(error.contains("use another directory"), "{error}");
+    run(&[&arguments[..], &["--spool", spool.to_str().unwrap()]].concat(), b"")
+        .failed_with("use another directory");
 }
 
 #[test]
@@ -262,8 +269,7 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
         call(line);
     }
     let mistake = history(&archive, &[&["--key", "mistake"], &decrypts[..]].concat());
-    let (status, _, error) = run(&["history", &archive], b"");
-    assert!(status == 1 && error.contains("--decrypt"), "{error}");
+    run(&["history", &archive], b"").failed_with("--decrypt");
     let position = position(&mistake);
     let restore = |flags: &[&str]| {
         let point =
@@ -271,14 +277,15 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
         succeeds(&[&point, &decrypts[..], flags].concat())
     };
     let shown = restore(&[]);
-    for line in [
-        "1 key missing now: user:1",
-        "1 key changed since then: user:2",
-        "1 key created since then, to be kept: user:4",
-        "nothing was changed: add --yes",
-    ] {
-        assert!(shown.contains(line), "{shown}");
-    }
+    assert_says(
+        &shown,
+        &[
+            "1 key missing now: user:1",
+            "1 key changed since then: user:2",
+            "1 key created since then, to be kept: user:4",
+            "nothing was changed: add --yes",
+        ],
+    );
     assert_eq!(call("EXISTS user:1"), Frame::Integer(0));
     let shown = restore(&["--yes", "--missing"]);
     assert!(shown.contains("1 key changed since then, to be kept: user:2"), "{shown}");

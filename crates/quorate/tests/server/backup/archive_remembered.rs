@@ -4,22 +4,19 @@ use std::fs;
 use std::path::Path;
 
 use quorate_harness::{
-    Cluster, Plan, Preload, Server, ask, free_port, ok, run, run_suggested, succeeds, wait_for, words,
+    Cluster, Plan, Preload, Server, ask, eventually, ok, run, run_suggested, succeeds, wait_for, words,
 };
 use quorate_resp::Frame;
 
-use crate::backup::archive::{Keeper, directory, history};
+use crate::backup::archive::{Keeper, directory, files, history};
 
 /// Starts a server, and makes it a member of the cluster of `member`.
-fn add(member: &Plan, id: u64, directory: &Path) -> (Plan, Server) {
-    let (port, peer_port) = (free_port(), free_port());
-    let (known, own) = (format!("127.0.0.1:{}", member.peer_port), format!("127.0.0.1:{peer_port}"));
-    let flags = ["--join", &known, "--peer-listen", &own].map(String::from).to_vec();
-    let plan =
-        Plan { id, port, peer_port, peers: String::new(), data: directory.join(id.to_string()), flags };
+pub(crate) fn add(member: &Plan, id: u64, directory: &Path) -> (Plan, Server) {
+    let plan = Plan::joining(id, &directory.join(id.to_string()), &member.peer_address());
     let mut server = plan.spawn();
     server.ready_line();
-    succeeds(&["members", "add", &id.to_string(), &own, "--servers", &member.address(), "--timeout", "30s"]);
+    let (id, own) = (id.to_string(), plan.peer_address());
+    succeeds(&["members", "add", &id, &own, "--servers", &member.address(), "--timeout", "30s"]);
     (plan, server)
 }
 
@@ -31,8 +28,7 @@ fn remove(id: &str, server: Server, other: &Plan) {
 
 /// Waits until the archive has its first snapshot.
 fn has_snapshot(archive: &str) {
-    let is_snapshot = |file: fs::DirEntry| file.path().extension().is_some_and(|end| end == "snap");
-    wait_for("a snapshot", || fs::read_dir(archive).unwrap().flatten().any(is_snapshot).then_some(()));
+    wait_for("a snapshot", || files(archive, "snap").pop());
 }
 
 /// Waits until `quorate status` begins with this word, and returns all its output.
@@ -67,14 +63,14 @@ fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgo
 
     // The third server never sees the archiver. It starts from its snapshot, an hour later.
     let (mut third, three) = add(&second, 3, directory.path());
-    wait_for("the archive in the state", || (three.info("quorate_archive_expected") == "1").then_some(()));
+    eventually("the archive in the state", || three.info("quorate_archive_expected") == "1");
     drop(keeper);
     remove("2", two, &third);
     succeeds(&["snapshot", "--servers", &third.address()]);
     three.kill();
-    let (clock, http) = (directory.path().join("ahead"), free_port());
+    let clock = directory.path().join("ahead");
     fs::write(&clock, "3600").unwrap();
-    third.flags.extend(["--http-listen".to_owned(), format!("127.0.0.1:{http}")]);
+    let http = third.add_port("--http-listen");
     let three = third.start_with(Preload::SkewedClock(&clock));
     let late = status_becomes(&third, "Degraded");
     assert!(late.contains("archive-late: the newest copy in the archive is 6"), "{late}");

@@ -3,33 +3,32 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use jiff::Timestamp;
-use quorate_harness::{Client, Cluster, ok, quorate, run, wait_for};
+use quorate_harness::{Client, Cluster, Outcome, eventually, ok, quorate, run, wait_for};
 use tempfile::TempDir;
 
-use crate::backup::archive::{Keeper, directory, history, position};
+use crate::backup::archive::{Keeper, directory, files, history, position};
 use crate::backup::series::Store;
 use crate::limits::capacity::Mounted;
+
+const PLACE: &str = "s3://backups/archive";
+
+/// Waits until the archive in the store has a write of this key. Returns its line of the history.
+#[track_caller]
+fn seen(store: &Store, key: &str) -> String {
+    wait_for(key, || Some(store.run(&["history", PLACE, "--key", key]).1).filter(|out| !out.is_empty()))
+}
 
 /// Waits until the archiver has printed this text.
 #[track_caller]
 fn has_said(directory: &TempDir, text: &str) {
     let said = || fs::read_to_string(directory.path().join("said")).unwrap();
-    wait_for(text, || said().contains(text).then_some(()));
+    eventually(text, || said().contains(text));
 }
 
 fn set(client: &mut Client, key: &str) {
     assert_eq!(client.call(&["SET", key, "1"]), ok());
-}
-
-/// The files in an archive with this ending, the oldest first.
-fn files(archive: &str, ending: &str) -> Vec<PathBuf> {
-    let mut files: Vec<_> = fs::read_dir(archive).unwrap().map(|entry| entry.unwrap().path()).collect();
-    files.retain(|path| path.extension().is_some_and(|end| end == ending));
-    files.sort();
-    files
 }
 
 /// Waits until two parts of the log cannot be stored.
@@ -38,7 +37,7 @@ fn two_parts_wait(directory: &TempDir) {
         let directories = fs::read_dir(directory.path().join("spool")).unwrap();
         directories.map(|entry| files(entry.unwrap().path().to_str().unwrap(), "log").len()).sum::<usize>()
     };
-    wait_for("two parts", || (waiting() >= 2).then_some(()));
+    eventually("two parts", || waiting() >= 2);
 }
 
 /// Restores a point in time. Returns the exit code, and all output.
@@ -50,7 +49,6 @@ fn restore(archive: &str, directory: &Path, point: &[&str]) -> (i32, String) {
 
 #[test]
 fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
-    const PLACE: &str = "s3://backups/archive";
     let mut store = Store::start();
     let directory = TempDir::new().unwrap();
     let cluster = Cluster::start(1);
@@ -59,12 +57,6 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
     let start = |store: &Store, flags: &[&str]| {
         let flags = [&["--servers", &servers, "--to", PLACE], flags].concat();
         Keeper::start_as(&mut store.command(), directory.path(), &flags)
-    };
-    let seen = |store: &Store, key: &str| {
-        wait_for(key, || {
-            let (_, out, _) = store.run(&["history", PLACE, "--key", key]);
-            (!out.is_empty()).then_some(out)
-        })
     };
     store.order("troubles");
     let keeper = start(&store, &[]);
@@ -81,7 +73,7 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
     set(&mut client, "mistake");
     let mistake = position(&seen(&store, "mistake"));
     let snapshots = |names: Vec<String>| names.iter().filter(|name| name.ends_with(".snap")).count();
-    wait_for("the second snapshot", || (snapshots(store.order("list")) == 2).then_some(()));
+    eventually("the second snapshot", || snapshots(store.order("list")) == 2);
     let (status, out, err) = store.run(&["verify", PLACE]);
     assert!(status == 0 && out.contains("can be restored") && !out.contains("missing"), "{out}{err}");
     let out = directory.path().join("out").display().to_string();
@@ -90,17 +82,14 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
             store.run(&["restore", "--from", PLACE, "--before", position, "--out", &out]);
         (status, said + &err)
     };
-    let (status, said) = restore(&store, &mistake);
-    assert!(status == 0 && said.contains(": 2 keys"), "{said}");
+    restore(&store, &mistake).succeeded_with(": 2 keys");
 
     // The second snapshot is enough for everything since then.
     drop(keeper);
     let _keeper = start(&store, &["--keep", "1s"]);
-    wait_for("old files to be deleted", || (snapshots(store.order("list")) == 1).then_some(()));
-    let (status, said) = restore(&store, &mistake);
-    assert!(status == 0 && said.contains(": 2 keys"), "{said}");
-    let (status, said) = restore(&store, &first);
-    assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
+    eventually("old files to be deleted", || snapshots(store.order("list")) == 1);
+    restore(&store, &mistake).succeeded_with(": 2 keys");
+    restore(&store, &first).failed_with("choose a later point in time");
 }
 
 #[test]
@@ -168,8 +157,8 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_full_needs_mounts() {
     set(&mut client, "last");
     history(&archive, &["--key", "last"]);
     assert!(!first.exists());
-    let (status, said) = restore(&archive, directory.path(), &["--before", &position(&meanwhile)]);
-    assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
+    restore(&archive, directory.path(), &["--before", &position(&meanwhile)])
+        .failed_with("choose a later point in time");
 }
 
 /// An empty directory then stands in the place of the archive.
@@ -230,7 +219,6 @@ fn an_archiver_goes_on_if_nothing_reads_its_messages() {
 /// A program that renews the credentials writes them to the file that the tools of AWS read.
 #[test]
 fn credentials_are_read_again_when_they_have_expired() {
-    const PLACE: &str = "s3://backups/archive";
     let mut store = Store::start();
     let directory = TempDir::new().unwrap();
     let credentials = directory.path().join("credentials");
@@ -241,22 +229,13 @@ fn credentials_are_read_again_when_they_have_expired() {
         fs::write(&credentials, text).unwrap();
     };
     write("first");
-    let with_file = |command: &mut Command| {
-        command.env_remove("AWS_ACCESS_KEY_ID").env_remove("AWS_SECRET_ACCESS_KEY");
-        command.env("AWS_SHARED_CREDENTIALS_FILE", &credentials);
-    };
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let mut command = store.command();
-    with_file(&mut command);
+    command.env_remove("AWS_ACCESS_KEY_ID").env_remove("AWS_SECRET_ACCESS_KEY");
+    command.env("AWS_SHARED_CREDENTIALS_FILE", &credentials);
     let _keeper =
         Keeper::start_as(&mut command, directory.path(), &["--servers", &cluster.addresses(), "--to", PLACE]);
-    let seen = |store: &Store, key: &str| {
-        wait_for(key, || {
-            let (_, out, _) = store.run(&["history", PLACE, "--key", key]);
-            (!out.is_empty()).then_some(())
-        });
-    };
     set(&mut client, "before");
     seen(&store, "before");
     store.order("expire first");
@@ -301,20 +280,18 @@ fn what_is_not_in_the_archive_yet_comes_from_the_cluster() {
     let (status, said) = restore(&archive, directory.path(), &["--at", &now]);
     assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
     // The time of the cluster can be a little behind.
-    wait_for("the moment", || {
+    eventually("the point in time", || {
         let (status, said) = restore(&archive, directory.path(), &["--at", &now, "--servers", &servers]);
         let is_there = status == 0 && said.contains(": 2 keys");
         assert!(!is_there || said.contains("default  SET") && said.contains(" not yet\n"), "{said}");
-        is_there.then_some(())
+        is_there
     });
     let later = ["--at", "2200-01-01 00:00:00", "--servers", &servers];
-    let (status, said) = restore(&archive, directory.path(), &later);
-    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
+    restore(&archive, directory.path(), &later).failed_with("The latest point in time is 20");
     let other = Cluster::start(1);
     set(&mut other.server(0).client(), "k");
-    let (status, said) =
-        restore(&archive, directory.path(), &["--at", &now, "--servers", &other.addresses()]);
-    assert!(status == 1 && said.contains("is the archive of cluster "), "{said}");
+    restore(&archive, directory.path(), &["--at", &now, "--servers", &other.addresses()])
+        .failed_with("is the archive of cluster ");
 }
 
 /// The archiver was far behind, and then its machine was lost.
@@ -324,17 +301,14 @@ fn a_point_in_time_is_only_there_if_everything_before_it_is() {
     let cluster = Cluster::start(1);
     let mut client = cluster.server(0).client();
     let value = "v".repeat(1 << 20);
-    for key in 0..24 {
-        assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
-    }
+    client.set_keys(24, &value);
     let now = Timestamp::now().to_string();
     let keeper = Keeper::start(directory.path(), &cluster.addresses());
     wait_for("the first part", || files(&archive, "log").pop());
     drop(keeper);
     let others = files(&archive, "log").into_iter().skip(1).chain(files(&archive, "snap"));
     others.for_each(|path| fs::remove_file(path).unwrap());
-    let (status, said) = restore(&archive, directory.path(), &["--at", &now]);
-    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
+    restore(&archive, directory.path(), &["--at", &now]).failed_with("The latest point in time is 20");
 }
 
 /// The part of the log with this entry.
@@ -410,30 +384,21 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
             let (keys, said) = shown();
             let expected = if position == &first { "third fourth" } else { "first third fourth" };
             assert!(keys == expected && said.contains(name(&part)), "{keys}: {said}");
-            let (status, said) = restore(&archive, directory.path(), &["--before", &third]);
-            assert!(status == 0 && said.contains(": 2 keys"), "{said}");
+            restore(&archive, directory.path(), &["--before", &third]).succeeded_with(": 2 keys");
         });
     }
     with_damage(&part_with(&archive, &third), 7, || {
-        let (status, said) = restore(&archive, directory.path(), &[]);
-        assert!(status == 1 && said.contains("use a newer version"), "{said}");
+        restore(&archive, directory.path(), &[]).failed_with("use a newer version");
     });
 
     fs::remove_file(part_with(&archive, &second)).unwrap();
-    let (status, said) = verify();
-    assert!(
-        status == 0 && said.contains(" are missing. The latest point in time before the gap is "),
-        "{said}"
-    );
+    verify().succeeded_with(" are missing. The latest point in time before the gap is ");
     assert_eq!(shown().0, "first third fourth");
     fs::remove_file(part_with(&archive, &third)).unwrap();
     let (status, said) = verify();
     assert!(status == 1 && said.matches(" are missing. ").count() == 2, "{said}");
-    let (status, said) = restore(&archive, directory.path(), &[]);
-    assert!(
-        status == 1 && said.contains(" are missing. The latest point in time before the gap is 20"),
-        "{said}"
-    );
+    restore(&archive, directory.path(), &[])
+        .failed_with(" are missing. The latest point in time before the gap is 20");
 }
 
 #[test]
@@ -449,18 +414,16 @@ fn a_wrong_directory_or_file_is_named_with_what_to_do() {
     let _keeper = Keeper::start_as(&mut quorate(), directory.path(), &flags);
     // At first, there is a snapshot and no log.
     wait_for("the snapshot", || files(&archive, "snap").pop());
-    let (status, out, err) = run(&["verify", &archive], b"");
-    assert!(status == 0 && out.contains(" can be restored"), "{out}{err}");
+    run(&["verify", &archive], b"").succeeded_with(" can be restored");
 
     let data = directory.path().join("data").display().to_string();
-    let (status, _, err) = run(&["restore", "--from", &archive, "--data", &data, "--id", "1"], b"");
-    assert!(status == 1 && err.contains("is an archive: write a backup of one point in time first"), "{err}");
+    run(&["restore", "--from", &archive, "--data", &data, "--id", "1"], b"")
+        .failed_with("is an archive: write a backup of one point in time first");
     let backup = directory.path().join("backup.snap").display().to_string();
-    let (status, said) = restore(&archive, directory.path(), &[]);
-    assert_eq!(status, 0, "{said}");
+    restore(&archive, directory.path(), &[]).succeeded();
     fs::rename(directory.path().join("out"), &backup).unwrap();
-    let (status, said) = restore(&backup, directory.path(), &["--at", "2026-12-22 10:00:00"]);
-    assert!(status == 1 && said.contains("is a file, and not the directory of"), "{said}");
+    restore(&backup, directory.path(), &["--at", "2026-12-22 10:00:00"])
+        .failed_with("is a file, and not the directory of");
 }
 
 /// Each of two clusters has a directory `archive` where its archiver runs.

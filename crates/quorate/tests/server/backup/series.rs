@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use quorate_harness::{Dialogue, Plan, Server, ok, quorate, run};
+use quorate_harness::{Dialogue, Outcome, Plan, Server, ok, quorate, run, succeeds};
 use tempfile::TempDir;
 
 use crate::support::programs::python;
@@ -12,17 +12,16 @@ use crate::support::programs::python;
 /// S3 does.
 const STORE: [&str; 3] = ["moto[s3]==5.0.28", "flask==3.1.3", "flask-cors==6.0.5"];
 
-/// A server with this many megabytes of data.
-fn server_with(megabytes: usize) -> (TempDir, Plan, Server) {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(&directory.path().join("data"));
-    let server = plan.start_serving();
+/// A server with this many megabytes of data, and its address.
+fn server_with(megabytes: usize) -> (Server, String) {
+    let server = Server::alone(&[]);
     let mut client = server.client();
     for number in 0..megabytes {
         let value = number.to_string().repeat(1_000_000 / number.to_string().len());
         assert_eq!(client.call(&["SET", &format!("k{number}"), &value]), ok());
     }
-    (directory, plan, server)
+    let address = server.address();
+    (server, address)
 }
 
 fn names(directory: &Path) -> Vec<String> {
@@ -34,13 +33,12 @@ fn names(directory: &Path) -> Vec<String> {
 
 #[test]
 fn the_newest_backups_in_a_directory_stay() {
-    let (directory, plan, server) = server_with(1);
-    let address = plan.address();
+    let (server, address) = server_with(1);
+    let directory = TempDir::new().unwrap();
     let to = directory.path().join("backups");
     let place = to.to_str().unwrap();
     let arguments = ["backup", "--servers", &address, "--to", place, "--keep", "2", "--timeout", "1s"];
-    let (status, _, err) = run(&arguments, b"");
-    assert!(status == 1 && err.contains("create it first"), "{err}");
+    run(&arguments, b"").failed_with("create it first");
     std::fs::create_dir(&to).unwrap();
     let foreign = ["a-letter.snap", "quorate-20200101T000000Z-before-the-move.snap"];
     let old = ["quorate-20200101T000000Z.snap", "quorate-20200102T000000Z.snap"];
@@ -50,10 +48,9 @@ fn the_newest_backups_in_a_directory_stay() {
     }
     let mut written = Vec::new();
     for _ in 0..3 {
-        let (status, out, err) = run(&arguments, b"");
-        assert_eq!(status, 0, "{err}");
+        let out = run(&arguments, b"").succeeded();
         let path = out.trim_end().to_owned();
-        assert_eq!(run(&["verify", &path], b"").0, 0, "{path}");
+        succeeds(&["verify", &path]);
         written.push(path.rsplit_once('/').unwrap().1.to_owned());
     }
     let expected = [&foreign[..], &[&written[1], &written[2]]].concat();
@@ -72,8 +69,8 @@ fn the_newest_backups_in_a_directory_stay() {
 #[test]
 fn backups_at_the_same_time_do_not_disturb_each_other() {
     const COUNT: usize = 4;
-    let (directory, plan, _server) = server_with(5);
-    let address = plan.address();
+    let (_server, address) = server_with(5);
+    let directory = TempDir::new().unwrap();
     let begin = || {
         let mut command = quorate();
         command.args(["backup", "--servers", &address, "--keep", "4", "--to"]).arg(directory.path());
@@ -87,7 +84,7 @@ fn backups_at_the_same_time_do_not_disturb_each_other() {
         paths.push(String::from_utf8(output.stdout).unwrap().trim_end().to_owned());
     }
     for path in &paths {
-        assert_eq!(run(&["verify", path], b"").0, 0, "{path}");
+        succeeds(&["verify", path]);
     }
     paths.sort_unstable();
     paths.dedup();
@@ -131,27 +128,22 @@ impl Store {
 #[test]
 fn a_backup_survives_a_store_in_trouble() {
     let mut store = Store::start();
-    let (_directory, plan, _server) = server_with(20);
-    let address = plan.address();
+    let (_server, address) = server_with(20);
     store.order("troubles");
-    let (status, out, err) = store.run(&["backup", "--servers", &address, "--to", "s3://backups"]);
-    assert_eq!(status, 0, "{err}");
+    let out = store.run(&["backup", "--servers", &address, "--to", "s3://backups"]).succeeded();
     assert_eq!(store.order("list").len(), 1);
     store.order("troubles");
-    let (status, out, err) = store.run(&["verify", out.trim_end()]);
-    assert!(status == 0 && out.contains("20 keys"), "{out}{err}");
+    store.run(&["verify", out.trim_end()]).succeeded_with("20 keys");
 }
 
 #[test]
 fn google_cloud_storage_keeps_the_newest_backups() {
     let mut store = Store::start();
-    let (_directory, plan, _server) = server_with(1);
-    let address = plan.address();
+    let (_server, address) = server_with(1);
     store.order("google");
     for expected in [1, 2, 2] {
         let arguments = ["backup", "--servers", &address, "--keep", "2", "--to", "s3://backups/orders"];
-        let (status, out, err) = store.run(&arguments);
-        assert_eq!(status, 0, "{err}");
+        let out = store.run(&arguments).succeeded();
         assert_eq!(store.order("list").len(), expected);
         assert_eq!(store.run(&["verify", out.trim_end()]).0, 0);
     }
@@ -161,13 +153,12 @@ fn google_cloud_storage_keeps_the_newest_backups() {
 fn the_newest_backups_in_a_bucket_stay_and_can_be_restored() {
     let mut store = Store::start();
     // More than two parts of 8 MiB.
-    let (directory, plan, server) = server_with(20);
-    let address = plan.address();
+    let (server, address) = server_with(20);
+    let directory = TempDir::new().unwrap();
     let arguments = |place| ["backup", "--servers", &address, "--keep", "2", "--to", place];
     let mut written = Vec::new();
     for _ in 0..3 {
-        let (status, out, err) = store.run(&arguments("s3://backups/orders/"));
-        assert_eq!(status, 0, "{err}");
+        let out = store.run(&arguments("s3://backups/orders/")).succeeded();
         written.push(out.trim_end().strip_prefix("s3://backups/").unwrap().to_owned());
     }
     assert_eq!(store.order("list"), written[1..]);
@@ -189,8 +180,7 @@ fn the_newest_backups_in_a_bucket_stay_and_can_be_restored() {
         let (status, out, err) = store.run(&arguments(place));
         assert!(status == 1 && out.is_empty() && err.contains(sentence), "{err}");
     }
-    let (status, _, err) = run(&arguments("s3://backups"), b"");
-    assert!(status == 1 && err.contains("set AWS_ACCESS_KEY_ID"), "{err}");
+    run(&arguments("s3://backups"), b"").failed_with("set AWS_ACCESS_KEY_ID");
 
     store.order("damage");
     let (status, out, err) = store.run(&arguments("s3://backups/orders"));

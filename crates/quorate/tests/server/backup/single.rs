@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
 use quorate_harness::{
-    Client, Cluster, Over, Plan, bulk, free_port, ok, quorate, run, succeeds, text, wait_for,
+    Client, Cluster, Outcome, Over, Plan, bulk, eventually, free_port, ok, quorate, run, succeeds, text,
+    wait_for,
 };
 use quorate_resp::Frame;
 use rustix::process::Signal;
@@ -44,7 +45,7 @@ fn back_up(servers: &str, out: &Path) -> String {
     said
 }
 
-fn path(path: &Path) -> &str {
+pub(crate) fn path(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
@@ -78,9 +79,7 @@ fn members_restored_from_different_backups_found_no_cluster() {
     restore(&first, &cluster.plans[0]);
     restore(&second, &cluster.plans[1]);
     // The third begins with an empty directory.
-    for at in 0..3 {
-        cluster.restart(at);
-    }
+    cluster.start_all();
     for (at, other) in
         [(0, "server 2 was restored from"), (1, "server 1 was restored from"), (2, "server 1 was restored")]
     {
@@ -103,7 +102,7 @@ fn members_restored_from_different_backups_found_no_cluster() {
     }
     for at in 0..3 {
         let mut client = cluster.server(at).client();
-        wait_for("service", || (client.call(&["GET", "k7"]) == bulk("7")).then_some(()));
+        eventually("service", || client.call(&["GET", "k7"]) == bulk("7"));
     }
 }
 
@@ -136,8 +135,7 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
     }
     std::fs::write(&backup, &whole).unwrap();
     succeeds(&restored);
-    let (status, _, err) = run(&restored, b"");
-    assert!(status == 1 && err.contains("not empty: it holds "), "{err}");
+    run(&restored, b"").failed_with("not empty: it holds ");
     for wrong in [&restored[..5], &["restore", "--from", "x", "--data", "y", "--id", "0"]] {
         assert_eq!(run(wrong, b"").0, 2);
     }
@@ -166,8 +164,7 @@ fn a_backup_can_be_read_from_a_read_only_directory() {
 
 #[test]
 fn a_restored_cluster_has_the_data_and_no_old_sessions() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     let mut client = server.client();
     fill(&mut client, 0..50);
@@ -185,14 +182,11 @@ fn a_restored_cluster_has_the_data_and_no_old_sessions() {
     let digest = last_word(&said[0], "state at ");
     for at in 0..3 {
         let mut client = cluster.server(at).client();
-        wait_for("the state of the backup", || {
-            (client.call(&["DBSIZE"]) == Frame::Integer(51)).then_some(())
-        });
+        eventually("the state of the backup", || client.call(&["DBSIZE"]) == Frame::Integer(51));
         assert_eq!(client.info("quorate_data_digest"), digest);
         assert_ne!(client.info("quorate_cluster"), old_cluster);
         assert_eq!(client.info("quorate_sessions"), "0");
-        let refused = text(&client.call(&once));
-        assert!(refused.starts_with("SESSIONEXPIRED"), "{refused}");
+        client.is_refused(&once, "SESSIONEXPIRED");
         assert_eq!(client.call(&["SESSION", "CLOSE", &session]), ok());
         assert_eq!(client.call(&["GET", "log"]), bulk("entry"));
     }
@@ -201,19 +195,17 @@ fn a_restored_cluster_has_the_data_and_no_old_sessions() {
     let session = text(&client.call(&["SESSION", "OPEN"]));
     let once = ["ONCE", &session, "1", "0", "APPEND", "log", "entry"];
     assert_eq!(client.call(&once), Frame::Integer(10));
-    for at in 0..3 {
-        cluster.take(at).kill();
-    }
+    cluster.kill_all();
     start(&mut cluster);
     assert_eq!(cluster.server(1).client().call(&once), Frame::Integer(10));
-    wait_for("snapshots of the new cluster", || {
+    eventually("snapshots of the new cluster", || {
         let taken = |plan: &Plan| {
             let mut names = std::fs::read_dir(&plan.data).unwrap().map(|entry| entry.unwrap().path());
             let snapshot = names.find(|path| path.extension().is_some_and(|end| end == "snap"));
             let (_, out, _) = run(&["verify", path(&snapshot.unwrap())], b"");
             !out.contains(&old_cluster)
         };
-        cluster.plans.iter().all(taken).then_some(())
+        cluster.plans.iter().all(taken)
     });
     for at in 0..3 {
         assert_eq!(cluster.take(at).stop().code(), Some(0));
@@ -266,11 +258,8 @@ fn a_backup_under_load_is_a_state_of_one_point_in_time() {
             writers.iter().map(|writer| counter(writer).load(Ordering::SeqCst)).collect()
         };
         for round in 0..3 {
-            wait_for("writes", || {
-                all(|writer| &writer.acknowledged)
-                    .iter()
-                    .all(|count| *count >= 300 * (round + 1))
-                    .then_some(())
+            eventually("writes", || {
+                all(|writer| &writer.acknowledged).iter().all(|count| *count >= 300 * (round + 1))
             });
             let out = shelf.path().join(round.to_string());
             let before = all(|writer| &writer.acknowledged);
@@ -280,8 +269,7 @@ fn a_backup_under_load_is_a_state_of_one_point_in_time() {
             taken.push((out, before, after));
             if round == 1 {
                 let leader = cluster.leader();
-                cluster.take(leader).kill();
-                cluster.restart(leader);
+                cluster.kill_and_restart(leader);
             }
         }
         drop(until);
@@ -324,7 +312,7 @@ fn a_backup_holds_what_was_acknowledged_before_it_was_begun() {
     let mut clients: Vec<Client> = (0..3).map(|at| cluster.server(at).client()).collect();
     for round in 0..60 {
         assert_eq!(clients[leader].call(&["SET", "k", &round.to_string()]), ok());
-        let applied: u64 = clients[leader].info("raft_applied").parse().unwrap();
+        let applied = clients[leader].number("raft_applied");
         let Frame::Array(begun) = clients[round % 3].call(&["BACKUP", "BEGIN"]) else { panic!("no array") };
         let (id, floor) = (text(&begun[0]), text(&begun[1]).parse::<u64>().unwrap());
         assert!(floor >= applied, "{floor} is below {applied}");
@@ -400,8 +388,7 @@ fn a_backup_outlives_newer_snapshots_and_lost_connections() {
     assert_eq!((status, err.as_str()), (0, ""));
     assert!(said.contains("300 keys"), "{said}");
     assert_eq!(client.call(&["BACKUP", "END", &id]), ok());
-    let gone = text(&client.call(&["BACKUP", "READ", &id, "0", "10"]));
-    assert!(gone.starts_with("ERR no such backup"), "{gone}");
+    client.is_refused(&["BACKUP", "READ", &id, "0", "10"], "ERR no such backup");
 }
 
 #[test]
@@ -413,8 +400,7 @@ fn the_number_of_backups_is_limited_and_errors_say_why() {
     fill(&mut client, 0..10);
     let ids: Vec<String> = (0..4).map(|_| begin(&mut client)).collect();
     assert_eq!(client.info("quorate_backups"), "4");
-    let full = text(&client.call(&["BACKUP", "BEGIN"]));
-    assert!(full.starts_with("TRYAGAIN backups full: 4 are under way"), "{full}");
+    client.is_refused(&["BACKUP", "BEGIN"], "TRYAGAIN backups full: 4 are under way");
     // All four are complete.
     for id in &ids {
         let bytes = ready(&mut client, id);
@@ -509,8 +495,7 @@ fn the_tool_writes_a_complete_file_or_none() {
     // One server that is down does not matter if another one is up.
     let said = back_up(&format!("{nobody},{}", cluster.addresses()), &out);
     assert!(said.starts_with(path(&out)) && said.contains(" digest "), "{said}");
-    let (status, whole, _) = run(&["verify", path(&out)], b"");
-    assert!(status == 0 && whole.contains("100 keys"), "{whole}");
+    run(&["verify", path(&out)], b"").succeeded_with("100 keys");
     let servers = cluster.addresses();
     let output = quorate().args(["backup", "--servers", &servers, "--out", "-"]).output().unwrap();
     assert_eq!(output.status.code(), Some(0));
@@ -518,6 +503,5 @@ fn the_tool_writes_a_complete_file_or_none() {
     succeeds(&["verify", path(&out)]);
     assert_eq!(run(&["backup"], b"").0, 2);
     let nowhere = directory.path().join("no/such/folder");
-    let (status, _, err) = run(&["backup", "--servers", &servers, "--out", path(&nowhere)], b"");
-    assert!(status == 1 && err.contains("no/such/folder"), "{err}");
+    run(&["backup", "--servers", &servers, "--out", path(&nowhere)], b"").failed_with("no/such/folder");
 }

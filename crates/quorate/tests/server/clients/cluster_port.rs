@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, bulk, ok, text, wait_for, words};
+use quorate_harness::{Client, Cluster, bulk, eventually, ok, text, wait_for, words};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -15,9 +15,9 @@ fn cluster_with_ports() -> (Cluster, Vec<u16>) {
     cluster.start_all();
     let leader = cluster.leader();
     for port in &ports {
-        wait_for("all servers everywhere", || {
+        eventually("all servers everywhere", || {
             let known = servers(*port);
-            (known.len() == 3 && known[0] == ports[leader]).then_some(())
+            known.len() == 3 && known[0] == ports[leader]
         });
     }
     (cluster, ports)
@@ -90,11 +90,8 @@ fn every_server_accepts_every_command() {
     let (cluster, ports) = cluster_with_ports();
     for port in &ports {
         let mut client = Client::connect(*port);
-        for command in
-            ["READONLY", "READWRITE", "ASKING", "MSET a 1 b 2", "RENAME a c", "SELECT 1", "SELECT 0"]
-        {
-            assert_eq!(client.call(&words(command)), ok(), "{command}");
-        }
+        client.call_all(&["READONLY", "READWRITE", "ASKING"]);
+        client.call_all(&["MSET a 1 b 2", "RENAME a c", "SELECT 1", "SELECT 0"]);
         assert_eq!(client.call(&["MGET", "c", "b"]), Frame::Array(vec![bulk("1"), bulk("2")]));
         for (command, error) in [
             ("CLUSTER SLOTS x", "ERR wrong number of arguments for 'cluster|slots' command"),
@@ -111,7 +108,7 @@ fn every_server_accepts_every_command() {
         ["redis_mode", "cluster_enabled", "role"].map(|field| plain.info(field)),
         ["standalone", "0", "master"]
     );
-    assert!(text(&plain.call(&["CLUSTER", "NODES"])).starts_with("ERR CLUSTER does not exist"));
+    plain.is_refused(&["CLUSTER", "NODES"], "ERR CLUSTER does not exist");
 }
 
 #[test]

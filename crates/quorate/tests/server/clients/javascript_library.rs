@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_harness::{Cluster, ok, wait_for};
+use quorate_harness::{Cluster, eventually, ok};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -80,7 +80,7 @@ fn workers_leave_servers_that_hang() {
                 count
             };
             let before = done();
-            wait_for("jobs that are done meanwhile", || (done() > before + 100).then_some(()));
+            eventually("jobs that are done meanwhile", || done() > before + 100);
             cluster.server(server).signal(Signal::CONT);
         }
         assert_eq!(cluster.server(0).client().call(&["SET", "stop", "1"]), ok());

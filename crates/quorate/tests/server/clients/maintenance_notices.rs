@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, Server, free_port, ok, quorate, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, Server, eventually, free_port, ok, quorate, text};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -45,10 +45,10 @@ fn cluster_at(addresses: [&str; 3]) -> Cluster {
 /// Waits until this server has heard from both others that they accept clients.
 #[track_caller]
 fn knows_the_others(connect: impl Fn() -> Client) {
-    wait_for("the other servers", || {
+    eventually("the other servers", || {
         let servers = text(&connect().call(&["SERVERS"]));
         let signs = ["is_connected\":true", "is_member\":true", "is_replaying\":false", "is_leaving\":false"];
-        signs.iter().all(|sign| servers.matches(sign).count() == 3).then_some(())
+        signs.iter().all(|sign| servers.matches(sign).count() == 3)
     });
 }
 

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use quorate_client::upstream::IDLE_AFTER;
 use quorate_client::{Config, Login, blocking};
-use quorate_harness::{Client, Cluster, Dialogue, SOON, Server, bulk, ok, text, wait_for, wait_until};
+use quorate_harness::{
+    Client, Cluster, Dialogue, SOON, Server, bulk, eventually, ok, text, wait_for, wait_until,
+};
 use quorate_resp::Frame;
 use redis::Commands as _;
 use rustix::process::Signal;
@@ -139,7 +141,7 @@ fn the_proxy_gives_up_when_the_majority_is_frozen() {
 
     frozen.iter().for_each(|server| server.signal(Signal::CONT));
     for mut client in [writer, worker, caching] {
-        wait_for("an answer", || (client.call(&["EXISTS", "n"]) == Frame::Integer(1)).then_some(()));
+        eventually("an answer", || client.call(&["EXISTS", "n"]) == Frame::Integer(1));
     }
 }
 
@@ -163,7 +165,7 @@ fn a_client_that_caches_gets_its_errors_while_all_servers_are_gone() {
 
     cluster.restart(0);
     proxy.has_logged("answers again");
-    wait_for("an answer", || (caching.call(&["GET", "n"]) == Frame::Null).then_some(()));
+    eventually("an answer", || caching.call(&["GET", "n"]) == Frame::Null);
     assert_eq!(cluster.server(0).client().call(&["SET", "n", "1"]), ok());
     assert_eq!(caching.receive(), Some(Frame::Push(vec![bulk("invalidate"), Frame::Array(vec![bulk("n")])])));
 }
@@ -175,14 +177,14 @@ fn the_libraries_give_up_when_the_majority_is_frozen() {
         ["ACL", "SETUSER", "narrow", "on", ">secret", "~n", "+incr", "+incrby", "+@connection", "+session"];
     assert_eq!(cluster.server(0).client().call(&user), ok());
     let patient = Server::proxy(&cluster.addresses(), &["--wait", "1h"]);
-    let address = |server: &Server| server.address();
+
     let case = |servers, user| Case { is_served: false, key: "n", servers, user };
     let cases = [
         case(cluster.addresses(), None),
-        case(address(cluster.server(0)), None),
-        case(address(&patient), None),
+        case(cluster.server(0).address(), None),
+        case(patient.address(), None),
         // The server that still runs refuses this user's reads at once, as it does with a majority.
-        case(address(cluster.server(2)), Some("narrow")),
+        case(cluster.server(2).address(), Some("narrow")),
     ];
     run_libraries(&cases, || (0..2).for_each(|at| cluster.server(at).signal(Signal::STOP)), || {});
 }

@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::{Pipeline, Unanswered};
 use quorate_harness::{
-    Client, Cluster, Plan, Process, SOON, Server, ask, bulk, free_port, ok, run, succeeds, text, wait_for,
-    wait_until,
+    Client, Cluster, Plan, Process, SOON, Server, ask, bulk, eventually, free_port, ok, run, succeeds, text,
+    wait_for, wait_until,
 };
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
@@ -22,8 +22,7 @@ fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
     for round in 0.. {
         let server = round % cluster.plans.len();
         if (round / cluster.plans.len()).is_multiple_of(2) {
-            cluster.take(server).kill();
-            cluster.restart(server);
+            cluster.kill_and_restart(server);
         } else {
             // Longer than the proxy waits for a silent server.
             cluster.server(server).signal(Signal::STOP);
@@ -122,7 +121,7 @@ fn a_waiting_command_leaves_a_server_that_hangs() {
     assert_eq!(worker.call(&["SET", "a", "1"]), ok());
     worker.send(&["BLPOP", "jobs", "0"]);
     let address = first_server_of(&proxy, &cluster);
-    wait_for("the worker", || (cluster.server(address).info("blocked_clients") == "1").then_some(()));
+    eventually("the worker", || cluster.server(address).info("blocked_clients") == "1");
     cluster.server(address).signal(Signal::STOP);
     proxy.has_logged("continuing on");
     let other = cluster.server(cluster.other(address));
@@ -164,8 +163,7 @@ fn a_client_hears_that_the_session_of_its_command_has_ended() {
     let mut client = proxy.client();
     let session = text(&client.call(&["SESSION", "OPEN"]));
     assert_eq!(client.call(&["SESSION", "CLOSE", &session]), ok());
-    let refusal = text(&client.call(&["ONCE", &session, "1", "0", "INCR", "n"]));
-    assert!(refusal.starts_with("SESSIONEXPIRED"), "{refusal}");
+    client.is_refused(&["ONCE", &session, "1", "0", "INCR", "n"], "SESSIONEXPIRED");
     assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
 }
 
@@ -175,7 +173,7 @@ fn without_a_majority_a_write_is_in_doubt_and_the_connection_stays() {
     let proxy = Server::proxy(&cluster.addresses(), &["--wait", "1s"]);
     let mut client = proxy.client();
     assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
-    (0..3).for_each(|server| cluster.take(server).kill());
+    cluster.kill_all();
     let refusal = text(&client.call(&["INCR", "n"]));
     assert!(
         refusal.starts_with("INDOUBT ") || refusal.starts_with("ERR the command was not sent"),
@@ -211,17 +209,15 @@ fn a_long_pipeline_and_transactions_pass() {
     let mut last = proxy.client();
     last.send(&["INCR", "n"]);
     drop(last);
-    wait_for("the last command", || {
-        (client.call(&["GET", "n"]) == bulk(&(count + 2).to_string())).then_some(())
-    });
+    eventually("the last command", || client.call(&["GET", "n"]) == bulk(&(count + 2).to_string()));
 }
 
 /// The proxy is ready, or says why not with this text.
 #[track_caller]
 fn wait_for_health(http: u16, trouble: Option<&str>) {
-    wait_for("the page about the health of the proxy", || {
+    eventually("the page about the health of the proxy", || {
         let (status, answer) = ask(http, "/readyz");
-        trouble.map_or(status == 200, |text| answer.contains(text)).then_some(())
+        trouble.map_or(status == 200, |text| answer.contains(text))
     });
     assert_eq!(ask(http, "/livez").0, 200);
 }
@@ -287,9 +283,7 @@ fn a_new_key_of_the_cluster_needs_no_restart_of_the_proxy() {
 fn the_proxy_checks_its_settings() {
     let cluster = Cluster::start(1);
     let mut admin = cluster.server(0).client();
-    for command in ["ACL SETUSER admin on >secret ~* &* +@all", "ACL SETUSER default off"] {
-        assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
-    }
+    admin.call_all(&["ACL SETUSER admin on >secret ~* &* +@all", "ACL SETUSER default off"]);
     let directory = tempfile::tempdir().unwrap();
     let [right, wrong, socket] =
         ["right", "wrong", "socket"].map(|name| directory.path().join(name).display().to_string());

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use fred::interfaces::{ClientLike as _, KeysInterface as _, TransactionInterface as _};
-use quorate_harness::{Client, Cluster, ok, words};
+use quorate_harness::{Client, Cluster};
 use redis::Commands;
 
 use crate::support::programs::{
@@ -47,12 +47,10 @@ pub(crate) fn application_user(name: &str, password: &str) -> String {
 pub(crate) fn cluster_for_applications() -> Cluster {
     let cluster = Cluster::start(3);
     let mut client = cluster.server(0).client();
-    for command in [
+    client.call_all(&[
         "ACL SETUSER admin on >secret ~* &* +@all",
         &application_user("default", "-@all resetkeys resetchannels"),
-    ] {
-        assert_eq!(client.call(&words(command)), ok());
-    }
+    ]);
     cluster
 }
 
@@ -73,8 +71,7 @@ pub(crate) fn run_while_all_servers_die(command: &mut Command) {
     run_application(command.arg(cluster.addresses()), || {
         for server in 0..3 {
             cut_connections(&cluster);
-            cluster.take(server).kill();
-            cluster.restart(server);
+            cluster.kill_and_restart(server);
         }
     });
 }
@@ -116,8 +113,7 @@ fn transactions_under_once_run_exactly_once() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     run_application(python(&[REDIS_PY], "once.py").arg(cluster.plans[leader].port.to_string()), || {
-        cluster.take(leader).kill();
-        cluster.restart(leader);
+        cluster.kill_and_restart(leader);
     });
 }
 

@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use quorate_client::relay::{Answer, Output, Relay};
-use quorate_harness::{Client, Cluster, Dialogue, Plan, Server, bulk, ok, text, words};
+use quorate_harness::{Client, Cluster, Dialogue, Server, bulk, ok, text, words};
 use quorate_resp::{Frame, encode_command};
 
 use crate::support::programs::{IOREDIS, node_with_library};
@@ -121,8 +121,7 @@ fn a_transaction_that_has_run_before_two_crashes_keeps_its_replies_and_its_datab
 /// application run it again.
 #[test]
 fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {
-    let directory = tempfile::TempDir::new().unwrap();
-    let server = Plan::alone(directory.path()).start_serving();
+    let server = Server::alone(&[]);
     let [of_relay, of_client] = [(); 2].map(|()| text(&server.client().call(&["SESSION", "OPEN"])));
     let transaction = |beginning: &[&[&str]]| {
         let mut client = server.client();

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::{Config, blocking, tcp};
-use quorate_harness::{Cluster, Plan, wait_for};
+use quorate_harness::{Cluster, Plan, eventually};
 use redis::{AsyncCommands, Commands, RedisResult, Script};
 
 const ORDERS: u64 = 3_000;
@@ -50,12 +50,11 @@ fn every_order_counts_once_while_all_servers_die() {
         }
         for round in 0..6 {
             let so_far = done.load(Ordering::SeqCst);
-            wait_for("more orders", || {
+            eventually("more orders", || {
                 let now = done.load(Ordering::SeqCst);
-                (now >= (so_far + ORDERS / 20).min(ORDERS)).then_some(())
+                now >= (so_far + ORDERS / 20).min(ORDERS)
             });
-            cluster.take(round % 3).kill();
-            cluster.restart(round % 3);
+            cluster.kill_and_restart(round % 3);
         }
     });
     let mut log: Vec<u64> = db.lrange("log", 0, -1).unwrap();
@@ -105,8 +104,7 @@ async fn clones_share_a_connection_that_survives_its_server() {
         }
         assert!(gaps <= 1, "{gaps} gaps");
         let server = usize::try_from(round - 1).unwrap();
-        cluster.take(server).kill();
-        cluster.restart(server);
+        cluster.kill_and_restart(server);
     }
     assert!(db.blpop::<_, Option<(String, String)>>("nothing", 0.1).await.unwrap().is_none());
 }
@@ -126,8 +124,7 @@ fn a_session_can_begin_as_soon_as_the_cluster_does() {
 
 #[test]
 fn errors_say_what_to_do() {
-    let directory = tempfile::TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let address = plan.address();
     let mut db = blocking::Redis::connect([address.clone()]).unwrap().retry_for(Duration::from_millis(200));
     let error = db.get::<_, Option<u64>>("a").unwrap_err();

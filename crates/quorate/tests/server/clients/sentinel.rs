@@ -2,10 +2,9 @@
 
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, bulk, free_port, ok, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, bulk, eventually, ok, run, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
-use tempfile::TempDir;
 
 use crate::migration::sentinels::replica_readers;
 use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run_application};
@@ -37,7 +36,7 @@ fn master(port: u16) -> Option<u16> {
 #[track_caller]
 fn all_name(ports: &[u16], expected: u16) {
     for port in ports {
-        wait_for("the same master everywhere", || (master(*port) == Some(expected)).then_some(()));
+        eventually("the same master everywhere", || master(*port) == Some(expected));
     }
 }
 
@@ -55,12 +54,8 @@ fn entries(client: &mut Client, command: &[&str]) -> Vec<Vec<(String, String)>> 
 }
 
 fn field(fields: &[(String, String)], name: &str) -> String {
-    fields
-        .iter()
-        .find(|(other, _)| other == name)
-        .unwrap_or_else(|| panic!("no {name}: {fields:?}"))
-        .1
-        .clone()
+    let found = fields.iter().find(|(other, _)| other == name);
+    found.unwrap_or_else(|| panic!("no {name}: {fields:?}")).1.clone()
 }
 
 #[test]
@@ -121,10 +116,7 @@ fn other_names_and_commands_are_refused() {
     let long = format!("+{}", "x".repeat(256));
     assert!(text(&client.call(&["PSUBSCRIBE", &long])).contains("has at most 256 bytes"));
     // The other commands of this cluster are as before.
-    assert!(
-        text(&cluster.server(0).client().call(&["SENTINEL", "MASTERS"]))
-            .starts_with("ERR SENTINEL does not exist")
-    );
+    cluster.server(0).client().is_refused(&["SENTINEL", "MASTERS"], "ERR SENTINEL does not exist");
 }
 
 /// `SENTINEL REPLICAS` sends clients to this port. Some accept only a server that calls itself a replica.
@@ -139,7 +131,7 @@ fn clients_can_read_from_replicas() {
         Frame::Array(vec![bulk("subscribe"), bulk("news"), Frame::Integer(1)])
     );
     let mut other = Client::connect(ports[1]);
-    wait_for("the subscriber", || (other.call(&["PUBLISH", "news", "a"]) == Frame::Integer(1)).then_some(()));
+    eventually("the subscriber", || other.call(&["PUBLISH", "news", "a"]) == Frame::Integer(1));
     assert_eq!(client.receive(), Some(Frame::Array(vec![bulk("message"), bulk("news"), bulk("a")])));
     assert_eq!(client.call(&["PING"]), Frame::Array(vec![bulk("pong"), bulk("")]));
 }
@@ -225,10 +217,8 @@ fn clients_stay_if_leadership_is_transferred() {
 
 #[test]
 fn the_port_needs_the_same_login_and_encryption() {
-    let directory = TempDir::new().unwrap();
-    let port = free_port();
-    let mut plan = Plan::alone(directory.path());
-    plan.flags = vec![format!("--sentinel-listen=127.0.0.1:{port}")];
+    let (_directory, mut plan) = Plan::temporary();
+    let port = plan.add_port("--sentinel-listen");
     let server = plan.start_serving();
     all_name(&[port], plan.port);
     let mut admin = server.client();
@@ -250,8 +240,7 @@ fn the_port_needs_the_same_login_and_encryption() {
 
 #[test]
 fn wrong_settings_are_refused() {
-    let directory = TempDir::new().unwrap();
-    let mut plan = Plan::alone(directory.path());
+    let (_directory, mut plan) = Plan::temporary();
     plan.flags = vec![format!("--sentinel-listen=127.0.0.1:{}", plan.port)];
     assert!(plan.refused().1.contains("--sentinel-listen 127.0.0.1:"));
     plan.flags = vec!["--sentinel-names=my master".to_owned()];

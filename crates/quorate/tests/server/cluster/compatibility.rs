@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Client, Plan, Redis, bulk, free_ports, ok, run, succeeds, text, wait_for};
+use quorate_harness::{
+    Client, Outcome, Plan, Redis, Server, bulk, eventually, free_ports, ok, run, succeeds, text,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -34,6 +36,22 @@ fn check(client: &mut Client, text_value: &str) {
     client.call(&["SELECT", "0"]);
 }
 
+/// Runs `quorate upgrade finish`, and waits for the newest format level.
+#[track_caller]
+pub(crate) fn finish_upgrade(server: &Server) {
+    succeeds(&["upgrade", "finish", "--servers", &server.address()]);
+    server.serving_at_newest_level();
+}
+
+/// Restores this backup into a directory beside it, and waits until a server on that directory serves.
+#[track_caller]
+fn restored(backup: &Path) -> Server {
+    let plan = Plan::alone(&backup.with_extension("restored"));
+    let [from, data] = [backup, &plan.data].map(|path| path.to_str().unwrap());
+    succeeds(&["restore", "--from", from, "--id", "1", "--data", data]);
+    plan.start_serving()
+}
+
 fn has_user(client: &mut Client, name: &str) -> bool {
     let Frame::Array(users) = client.call(&["ACL", "USERS"]) else { return false };
     users.iter().any(|user| text(user) == name)
@@ -49,9 +67,7 @@ fn a_directory_and_a_backup_of_766b211_open() {
     // An older version could not read a script in the log.
     let refusal = server.client().call(&["SCRIPT", "LOAD", "return 1"]);
     assert!(text(&refusal).contains("run `quorate upgrade finish`"), "{refusal:?}");
-    let address = plan.address();
-    succeeds(&["upgrade", "finish", "--servers", &address]);
-    server.serving_at_newest_level();
+    finish_upgrade(&server);
     let name = text(&server.client().call(&["SCRIPT", "LOAD", "return 1"]));
     server.kill();
     let server = plan.start_serving();
@@ -60,10 +76,7 @@ fn a_directory_and_a_backup_of_766b211_open() {
 
     let backup = path.join("backup.snap").display().to_string();
     succeeds(&["verify", &backup]);
-    let restored = Plan::alone(&path.join("restored"));
-    let data = restored.data.display().to_string();
-    succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &data]);
-    let server = restored.start_serving();
+    let server = restored(Path::new(&backup));
     check(&mut server.client(), "hello");
 }
 
@@ -86,20 +99,14 @@ fn a_directory_and_a_backup_of_186eaae_open() {
     check(&mut server.client(), "hello after the snapshot");
     check_newer_types(&mut server.client());
     assert_eq!(server.info("quorate_level"), "9", "the older program can still come back");
-    let address = plan.address();
-    succeeds(&["upgrade", "finish", "--servers", &address]);
-    server.serving_at_newest_level();
+    finish_upgrade(&server);
     assert_eq!(server.client().call(&["INCR", "counter"]), Frame::Integer(2));
     server.kill();
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     assert_eq!(server.client().call(&["FCALL", "double", "1", "counter"]), Frame::Integer(4));
 
-    let backup = path.join("backup.snap").display().to_string();
-    let restored = Plan::alone(&path.join("restored"));
-    let data = restored.data.display().to_string();
-    succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &data]);
-    let server = restored.start_serving();
+    let server = restored(&path.join("backup.snap"));
     check(&mut server.client(), "hello");
     check_newer_types(&mut server.client());
 }
@@ -127,19 +134,14 @@ fn opens_with_its_archive(commit: &str, level: &str) {
         assert_eq!(server.client().call(&[name, "f", "x"]), Frame::Error(unknown.into()));
     }
     assert!(matches!(server.client().call(&["ACL", "SETUSER", "u", "+@bloom"]), Frame::Error(_)));
-    let address = plan.address();
-    succeeds(&["upgrade", "finish", "--servers", &address]);
-    server.serving_at_newest_level();
+    finish_upgrade(&server);
     server.kill();
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     let [archive, last] = ["archive", "last.snap"].map(|name| path.join(name).display().to_string());
     succeeds(&["restore", "--from", &archive, "--out", &last]);
     for (source, text_value) in [("backup.snap", "hello"), ("last.snap", "hello after the snapshot")] {
-        let restored = Plan::alone(&path.join(format!("restored-{source}")));
-        let (from, data) = (path.join(source).display().to_string(), restored.data.display().to_string());
-        succeeds(&["restore", "--from", &from, "--id", "1", "--data", &data]);
-        let server = restored.start_serving();
+        let server = restored(&path.join(source));
         check(&mut server.client(), text_value);
         check_newer_types(&mut server.client());
     }
@@ -178,9 +180,8 @@ fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
 /// still has everything.
 #[test]
 fn an_import_that_bcc8f6d5_has_begun_starts_again() {
-    let redis = Redis::start();
+    let redis = Redis::start_as("repl-diskless-sync-delay 0");
     let mut theirs = redis.client();
-    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     ["copied", "followed"].iter().for_each(|key| drop(theirs.call(&["SET", key, "1"])));
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "99"]);
     let source = redis.url();
@@ -189,13 +190,12 @@ fn an_import_that_bcc8f6d5_has_begun_starts_again() {
         let plan = Plan::alone(&path.join("data"));
         let server = plan.start_serving();
         let mut ours = server.client();
-        assert!(text(&ours.call(&["SET", "a", "b"])).starts_with("READONLY "));
+        ours.is_refused(&["SET", "a", "b"], "READONLY ");
         let address = plan.address();
         let import = ["import", command, &source, "--servers", &address];
-        let (status, _, err) = run(&import, b"");
-        assert!(status == 1 && err.contains("quorate upgrade finish"), "{err}");
+        run(&import, b"").failed_with("quorate upgrade finish");
         succeeds(&["upgrade", "finish", "--servers", &address]);
-        wait_for("the move", || (server.info("quorate_moves") == "another server=given-back").then_some(()));
+        eventually("the move", || server.info("quorate_moves") == "another server=given-back");
         assert_eq!(ours.call(&["GET", "followed"]), bulk("1"));
         succeeds(&import);
         assert_eq!(ours.call(&["SET", "a", "b"]), ok());
@@ -212,8 +212,7 @@ fn a_backup_of_8ad3ecf_is_restored() {
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/8ad3ecf.snap");
     let plan = Plan::alone(&directory.path().join("data"));
     let data = directory.path().join("data").display().to_string();
-    let (status, out, err) = run(&["restore", "--from", backup, "--data", &data, "--id", "1"], b"");
-    assert!(status == 0 && out.contains("4 keys"), "{out}{err}");
+    run(&["restore", "--from", backup, "--data", &data, "--id", "1"], b"").succeeded_with("4 keys");
     let server = plan.start_serving();
     let mut client = server.client();
     for (key, value) in
@@ -259,9 +258,8 @@ fn an_archive_of_format_1_opens() {
     let append = history.lines().last().unwrap().split("  ").nth(1).unwrap();
     let backup = path.join("restored.snap").display().to_string();
     for (point, text) in [(&["--before", append][..], "hello"), (&[], "hello after the snapshot")] {
-        let (status, out, err) =
-            run(&[&["restore", "--from", &archive, "--out", &backup], point].concat(), b"");
-        assert!(status == 0 && out.contains(": 12 keys"), "{out}{err}");
+        run(&[&["restore", "--from", &archive, "--out", &backup], point].concat(), b"")
+            .succeeded_with(": 12 keys");
         let directory = TempDir::new().unwrap();
         let plan = Plan::alone(&directory.path().join("data"));
         let data = plan.data.display().to_string();

@@ -1,20 +1,12 @@
 //! `--join`: a new server finds its cluster, says what it waits for, and joins.
 
 use quorate_harness::{
-    Client, Cluster, Plan, Server, bulk, free_port, ok, run, run_suggested, text, wait_for,
+    Client, Cluster, Plan, Server, bulk, eventually, free_port, ok, run, run_suggested, text,
 };
 use tempfile::TempDir;
 
-/// A new server that looks for its cluster at this address.
-fn joiner(id: u64, directory: &TempDir, join: &str) -> Plan {
-    let (port, peer_port) = (free_port(), free_port());
-    let flags =
-        ["--join", join, "--peer-listen", &format!("127.0.0.1:{peer_port}")].map(String::from).to_vec();
-    Plan { id, port, peer_port, peers: String::new(), data: directory.path().to_owned(), flags }
-}
-
 fn connected(server: &Server) -> u64 {
-    server.info("quorate_peers_connected").parse().unwrap()
+    server.number("quorate_peers_connected")
 }
 
 #[test]
@@ -24,7 +16,7 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
     let directory = TempDir::new().unwrap();
     // No server listens at the first address.
     let known = cluster.plans[cluster.other(cluster.leader())].peer_port;
-    let plan = joiner(4, &directory, &format!("127.0.0.1:{},127.0.0.1:{known}", free_port()));
+    let plan = Plan::joining(4, directory.path(), &format!("127.0.0.1:{},127.0.0.1:{known}", free_port()));
     let mut server = plan.spawn();
     let line = server.ready_line();
     let (begin, suggested) = line.trim_end().split_once(" waits for: ").expect("a command");
@@ -44,18 +36,18 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
     assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
     assert_eq!(server.client().call(&["APPEND", "k", "w"]), quorate_resp::Frame::Integer(2));
     // The log does not contain the founders' addresses: the new server learns them from the founders.
-    wait_for("ways to all", || (connected(&server) == 3 && connected(cluster.server(0)) == 3).then_some(()));
+    eventually("ways to all", || connected(&server) == 3 && connected(cluster.server(0)) == 3);
     // After a restart --join is ignored.
     server.stop();
     let server = plan.start_serving();
     server.has_logged("--join is ignored");
-    wait_for("ways to all", || (connected(&server) == 3).then_some(()));
+    eventually("ways to all", || connected(&server) == 3);
 }
 
 #[test]
 fn a_new_server_that_finds_no_cluster_waits_and_says_so() {
     let directory = TempDir::new().unwrap();
-    let plan = joiner(4, &directory, &format!("127.0.0.1:{}", free_port()));
+    let plan = Plan::joining(4, directory.path(), &format!("127.0.0.1:{}", free_port()));
     let mut server = plan.spawn();
     let command =
         format!("quorate members add 4 127.0.0.1:{} --servers 127.0.0.1:{}", plan.peer_port, plan.port);
@@ -72,14 +64,14 @@ fn a_new_server_that_finds_no_cluster_waits_and_says_so() {
 fn a_new_server_and_a_member_connect_to_each_other() {
     let cluster = Cluster::start(1);
     let directory = TempDir::new().unwrap();
-    let plan = joiner(4, &directory, &cluster.plans[0].peer_address());
+    let plan = Plan::joining(4, directory.path(), &cluster.plans[0].peer_address());
     let joiner = plan.spawn();
-    wait_for("both links", || {
+    eventually("both links", || {
         let way_back = format!("4=127.0.0.1:{}", plan.peer_port);
         let is_there = cluster.server(0).info("quorate_peer_addresses") == way_back;
-        (is_there && connected(cluster.server(0)) == 1).then_some(())
+        is_there && connected(cluster.server(0)) == 1
     });
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
     joiner.kill();
-    wait_for("its end", || cluster.server(0).info("quorate_peer_addresses").is_empty().then_some(()));
+    eventually("its end", || cluster.server(0).info("quorate_peer_addresses").is_empty());
 }

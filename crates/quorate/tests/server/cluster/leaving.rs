@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Over, Plan, bulk, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, eventually, ok, text};
 use quorate_resp::Frame;
 use rustix::process::Signal;
-use tempfile::TempDir;
 
 /// Clients of each server.
 const CLIENTS: usize = 4;
@@ -38,9 +37,9 @@ impl Appender {
         let mut keys = Vec::new();
         while !over.load(Ordering::Relaxed) {
             // Until the server runs again and serves.
-            wait_for("its server", || {
+            eventually("its server", || {
                 let is_up = !is_leaving[self.at].load(Ordering::Relaxed);
-                (is_up || over.load(Ordering::Relaxed)).then_some(())
+                is_up || over.load(Ordering::Relaxed)
             });
             let Some(mut client) = Client::try_connect(self.port) else {
                 let is_excused = is_leaving[self.at].load(Ordering::Relaxed) || over.load(Ordering::Relaxed);
@@ -84,10 +83,10 @@ impl Appender {
 fn wait_for_calls<'a>(appenders: impl Iterator<Item = &'a Appender>) {
     let calls: Vec<_> =
         appenders.map(|appender| (appender, appender.calls.load(Ordering::Relaxed))).collect();
-    wait_for("calls", || {
+    eventually("calls", || {
         let has_moved =
             |(appender, before): &(&Appender, u64)| appender.calls.load(Ordering::Relaxed) >= before + CALLS;
-        calls.iter().all(has_moved).then_some(())
+        calls.iter().all(has_moved)
     });
 }
 
@@ -179,8 +178,7 @@ const HALVES: (&[u8], &[u8]) = (b"*3\r\n$3\r\nSET\r\n$4\r\nha", b"lf\r\n$1\r\nv\
 
 #[test]
 fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     let (mut idle, mut half, mut many) = (server.client(), server.client(), server.client());
     assert_eq!(idle.call(&["PING"]), Frame::simple("PONG"));

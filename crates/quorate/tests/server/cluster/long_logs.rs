@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, Over, ok, succeeds, wait_for};
+use quorate_harness::{Client, Cluster, Over, eventually, ok, succeeds};
 
 use crate::backup::archive::{Keeper, directory, history};
 use crate::cluster::members::cases::join;
@@ -18,9 +18,7 @@ const KEYS: usize = 600;
 /// Sets the first `count` keys.
 fn write(client: &mut Client, count: usize) {
     let value = "v".repeat(VALUE_BYTES);
-    for key in 0..count {
-        assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
-    }
+    client.set_keys(count, &value);
 }
 
 fn snapshot(cluster: &Cluster, at: usize) {
@@ -54,7 +52,7 @@ fn a_server_and_an_archiver_that_were_away_continue_from_the_log_on_disk() {
     write(&mut client, KEYS * 3 / 4);
     snapshot(&cluster, leader);
     assert!(client.number("raft_snapshot") > last);
-    wait_for("a short log in memory", || (client.number("quorate_memory_log") <= 33 << 20).then_some(()));
+    eventually("a short log in memory", || client.number("quorate_memory_log") <= 33 << 20);
 
     cluster.restart(away);
     same_digests(&cluster);
@@ -73,8 +71,7 @@ fn a_start_needs_little_memory_for_a_long_log_and_frees_its_snapshot() {
     snapshot(&cluster, 0);
     (0..30).for_each(|_| write(&mut client, 100));
     assert!(client.number("quorate_log_bytes") >= 300_000_000);
-    cluster.take(0).kill();
-    cluster.restart(0);
+    cluster.kill_and_restart(0);
     cluster.server(0).serving();
     // The data has 10 MB.
     assert!(peak_bytes(&cluster, 0) < 112_000_000, "{}", peak_bytes(&cluster, 0));
@@ -114,15 +111,14 @@ fn a_damaged_segment_is_reported_and_the_follower_gets_a_snapshot() {
     cluster.take(away).kill();
     let mut client = cluster.server(leader).client();
     write(&mut client, KEYS);
-    wait_for("a short log in memory", || (client.number("quorate_memory_log") <= 33 << 20).then_some(()));
+    eventually("a short log in memory", || client.number("quorate_memory_log") <= 33 << 20);
     let segment = cluster.plans[leader].data.join("log-0000000002");
     fs::File::options().write(true).open(&segment).unwrap().write_all_at(b"rot", 1 << 20).unwrap();
     cluster.restart(away);
     same_digests(&cluster);
     assert_eq!(cluster.server(away).info("quorate_snapshots_installed"), "1");
     cluster.server(leader).has_logged("log-0000000002 at offset ");
-    wait_for("the deletion of the segment", || (!segment.exists()).then_some(()));
-    cluster.take(leader).kill();
-    cluster.restart(leader);
+    eventually("the deletion of the segment", || !segment.exists());
+    cluster.kill_and_restart(leader);
     same_digests(&cluster);
 }

@@ -6,7 +6,7 @@ mod growth;
 mod replace;
 
 use cases::{ADDRESS, VOTE, column, done, fields, is_member, join, members, wipe};
-use quorate_harness::{Cluster, free_port, ok, run, text, wait_for};
+use quorate_harness::{Cluster, Outcome, eventually, free_port, ok, run, text};
 use quorate_resp::Frame;
 
 #[test]
@@ -34,9 +34,9 @@ fn a_list_names_each_member_with_its_health() {
         let line = out.lines().nth(at).unwrap_or_default();
         line.split_whitespace().nth(3).unwrap_or_default().to_owned()
     };
-    wait_for("a server that is down", || (health_of(dead) == "down").then_some(()));
+    eventually("a server that is down", || health_of(dead) == "down");
     let third = (0..3).find(|at| *at != dead && *at != leader).unwrap();
-    wait_for("a server that is up", || (health_of(third) == "up").then_some(()));
+    eventually("a server that is up", || health_of(third) == "up");
 }
 
 #[test]
@@ -70,8 +70,7 @@ fn leadership_is_transferred_to_the_named_server() {
     assert_eq!(cluster.leader(), heir);
     let (status, out, notes) = members(&cluster, &["transfer", &id]);
     assert_eq!((status, out.lines().last()), (0, Some("done: nothing to change")), "{notes}");
-    let (status, out, notes) = members(&cluster, &["transfer"]);
-    assert_eq!(status, 0, "{out}{notes}");
+    members(&cluster, &["transfer"]).succeeded();
     assert_ne!(cluster.leader(), heir);
 }
 
@@ -111,9 +110,8 @@ fn a_server_is_removed_even_if_it_leads() {
     assert!(!votes.contains_key(&leader));
     let mut client = cluster.server(cluster.other(leader as usize - 1)).client();
     assert_eq!(client.call(&["SET", "k", "v"]), ok());
-    let (status, _, notes) = members(&cluster, &["remove", &leader.to_string()]);
-    assert_eq!(status, 1, "{notes}");
-    assert!(notes.contains(&format!("there is no server {leader} in this cluster")), "{notes}");
+    members(&cluster, &["remove", &leader.to_string()])
+        .failed_with(&format!("there is no server {leader} in this cluster"));
 }
 
 #[test]
@@ -126,19 +124,17 @@ fn an_address_changes_and_servers_that_override_it_are_named() {
     assert_eq!(column(&cluster, ADDRESS)[&other.parse::<u64>().unwrap()], address);
     // Both other servers have another address in their --peers. The leader knows of the change first.
     assert!(notes.contains(&format!("for server {other}, because")), "{notes}");
-    wait_for("all servers that override it", || {
+    eventually("all servers that override it", || {
         let (_, _, notes) = members(&cluster, &["list"]);
-        (notes.matches("because its own --peers says so").count() == 2).then_some(())
+        notes.matches("because its own --peers says so").count() == 2
     });
 }
 
 #[test]
 fn a_new_server_is_added_once_it_has_caught_up() {
     let mut cluster = Cluster::start(3);
-    fill(&cluster, 0);
-    let (status, _, refusal) = members(&cluster, &["add", "4", "127.0.0.1:7"]);
-    assert_eq!(status, 1);
-    assert!(refusal.contains("no server 4 waits to be added. Start it"), "{refusal}");
+    cluster.server(0).client().set_keys(KEYS, "v");
+    members(&cluster, &["add", "4", "127.0.0.1:7"]).failed_with("no server 4 waits to be added. Start it");
     let new = join(&mut cluster, 4);
     let out = done(&cluster, &["add", "4", &cluster.plans[new].peer_address()]);
     assert!(out.contains("voters 1, 2, 3 -> 1, 2, 3, 4; quorum 2 of 3 -> 3 of 4"), "{out}");
@@ -149,7 +145,7 @@ fn a_new_server_is_added_once_it_has_caught_up() {
 #[test]
 fn a_dead_server_is_replaced_by_one_command() {
     let mut cluster = Cluster::start(3);
-    fill(&cluster, 0);
+    cluster.server(0).client().set_keys(KEYS, "v");
     let dead = cluster.other(cluster.leader());
     let id = (dead + 1) as u64;
     cluster.take(dead).kill();
@@ -166,38 +162,28 @@ fn a_dead_server_is_replaced_by_one_command() {
 #[test]
 fn a_server_that_lost_its_directory_continues_once_it_is_rebuilt() {
     let mut cluster = Cluster::start(3);
-    fill(&cluster, 0);
+    cluster.server(0).client().set_keys(KEYS, "v");
     let lost = cluster.other(cluster.leader());
     let id = (lost + 1).to_string();
     wipe(&mut cluster, lost);
-    wait_for("a server that is refused", || {
-        (column(&cluster, 3)[&(lost as u64 + 1)] == "refused").then_some(())
-    });
+    eventually("a server that is refused", || column(&cluster, 3)[&(lost as u64 + 1)] == "refused");
     let refusal = text(&cluster.server(lost).client().call(&["GET", "k0"]));
     assert!(refusal.starts_with("TRYAGAIN"), "{refusal}");
     assert!(refusal.contains(&format!("quorate members rebuild {id}")), "{refusal}");
     let (_, _, notes) = members(&cluster, &["list"]);
     assert!(notes.contains(&format!("quorate members rebuild {id}")), "{notes}");
     done(&cluster, &["rebuild", &id]);
-    wait_for("a member that is up", || (column(&cluster, 3)[&(lost as u64 + 1)] == "up").then_some(()));
+    eventually("a member that is up", || column(&cluster, 3)[&(lost as u64 + 1)] == "up");
     holds_all(&cluster, lost);
 }
 
 const KEYS: usize = 100;
 
-/// Sets keys on this server.
-fn fill(cluster: &Cluster, at: usize) {
-    let mut client = cluster.server(at).client();
-    for key in 0..KEYS {
-        assert_eq!(client.call(&["SET", &format!("k{key}"), "v"]), ok());
-    }
-}
-
 /// Waits until this server has all keys.
 #[track_caller]
 fn holds_all(cluster: &Cluster, at: usize) {
-    wait_for("all keys", || {
+    eventually("all keys", || {
         let size = cluster.server(at).client().call(&["DBSIZE"]);
-        (size == Frame::Integer(KEYS as i64)).then_some(())
+        size == Frame::Integer(KEYS as i64)
     });
 }

@@ -3,10 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use quorate_harness::{Cluster, Plan, Server, free_port, ok, succeeds, wait_for};
+use quorate_harness::{Cluster, Plan, Server, eventually, free_port, ok, succeeds};
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_replica::wire::PROTOCOL_VERSION;
-use tempfile::TempDir;
 
 use crate::support::greetings::Greeting;
 use crate::support::peer_tls::{self, Peer};
@@ -44,8 +43,7 @@ pub(crate) fn read_greeting(stream: &mut impl Read) -> Option<Greeting> {
 
 #[test]
 fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     let cluster = cluster_of(&server);
     let usual = Greeting::new(2, 1, cluster);
@@ -90,13 +88,13 @@ fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
         assert_eq!(rest, [0; 0]);
         assert_eq!(refused(&server), before + 1);
         // The server logs at most one refusal a second, so try again until it has logged this one.
-        wait_for(&sentences[0], || {
+        eventually(&sentences[0], || {
             let log = server.log();
             let is_said = sentences.iter().all(|sentence| log.contains(sentence));
             if !is_said {
                 greet(plan.peer_port, &greeting);
             }
-            is_said.then_some(())
+            is_said
         });
     }
     let log = server.log();
@@ -107,8 +105,7 @@ fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
 
 #[test]
 fn a_server_with_a_newer_program_that_supports_this_version_is_accepted() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     let before = refused(&server);
     let newer = Greeting {
@@ -119,7 +116,7 @@ fn a_server_with_a_newer_program_that_supports_this_version_is_accepted() {
     };
     let (_stream, theirs) = greet(plan.peer_port, &newer);
     assert!(theirs.is_some());
-    wait_for("its version", || (server.info("quorate_peer_versions") == "7=9.9.9").then_some(()));
+    eventually("its version", || server.info("quorate_peer_versions") == "7=9.9.9");
     assert_eq!(refused(&server), before);
 }
 
@@ -127,8 +124,7 @@ fn a_server_with_a_newer_program_that_supports_this_version_is_accepted() {
 #[test]
 fn the_oldest_silent_connection_makes_room_for_a_server() {
     const UNIDENTIFIED_MAX: usize = 64;
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     let connect = |_| TcpStream::connect(("127.0.0.1", plan.peer_port)).unwrap();
     let mut silent: Vec<TcpStream> = (0..UNIDENTIFIED_MAX).map(connect).collect();
@@ -141,8 +137,7 @@ fn the_oldest_silent_connection_makes_room_for_a_server() {
 /// The server that opens the connection reports it, too.
 #[test]
 fn a_server_that_connects_to_a_newer_one_reports_that_it_is_too_old() {
-    let directory = TempDir::new().unwrap();
-    let mut plan = Plan::alone(directory.path());
+    let (_directory, mut plan) = Plan::temporary();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     plan.peers.push_str(&format!(",2={}", listener.local_addr().unwrap()));
     let mut server = plan.spawn();
@@ -175,7 +170,7 @@ fn an_unknown_server_of_the_cluster_is_accepted_and_gets_a_link_while_it_is_conn
         let theirs = read_greeting(&mut back).unwrap();
         assert_eq!((theirs.from, theirs.to, theirs.cluster), (1, 9, own));
         back.write_all(&Greeting::new(9, 1, own).encode()).unwrap();
-        wait_for("the link to it", || (server.info("quorate_peers_connected") == "1").then_some(()));
+        eventually("the link to it", || server.info("quorate_peers_connected") == "1");
         assert_eq!(server.info("quorate_peer_addresses"), format!("9={address}"));
         drop(stream);
         // The link is closed with the last connection of the other server.
@@ -220,10 +215,10 @@ fn address_of(port: u16) -> String {
 fn has_links(server: &Server, expected: &[(u64, u16)]) {
     let expected: Vec<String> =
         expected.iter().map(|(id, port)| format!("{id}={}", address_of(*port))).collect();
-    wait_for(&expected.join(","), || {
+    eventually(&expected.join(","), || {
         let is_so = server.info("quorate_peer_addresses") == expected.join(",");
         let is_up = server.info("quorate_peers_connected") == expected.len().to_string();
-        (is_so && is_up).then_some(())
+        is_so && is_up
     });
 }
 
@@ -261,8 +256,8 @@ fn links_follow_the_addresses_of_the_log() {
     cluster.plans[1].peers = founding;
     cluster.restart(1);
     let overridden = format!("3={}", address_of(ports[2]));
-    wait_for("the overridden address", || {
-        (cluster.server(1).info("quorate_peer_addresses_overridden") == overridden).then_some(())
+    eventually("the overridden address", || {
+        cluster.server(1).info("quorate_peer_addresses_overridden") == overridden
     });
     assert!(cluster.server(1).info("quorate_peer_addresses").contains(&overridden));
 }

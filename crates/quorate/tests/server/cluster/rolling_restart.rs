@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
-use quorate_harness::{Client, Cluster, Over, Plan, SOON, binary, quorate_at, text, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, SOON, binary, eventually, quorate_at, text, wait_for};
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -104,7 +104,7 @@ impl Caller {
         while !is_over.load(Ordering::SeqCst) {
             let Some(mut client) = Client::try_connect(self.port) else {
                 assert!(is_restarting(), "{} cannot connect", self.key);
-                wait_for("its server", || (is_over.load(Ordering::SeqCst) || !is_restarting()).then_some(()));
+                eventually("its server", || is_over.load(Ordering::SeqCst) || !is_restarting());
                 continue;
             };
             while !is_over.load(Ordering::SeqCst) {
@@ -115,9 +115,7 @@ impl Caller {
                     // The client's own server is being restarted. Continue when the server is back.
                     answer if was_restarting || is_restarting() => {
                         ended += u64::from(answer.is_none());
-                        wait_for("its server", || {
-                            (is_over.load(Ordering::SeqCst) || !is_restarting()).then_some(())
-                        });
+                        eventually("its server", || is_over.load(Ordering::SeqCst) || !is_restarting());
                         break;
                     }
                     answer => panic!("{} sees {answer:?}", self.key),
@@ -231,8 +229,8 @@ fn check_values(plan: &Plan, callers: &[Caller], results: &[(u64, u64)]) {
 fn wait_for_calls(callers: &[Caller]) {
     const CALLS: u64 = 20;
     let before: Vec<u64> = callers.iter().map(|caller| caller.calls.load(Ordering::SeqCst)).collect();
-    wait_for("calls of all clients", || {
+    eventually("calls of all clients", || {
         let mut pairs = callers.iter().zip(&before);
-        pairs.all(|(caller, before)| caller.calls.load(Ordering::SeqCst) >= before + CALLS).then_some(())
+        pairs.all(|(caller, before)| caller.calls.load(Ordering::SeqCst) >= before + CALLS)
     });
 }

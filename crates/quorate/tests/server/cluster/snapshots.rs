@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
 use quorate_harness::{
-    Client, Cluster, Over, Plan, bulk, free_port, ok, run, succeeds, wait_closely, wait_for,
+    Client, Cluster, Outcome, Over, Plan, bulk, eventually, free_port, ok, run, succeeds, wait_closely,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -41,8 +41,7 @@ fn fill(client: &mut Client, numbers: std::ops::Range<usize>, keys: usize) {
 #[test]
 fn the_directory_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
     const KEYS: usize = 500;
-    let directory = TempDir::new().unwrap();
-    let mut plan = Plan::alone(directory.path());
+    let (directory, mut plan) = Plan::temporary();
     plan.flags = SMALL_LOG.map(str::to_owned).into();
     let server = plan.start_serving();
     let mut client = server.client();
@@ -55,7 +54,7 @@ fn the_directory_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
     // snapshot is written, and two snapshots of half a megabyte.
     println!("{largest} bytes at most");
     assert!(largest < 6 << 20, "{largest}");
-    wait_for("the last snapshot", || (client.number("rdb_bgsave_in_progress") == 0).then_some(()));
+    eventually("the last snapshot", || client.number("rdb_bgsave_in_progress") == 0);
     let (snapshot, applied) = (client.number("raft_snapshot"), client.number("raft_applied"));
     assert!(snapshot > 0 && client.number("quorate_snapshots_taken") >= 5);
     assert!(client.number("quorate_log_bytes") < 2 << 20);
@@ -108,23 +107,18 @@ fn servers_killed_while_they_write_snapshots_lose_nothing() {
             wait_closely("a snapshot that is being written", || {
                 (directory_bytes(&data, |name| name.ends_with(".tmp")) > 0).then_some(())
             });
-            cluster.take(at).kill();
-            cluster.restart(at);
+            cluster.kill_and_restart(at);
             cluster.server(at).serving();
         }
         drop(until);
         clerks.into_iter().map(|clerk| clerk.join().unwrap()).collect()
     });
-    for at in 0..3 {
-        cluster.take(at).kill();
-    }
-    for at in 0..3 {
-        cluster.restart(at);
-    }
+    cluster.kill_all();
+    cluster.start_all();
     let mut client = cluster.server(0).client();
     let count: usize = written.iter().map(BTreeMap::len).sum();
     println!("{count} keys written");
-    wait_for("service", || (client.call(&["DBSIZE"]) == Frame::Integer(count as i64)).then_some(()));
+    eventually("service", || client.call(&["DBSIZE"]) == Frame::Integer(count as i64));
     for (key, value) in written.iter().flatten() {
         assert_eq!(client.call(&["GET", key]), bulk(value), "{key}");
     }
@@ -134,14 +128,14 @@ fn servers_killed_while_they_write_snapshots_lose_nothing() {
 /// Waits until all servers have applied the same index, and compares their digests.
 #[track_caller]
 pub(crate) fn same_digests(cluster: &Cluster) {
-    wait_for("the same applied index and digest everywhere", || {
+    eventually("the same applied index and digest everywhere", || {
         let seen: Vec<(String, String)> = (0..3)
             .map(|at| {
                 let mut client = cluster.server(at).client();
                 (client.info("raft_applied"), client.info("quorate_digest"))
             })
             .collect();
-        seen.windows(2).all(|pair| pair[0] == pair[1]).then_some(())
+        seen.windows(2).all(|pair| pair[0] == pair[1])
     });
 }
 
@@ -171,7 +165,7 @@ fn a_server_that_was_away_too_long_gets_a_snapshot_while_clients_continue() {
         let until = Over(&over);
         cluster.restart(away);
         let mut back = cluster.server(away).client();
-        wait_for("a snapshot", || (back.number("quorate_snapshots_installed") > 0).then_some(()));
+        eventually("a snapshot", || back.number("quorate_snapshots_installed") > 0);
         drop(until);
         println!("{} writes meanwhile", writer.join().unwrap());
     });
@@ -200,29 +194,24 @@ fn a_snapshot_is_taken_on_request() {
         assert!(out.contains(&format!("127.0.0.1:{} snapshot index=", cluster.plans[at].port)), "{out}");
     }
     // Nothing has changed, so the existing snapshot is enough.
-    let (status, again, _) = run(&["snapshot", "--servers", &cluster.addresses()], b"");
-    assert_eq!(status, 0);
+    let again = run(&["snapshot", "--servers", &cluster.addresses()], b"").succeeded();
     assert_eq!(again, out);
     let Frame::Integer(seconds) = client.call(&["LASTSAVE"]) else { panic!("no number") };
     assert!(seconds > 1_600_000_000, "{seconds}");
     let nobody = format!("127.0.0.1:{}", free_port());
-    let (status, _, err) = run(&["snapshot", "--servers", &nobody], b"");
-    assert_eq!(status, 1);
-    assert!(err.contains(&nobody), "{err}");
+    run(&["snapshot", "--servers", &nobody], b"").failed_with(&nobody);
 }
 
 #[test]
 fn verify_checks_every_byte_of_a_stopped_directory_and_of_a_snapshot() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     fill(&mut server.client(), 0..300, 100);
     let address = plan.address();
     succeeds(&["snapshot", "--servers", &address]);
     fill(&mut server.client(), 300..400, 100);
     let data = directory.path().to_str().unwrap();
-    let (status, _, err) = run(&["verify", "--data", data], b"");
-    assert!(status == 1 && err.contains("in use"), "{status} {err}");
+    run(&["verify", "--data", data], b"").failed_with("in use");
     assert_eq!(server.stop().code(), Some(0));
     let (status, out, err) = run(&["verify", "--data", data], b"");
     assert_eq!((status, err.as_str()), (0, ""));
@@ -256,11 +245,9 @@ fn verify_checks_every_byte_of_a_stopped_directory_and_of_a_snapshot() {
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[3_000] ^= 1;
     std::fs::write(&log, bytes).unwrap();
-    let (status, _, err) = run(&["verify", "--data", data], b"");
-    assert!(status == 1 && err.contains("log-0000000001"), "{status} {err}");
+    run(&["verify", "--data", data], b"").failed_with("log-0000000001");
     for wrong in [&["verify"][..], &["verify", "--data", data, "x"]] {
         assert_eq!(run(wrong, b"").0, 2);
     }
-    let (status, _, err) = run(&["verify", "--data", "/nowhere/at/all"], b"");
-    assert!(status == 1 && err.contains("no such directory"), "{status} {err}");
+    run(&["verify", "--data", "/nowhere/at/all"], b"").failed_with("no such directory");
 }

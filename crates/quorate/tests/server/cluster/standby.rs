@@ -1,6 +1,6 @@
 //! A learner as a standby in another region, as `docs/guides/zones.md` describes it.
 
-use quorate_harness::{Cluster, Plan, Preload, bulk, ok, run, text, wait_for};
+use quorate_harness::{Cluster, Outcome, Plan, Preload, bulk, eventually, ok, run, text};
 use quorate_resp::Frame;
 
 use crate::cluster::members::cases::join;
@@ -13,9 +13,8 @@ pub(crate) fn with_standby() -> Cluster {
     join(&mut cluster, 4);
     let (address, servers) = (cluster.plans[STANDBY].peer_address(), cluster.addresses());
     for _repeated in 0..2 {
-        let (status, out, err) =
-            run(&["members", "add", "4", &address, "--learner", "--servers", &servers], b"");
-        assert!(status == 0 && out.contains("does not vote"), "{out}{err}");
+        run(&["members", "add", "4", &address, "--learner", "--servers", &servers], b"")
+            .succeeded_with("does not vote");
     }
     cluster.server(STANDBY).serving();
     cluster
@@ -44,7 +43,7 @@ fn a_standby_takes_over_with_what_it_has_received_and_says_how_old_that_is() {
     assert_eq!(cluster.server(0).client().call(&["SET", "missed", "1"]), ok());
     let servers = cluster.addresses();
     let status = || run(&["status", "--servers", &servers], b"").1;
-    wait_for("the warning", || status().contains("the learner 4 does not answer").then_some(()));
+    eventually("the warning", || status().contains("the learner 4 does not answer"));
     let refusal = text(&cluster.server(cluster.leader()).client().call(&["MEMBERS", "FINISH-UPGRADE"]));
     assert!(refusal.contains("server 4 is down") && refusal.contains("members remove 4"), "{refusal}");
 
@@ -52,9 +51,8 @@ fn a_standby_takes_over_with_what_it_has_received_and_says_how_old_that_is() {
     let last_ms = time_ms(&cluster);
     assert!((began_ms - 2_000..cut_ms + 2_000).contains(&last_ms), "{began_ms} {last_ms} {cut_ms}");
     let plan = cluster.plans[STANDBY].clone();
-    let (status, said, err) =
-        run(&["recover", "--data", plan.data.to_str().unwrap(), "--yes-lose-data"], b"");
-    assert!(status == 0 && said.contains("time of the last entry 20"), "{said}{err}");
+    run(&["recover", "--data", plan.data.to_str().unwrap(), "--yes-lose-data"], b"")
+        .succeeded_with("time of the last entry 20");
     let new = Plan { peers: format!("4={}", plan.peer_address()), flags: Vec::new(), ..plan }.start_serving();
     let values = new.client().call(&["MGET", "received", "missed"]);
     assert_eq!(values, Frame::Array(vec![bulk("1"), Frame::Null]));
@@ -82,12 +80,12 @@ fn a_standby_without_memory_stops_the_growth_of_the_data_until_it_is_gone_needs_
     std::fs::write(&meminfo, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", 16 << 20, 100 << 10)).unwrap();
     let standby = plan.start_with(Preload::SmallMachine(&meminfo));
     let servers = cluster.addresses();
-    wait_for("the refusal", || {
+    eventually("the refusal", || {
         let is_refused =
             matches!(client.call(&["APPEND", "d", "1"]), Frame::Error(text) if text.starts_with(b"OOM"));
         let said = run(&["status", "--servers", &servers], b"").1;
-        (is_refused && said.contains("server 4 has nearly no memory left")).then_some(())
+        is_refused && said.contains("server 4 has nearly no memory left")
     });
     standby.kill();
-    wait_for("writes", || (client.call(&["SET", "e", "1"]) == ok()).then_some(()));
+    eventually("writes", || client.call(&["SET", "e", "1"]) == ok());
 }

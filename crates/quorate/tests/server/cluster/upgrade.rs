@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use quorate_harness::{Cluster, Preload, binary, ok, quorate, run, wait_for};
+use quorate_harness::{Cluster, Outcome, Preload, binary, eventually, ok, quorate, run, wait_for};
 use tempfile::TempDir;
 
 const OLD: &str = env!("CARGO_PKG_VERSION");
@@ -64,8 +64,7 @@ fn an_upgrade_server_by_server_and_back() {
     let servers = cluster.addresses();
     let finish = ["upgrade", "finish", "--servers", &servers];
     let first = upgrade_next(&mut cluster, new, &program);
-    let (status, _, err) = run(&finish, b"");
-    assert!(status == 1 && err.contains("upgrade all servers first"), "{err}");
+    run(&finish, b"").failed_with("upgrade all servers first");
     assert_eq!(upgrade_next(&mut cluster, OLD, binary()), first, "the way back");
     assert_eq!(upgrade_next(&mut cluster, new, &program), first);
     let second = upgrade_next(&mut cluster, new, &program);
@@ -77,8 +76,7 @@ fn an_upgrade_server_by_server_and_back() {
     assert!(status == 0 && out.starts_with("done: the servers use format level "), "{out}{err}");
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
     cluster.take(first).kill();
-    let (status, _, err) = run(&["upgrade", "next", "--to", OLD, "--servers", &servers], b"");
-    assert!(status == 1 && err.contains(" is "), "{err}");
+    run(&["upgrade", "next", "--to", OLD, "--servers", &servers], b"").failed_with(" is ");
 }
 
 /// If a server of that version leads, TTLs follow its clock.
@@ -96,5 +94,5 @@ fn a_slightly_wrong_clock_is_reported_beside_the_program_that_depends_on_it_need
     let said = wait_for("the problem", || Some(status()).filter(|said| is_reported(said)));
     assert!(said.contains("ms behind that of this machine, and server 1 runs quorate 0.1."), "{said}");
     std::fs::remove_file(&clock).unwrap();
-    wait_for("the end of the problem", || status().starts_with("Healthy").then_some(()));
+    eventually("the end of the problem", || status().starts_with("Healthy"));
 }

@@ -1,6 +1,6 @@
 //! `--zone` and `--leader-zone`, for servers with explicit members and for a separate proxy.
 
-use quorate_harness::{Cluster, Server, bulk, ok, pause, run, text, wait_for, wait_long};
+use quorate_harness::{Cluster, Server, bulk, eventually, ok, pause, run, text, wait_for, wait_long};
 use quorate_resp::Frame;
 
 fn in_zones(zones: [&str; 3], flags: &[&str]) -> Cluster {
@@ -23,8 +23,8 @@ fn clients_see_the_zone_and_status_names_a_zone_that_must_not_fail() {
     let servers = cluster.addresses();
     let status = || run(&["status", "--servers", &servers], b"").1;
     let warning = "the loss of zone a would leave no majority, because that zone has 2 of the 3 voters";
-    wait_for("the warning", || status().contains(warning).then_some(()));
-    wait_for("a good verdict", || status().contains("Healthy").then_some(()));
+    eventually("the warning", || status().contains(warning));
+    eventually("a good verdict", || status().contains("Healthy"));
 
     cluster.take(1).kill();
     cluster.plans[1].flags = vec!["--zone=c".to_owned()];

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_harness::{
-    Client, Cluster, Plan, Server, binary, bulk, free_port, ok, quorate, quorate_at, run, text, wait_for,
+    Client, Cluster, Plan, Server, binary, bulk, eventually, free_port, ok, quorate, quorate_at, run, text,
+    wait_for,
 };
 use quorate_resp::Frame;
 use rustix::process::Signal;
@@ -29,9 +30,9 @@ fn every_server_takes_every_command() {
             assert_eq!(client.call(&["DBSIZE"]), Frame::Integer((round + 1) * 3));
         }
     }
-    wait_for("three equal digests", || {
+    eventually("three equal digests", || {
         let digests: Vec<String> = (0..3).map(|at| cluster.server(at).info("quorate_digest")).collect();
-        digests.iter().all(|digest| *digest == digests[0]).then_some(())
+        digests.iter().all(|digest| *digest == digests[0])
     });
 }
 
@@ -56,14 +57,14 @@ fn a_new_cluster_lets_clients_try_again() {
 fn servers_compare_their_states() {
     let cluster = Cluster::start(3);
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
-    wait_for("a check on which all agree", || {
+    eventually("a check on which all agree", || {
         let of = |at: usize| {
             let mut client = cluster.server(at).client();
             ["index", "agreed_index", "digest"].map(|field| client.info(&format!("quorate_check_{field}")))
         };
         let checks: Vec<_> = (0..3).map(of).collect();
         let [last, agreed, _] = &checks[0];
-        (last != "0" && last == agreed && checks.iter().all(|check| *check == checks[0])).then_some(())
+        last != "0" && last == agreed && checks.iter().all(|check| *check == checks[0])
     });
     assert!((0..3).all(|at| cluster.server(at).info("quorate_standing") == "member"));
 }
@@ -98,10 +99,10 @@ fn role_answers_like_redis() {
     let cluster = Cluster::start(3);
     let leader = cluster.leader();
     for at in 0..3 {
-        wait_for("a role with the other servers' addresses", || {
+        eventually("a role with the other servers' addresses", || {
             let Frame::Array(role) = cluster.server(at).client().call(&["ROLE"]) else { panic!("no list") };
             assert_eq!(role[0], bulk("master"), "to its clients every server is one");
-            matches!(&role[2], Frame::Array(replicas) if replicas.len() == 2).then_some(())
+            matches!(&role[2], Frame::Array(replicas) if replicas.len() == 2)
         });
         let mut client = cluster.server(at).client();
         assert_eq!(client.info("role"), "master");
@@ -144,8 +145,7 @@ fn info_shows_the_requested_sections() {
 
 #[test]
 fn a_stopped_server_continues_with_its_data() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     for (round, signal) in [Signal::TERM, Signal::INT, Signal::TERM].into_iter().enumerate() {
         let server = plan.start_serving();
         let mut client = server.client();
@@ -269,9 +269,9 @@ fn status_says_first_whether_the_cluster_serves() {
 
     cluster.take(0).kill();
     let degraded = "Degraded: 2 of 3 servers are up, none may fail. Server 1 is down: start it.";
-    wait_for("a degraded cluster", || {
+    eventually("a degraded cluster", || {
         let (code, text) = status();
-        (code == 0 && text.lines().next() == Some(degraded)).then_some(())
+        code == 0 && text.lines().next() == Some(degraded)
     });
 
     // The server that is left knows why it cannot serve.

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Server, bulk, ok, text, wait_closely, wait_for, words};
+use quorate_harness::{Client, Cluster, Server, bulk, eventually, ok, text, wait_closely, words};
 use quorate_resp::Frame;
 
 pub(super) fn are_blocked(server: &Server, count: usize) {
-    wait_for("clients that wait", || (server.info("blocked_clients") == count.to_string()).then_some(()));
+    eventually("clients that wait", || server.info("blocked_clients") == count.to_string());
 }
 
 fn list(items: &[&str]) -> Frame {

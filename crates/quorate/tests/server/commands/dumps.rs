@@ -57,8 +57,7 @@ pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn call(client: &mut Client, words: &[Vec<u8>]) -> Frame {
-    client.send(words);
-    client.receive().expect("an answer")
+    client.call(words)
 }
 
 /// Copies all keys from one side to the other, and compares them.

@@ -4,11 +4,11 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Plan, succeeds, text};
+use quorate_harness::{Client, Cluster, Plan, text};
 use quorate_resp::Frame;
 
 use super::blocking::are_blocked;
-use crate::cluster::compatibility::unpacked;
+use crate::cluster::compatibility::{finish_upgrade, unpacked};
 
 const UPGRADE: &str = "run `quorate upgrade finish`";
 const NO_DATABASE: &str = "-NOPERM No permissions to access database";
@@ -176,8 +176,7 @@ fn extensions_begin_when_the_upgrade_is_finished() {
             ("exec", "*1 -ERR syntax error"),
         ],
     );
-    succeeds(&["upgrade", "finish", "--servers", &plan.address()]);
-    server.serving_at_newest_level();
+    finish_upgrade(&server);
     server.kill();
     let server = plan.start_serving();
     let mut client = server.client();

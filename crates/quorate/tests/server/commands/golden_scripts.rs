@@ -14,7 +14,7 @@ use std::error::Error;
 use std::fmt::Write as _;
 use std::io::BufRead;
 
-use quorate_harness::{Client, Server, text, wait_for};
+use quorate_harness::{Client, Server, eventually, text};
 
 /// Longer lines are shown as their length.
 const LINE_SHOWN_MAX: usize = 300;
@@ -183,7 +183,7 @@ fn run(name: &str) {
     // The default depends on the machine.
     let server = Server::alone(&["--client-memory-max=1GiB"]);
     // The connections that checked whether it serves are closed.
-    wait_for("a server without clients", || (server.info("connected_clients") == "1").then_some(()));
+    eventually("a server without clients", || server.info("connected_clients") == "1");
     let mut runner = Runner { server, clients: BTreeMap::new(), session: None };
     goldenscript::run(&mut runner, format!("tests/scripts/{name}")).unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_harness::{Client, Plan, Redis, Server, bulk, ok, run, text, wait_closely, wait_for};
+use quorate_harness::{Client, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, text, wait_closely};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -103,7 +103,7 @@ fn subscribers_are_a_kind_of_their_own() {
     assert!(client.info("pubsub_channels") == "2" && client.info("pubsub_clients") == "1");
     assert_eq!(client.call(&["CLIENT", "KILL", "TYPE", "pubsub", "MAXAGE", "1000"]), Frame::Integer(0));
     assert_eq!(client.call(&["CLIENT", "KILL", "TYPE", "pubsub"]), Frame::Integer(1));
-    wait_for("the end of the subscriber", || subscriber.receive().is_none().then_some(()));
+    eventually("the end of the subscriber", || subscriber.receive().is_none());
 }
 
 /// The fields that `redis_exporter` and its dashboards read.
@@ -124,7 +124,7 @@ fn info_has_the_common_fields_with_plausible_values() {
     for field in
         ["total_net_input_bytes", "total_net_output_bytes", "used_cpu_user", "used_cpu_user_main_thread"]
     {
-        wait_for(field, || (client.info(field).parse::<f64>().unwrap() > 0.0).then_some(()));
+        eventually(field, || client.info(field).parse::<f64>().unwrap() > 0.0);
     }
     wait_closely("a second with commands", || {
         (client.info("instantaneous_ops_per_sec") != "0").then_some(())
@@ -144,7 +144,7 @@ fn settings_without_effect_are_kept() {
     );
     let kept = client.call(&["CONFIG", "GET", "hash-max-listpack-entries"]);
     assert_eq!(text(&items(&kept)[1]), "7");
-    assert!(text(&client.call(&["CONFIG", "SET", "hash-max-listpack-entries", "x"])).starts_with("ERR "));
+    client.is_refused(&["CONFIG", "SET", "hash-max-listpack-entries", "x"], "ERR ");
     for events in ["KEAm", "xyz"] {
         let refused = text(&client.call(&["CONFIG", "SET", "notify-keyspace-events", events]));
         assert!(refused.starts_with("ERR ") && refused.contains("notify-keyspace-events"), "{refused}");
@@ -243,11 +243,11 @@ fn the_owner_reaches_a_server_with_a_long_path() {
     let directory = TempDir::new().unwrap();
     let data = directory.path().join("d".repeat(130));
     let _server = Plan::alone(&data).start_serving();
-    let (code, out, error) = run(
+    run(
         &["users", "passwd", "default", "--data", &data.display().to_string()],
         b"a long password\na long password\n",
-    );
-    assert_eq!(code, 0, "{out}{error}");
+    )
+    .succeeded();
 }
 
 /// The value of a field such as `cmdstat_get:calls=2,…`.

@@ -1,9 +1,9 @@
 //! JSON documents on real servers: both protocols, sessions, permissions, and a cluster that has not finished
 //! its upgrade. `crates/keyspace/tests/json.rs` has the replies of each command.
 
-use quorate_harness::{Client, Cluster, Plan, succeeds, text, wait_for};
+use quorate_harness::{Client, Cluster, Plan, eventually, text};
 
-use crate::cluster::compatibility::unpacked;
+use crate::cluster::compatibility::{finish_upgrade, unpacked};
 
 /// Sends each line, and expects an answer that contains the text, with spaces for its line ends.
 #[track_caller]
@@ -25,9 +25,8 @@ fn a_retry_after_a_restart_gets_the_stored_reply_in_its_own_protocol() {
     let taken = || cluster.server(0).info("quorate_snapshots_taken");
     let before = taken();
     client.call(&["BGSAVE"]);
-    wait_for("a snapshot", || (taken() != before).then_some(()));
-    cluster.take(0).kill();
-    cluster.restart(0);
+    eventually("a snapshot", || taken() != before);
+    cluster.kill_and_restart(0);
     cluster.server(0).serving();
     answers(
         &mut cluster.server(0).client(),
@@ -71,8 +70,7 @@ fn documents_begin_when_the_upgrade_is_finished() {
         &mut server.client(),
         &[("json.set document $ 1", "unknown command 'json.set'"), (script, "Unknown Redis command")],
     );
-    succeeds(&["upgrade", "finish", "--servers", &plan.address()]);
-    server.serving_at_newest_level();
+    finish_upgrade(&server);
     // The restarted server replays the script, which must fail again.
     server.kill();
     let server = plan.start_serving();

@@ -137,8 +137,7 @@ fn changes_reach_their_readers_on_every_server() {
     assert_eq!(key, "user:1");
     // The position is valid on other servers, also after a restart.
     writer.call(&["DEL", "user:1"]);
-    cluster.take(2).kill();
-    cluster.restart(2);
+    cluster.kill_and_restart(2);
     cluster.server(2).serving();
     let mut reader = cluster.server(2).client();
     reader.send(&["XREAD", "BLOCK", "0", "STREAMS", "__changes@0__:*", &position]);

@@ -1,6 +1,6 @@
 //! Messages from clients of any server to subscribers on any server.
 
-use quorate_harness::{Client, Cluster, bulk, ok, succeeds, text, wait_for, words};
+use quorate_harness::{Client, Cluster, bulk, eventually, ok, succeeds, text, words};
 use quorate_resp::Frame;
 
 /// A frame of several parts; numbers are written as digits.
@@ -56,7 +56,7 @@ fn every_subscriber_gets_all_messages_in_the_same_order() {
     assert_eq!(heard.len(), 150);
     // With RESP2, only these commands are possible. With RESP3, all are.
     assert_eq!(first.call(&["PING"]), Frame::Array(vec![bulk("pong"), bulk("")]));
-    assert!(text(&first.call(&["GET", "k"])).starts_with("ERR Can't execute 'get'"));
+    first.is_refused(&["GET", "k"], "ERR Can't execute 'get'");
     assert_eq!(second.call(&["GET", "k"]), Frame::Null);
     assert_eq!(second.call(&["PUBSUB", "NUMPAT"]), Frame::Integer(1));
     assert_eq!(subscriber(&mut first, "UNSUBSCRIBE news"), ["unsubscribe", "news", "1"]);
@@ -108,14 +108,12 @@ fn subscribers_of_all_servers_are_counted() {
     );
     // The subscribers of a server that has died are not counted.
     cluster.take(2).kill();
-    wait_for("the end of the subscriptions", || {
-        (others[0].call(&words("PUBSUB CHANNELS")) == Frame::Array(Vec::new())).then_some(())
+    eventually("the end of the subscriptions", || {
+        others[0].call(&words("PUBSUB CHANNELS")) == Frame::Array(Vec::new())
     });
     cluster.restart(2);
     let mut late = cluster.server(2).client();
-    wait_for("the pattern of another server", || {
-        (late.call(&words("PUBSUB NUMPAT")) == Frame::Integer(1)).then_some(())
-    });
+    eventually("the pattern of another server", || late.call(&words("PUBSUB NUMPAT")) == Frame::Integer(1));
 }
 
 #[test]
@@ -288,7 +286,5 @@ fn a_user_needs_a_permission_for_the_channel() {
     // The permission is withdrawn.
     assert_eq!(admin.call(&words("ACL SETUSER bob resetchannels")), ok());
     assert_eq!(bob.receive(), None);
-    wait_for("the end of the subscription", || {
-        (admin.call(&words("PUBSUB NUMPAT")) == Frame::Integer(0)).then_some(())
-    });
+    eventually("the end of the subscription", || admin.call(&words("PUBSUB NUMPAT")) == Frame::Integer(0));
 }

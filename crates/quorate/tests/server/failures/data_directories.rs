@@ -4,7 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use quorate_harness::{Cluster, Plan, bulk, free_port, ok, text, wait_for};
+use quorate_harness::{Cluster, Outcome, Plan, assert_says, bulk, eventually, free_port, ok, text};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -29,9 +29,7 @@ fn the_directory_of_another_node_is_refused() {
     plan.id = 2;
     plan.port = free_port();
     plan.flags = vec!["--peer-listen".to_owned(), plan.peer_address()];
-    let (status, log) = plan.refused();
-    assert_eq!(status, 1);
-    assert!(log.contains("belongs to server 1, but server 2 was started on it"), "{log}");
+    plan.refused().failed_with("belongs to server 1, but server 2 was started on it");
     cluster.restart(0);
     cluster.server(0).serving();
 }
@@ -39,8 +37,7 @@ fn the_directory_of_another_node_is_refused() {
 /// The cluster decides which servers are members, not a later `--peers`.
 #[test]
 fn a_later_peers_flag_does_not_add_a_member() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     server.stop();
     let mut other = plan.clone();
@@ -70,10 +67,7 @@ fn the_directory_of_another_cluster_is_refused_even_if_the_ids_are_the_same() {
     let (status, log) = plan.refused();
     assert_eq!(status, 1, "{log}");
     let directory = plan.data.display().to_string();
-    assert!(
-        log.contains("belongs to cluster") && log.contains(&directory) && log.contains("--data"),
-        "{log}"
-    );
+    assert_says(&log, &["belongs to cluster", &directory, "--data"]);
     assert_eq!(client.call(&["GET", "k"]), bulk("one"));
     assert_eq!(one.server(1).info("raft_term"), term, "no one has heard of it");
     one.restart(0);
@@ -90,7 +84,7 @@ fn an_empty_directory_with_a_known_id_is_refused_while_the_others_serve() {
     std::fs::remove_dir_all(&cluster.plans[2].data).unwrap();
     cluster.restart(2);
     let mut refused = cluster.server(2).client();
-    wait_for("the refusal", || (refused.info("quorate_standing") == "joining").then_some(()));
+    eventually("the refusal", || refused.info("quorate_standing") == "joining");
     assert!(!refused.info("quorate_notice").is_empty());
     for command in [&["GET", "k"][..], &["SET", "k", "w"]] {
         let answer = text(&refused.call(command));
@@ -114,12 +108,11 @@ fn founding_waits_for_all_servers_and_names_the_missing_ones() {
     cluster.restart(0);
     cluster.restart(1);
     let mut client = cluster.server(0).client();
-    wait_for("founding", || client.info("quorate_notice").ends_with("waiting for server 3").then_some(()));
+    eventually("founding", || client.info("quorate_notice").ends_with("waiting for server 3"));
     assert_eq!(client.info("quorate_standing"), "founding");
-    let answer = text(&client.call(&["SET", "k", "v"]));
-    assert!(answer.starts_with("TRYAGAIN "), "{answer}");
+    client.is_refused(&["SET", "k", "v"], "TRYAGAIN ");
     cluster.restart(2);
-    wait_for("service", || (client.call(&["SET", "k", "v"]) == ok()).then_some(()));
+    eventually("service", || client.call(&["SET", "k", "v"]) == ok());
 }
 
 /// The oldest segment of the log.
@@ -138,9 +131,7 @@ fn written(directory: &Path) -> Plan {
     let plan = Plan::alone(directory);
     let server = plan.start_serving();
     let mut client = server.client();
-    for number in 0..100 {
-        assert_eq!(client.call(&["SET", &format!("k{number}"), "some value"]), ok());
-    }
+    client.set_keys(100, "some value");
     assert_eq!(server.stop().code(), Some(0));
     plan
 }
@@ -181,9 +172,7 @@ fn a_log_without_an_identity_is_reported() {
     let directory = TempDir::new().unwrap();
     let plan = written(directory.path());
     std::fs::remove_file(directory.path().join("identity")).unwrap();
-    let (status, log) = plan.refused();
-    assert_eq!(status, 1);
-    assert!(log.contains("identity"), "{log}");
+    plan.refused().failed_with("identity");
 }
 
 #[test]
@@ -196,12 +185,9 @@ fn a_directory_that_is_a_file_is_reported() {
 
 #[test]
 fn a_client_port_in_use_is_reported() {
-    let directory = TempDir::new().unwrap();
-    let mut plan = Plan::alone(directory.path());
+    let (_directory, mut plan) = Plan::temporary();
     // The process of another test that is just starting may still hold this port.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     plan.port = taken.local_addr().unwrap().port();
-    let (status, log) = plan.refused();
-    assert_eq!(status, 1);
-    assert!(log.contains(&format!("--listen 127.0.0.1:{}", plan.port)), "{log}");
+    plan.refused().failed_with(&format!("--listen 127.0.0.1:{}", plan.port));
 }

@@ -4,7 +4,9 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Plan, Preload, Server, free_port, ok, run, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Plan, Preload, Server, eventually, free_port, ok, run, text, wait_for,
+};
 use quorate_resp::Frame;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Resource, Rlimit, prlimit};
@@ -14,9 +16,9 @@ use crate::limits::capacity::Mounted;
 
 fn lead(cluster: &Cluster, at: usize) {
     let (id, servers) = ((at + 1).to_string(), cluster.addresses());
-    wait_for("the leader", || {
+    eventually("the leader", || {
         let _ = run(&["members", "transfer", &id, "--servers", &servers], b"");
-        (cluster.leader() == at).then_some(())
+        cluster.leader() == at
     });
 }
 
@@ -52,11 +54,11 @@ fn a_lock_does_not_change_hands_because_of_a_slow_clock_needs_preloading() {
     let mut client = cluster.server(1).client();
     // Until this time has passed, the replicated time could stand still.
     assert!(wait_for("a leader", || locks(&mut client, "first", "2500").then_some(true)));
-    wait_for("the end of a lock", || (client.call(&["EXISTS", "lock"]) == Frame::Integer(0)).then_some(()));
+    eventually("the end of a lock", || client.call(&["EXISTS", "lock"]) == Frame::Integer(0));
     let begun = Instant::now();
     assert!(locks(&mut client, "alice", "4000"));
     cluster.restart(2);
-    wait_for("the next owner", || locks(&mut client, "bob", "4000").then_some(()));
+    eventually("the next owner", || locks(&mut client, "bob", "4000"));
     let lived = begun.elapsed();
     assert!((Duration::from_secs(4)..Duration::from_secs(6)).contains(&lived), "{lived:?}");
 }
@@ -72,11 +74,8 @@ fn a_server_whose_clock_is_years_behind_takes_part_needs_preloading() {
     cluster.restart(0);
     cluster.restart(1);
     cluster.leader();
-    wait_for("a write", || (cluster.server(2).client().call(&["SET", "k", "v"]) == ok()).then_some(()));
-    let problem = wait_for("the problem", || {
-        let info = text(&cluster.server(2).client().call(&["INFO"]));
-        info.lines().find_map(|line| line.strip_prefix("quorate_problem_clock-wrong:")).map(str::to_owned)
-    });
+    eventually("a write", || cluster.server(2).client().call(&["SET", "k", "v"]) == ok());
+    let problem = cluster.server(2).has_problem("clock-wrong", "");
     assert!(problem.contains("behind that of server"), "{problem}");
 }
 
@@ -86,16 +85,16 @@ fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_mounts() {
     let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
     let mut cluster = Cluster::plan(3, &["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
     cluster.plans[0].data = mounted.0.join("data");
-    (0..3).for_each(|at| cluster.restart(at));
+    cluster.start_all();
     cluster.leader();
     mounted.fill_but(0);
-    wait_for("the full disk", || (cluster.server(0).info("quorate_disk_full") == "1").then_some(()));
+    eventually("the full disk", || cluster.server(0).info("quorate_disk_full") == "1");
     for is_orderly in [true, false, true] {
         lead(&cluster, 2);
         // The leader prefers a server that has said that it has caught up.
-        wait_for("the reports", || {
+        eventually("the reports", || {
             let servers = text(&cluster.server(2).client().call(&["SERVERS"]));
-            (!servers.contains("\"is_replaying\":true")).then_some(())
+            !servers.contains("\"is_replaying\":true")
         });
         let leader = cluster.take(2);
         if is_orderly {
@@ -107,9 +106,7 @@ fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_mounts() {
         cluster.restart(2);
         for at in [1, 2] {
             let mut client = cluster.server(at).client();
-            wait_for("a write", || {
-                matches!(client.call(&["APPEND", "k", "v"]), Frame::Integer(_)).then_some(())
-            });
+            eventually("a write", || matches!(client.call(&["APPEND", "k", "v"]), Frame::Integer(_)));
         }
     }
 }
@@ -118,14 +115,14 @@ fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_mounts() {
 fn a_leader_without_a_free_connection_does_not_mean_that_the_cluster_does_not_serve() {
     let mut cluster = Cluster::plan(3, &[]);
     cluster.plans[0].flags.extend(["--max-connections", "3"].map(str::to_owned));
-    (0..3).for_each(|at| cluster.restart(at));
+    cluster.start_all();
     lead(&cluster, 0);
     let mut clients = Vec::new();
-    wait_for("the last connection", || {
+    eventually("the last connection", || {
         let mut client = cluster.server(0).client();
         let is_full = !matches!(client.try_call(&["PING"]), Some(Frame::Simple(_)));
         clients.push(client);
-        is_full.then_some(())
+        is_full
     });
     let (code, out, _) = run(&["status", "--servers", &cluster.addresses()], b"");
     let verdict = out.lines().next().unwrap_or_default();
@@ -140,30 +137,24 @@ fn a_leader_with_a_smaller_memory_limit_deletes_nothing() {
     for (plan, limit) in cluster.plans.iter_mut().zip(["4MiB", "64MiB", "64MiB"]) {
         plan.flags.extend(["--memory-max", limit].map(str::to_owned));
     }
-    (0..3).for_each(|at| cluster.restart(at));
+    cluster.start_all();
     lead(&cluster, 1);
     let mut client = cluster.server(1).client();
     let value = "x".repeat(100_000);
-    for key in 0..100 {
-        assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
-    }
+    client.set_keys(100, &value);
     cluster.take(2).stop();
     lead(&cluster, 0);
     assert_eq!(client.call(&["SET", "one more", "v"]), ok());
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(101));
     cluster.restart(2);
-    let problem = wait_for("the problem", || {
-        let info = text(&cluster.server(0).client().call(&["INFO"]));
-        info.lines().find_map(|line| line.strip_prefix("quorate_problem_limits-differ:")).map(str::to_owned)
-    });
+    let problem = cluster.server(0).has_problem("limits-differ", "");
     assert!(problem.contains("--memory-max is 4.00M here and 64.00M on server"), "{problem}");
 }
 
 /// The program that collects the log hangs, and the pipe to it is full.
 #[test]
 fn a_server_serves_if_nothing_reads_its_log() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let (read, mut full) = std::io::pipe().unwrap();
     fcntl_setfl(&full, OFlags::NONBLOCK).unwrap();
     while full.write(b"\n").is_ok() {}
@@ -171,7 +162,7 @@ fn a_server_serves_if_nothing_reads_its_log() {
     let mut server = plan.spawn_as(plan.command().stderr(full));
     server.ready(1);
     let mut client = server.client();
-    wait_for("a write", || (client.call(&["SET", "k", "v"]) == ok()).then_some(()));
+    eventually("a write", || client.call(&["SET", "k", "v"]) == ok());
     for _ in 0..2_000 {
         client.send(&["FLUSHDB"]);
     }
@@ -191,8 +182,7 @@ fn a_server_serves_if_nothing_reads_its_log() {
 /// The process that started it has closed its end of the pipe.
 #[test]
 fn a_server_serves_if_nothing_reads_its_standard_output() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let server = plan.spawn_as(plan.command().stdout(writer));
@@ -222,16 +212,13 @@ fn a_server_that_has_moved_is_named_with_the_setting_to_correct() {
     cluster.plans[0].peers = cluster.plans[0].peers.replace(&old.to_string(), &new.to_string());
     cluster.restart(0);
     let step = format!("listens on 127.0.0.1:{new}, but --peers of this server says 127.0.0.1:{old}: ");
-    wait_for("the next step", || {
+    eventually("the next step", || {
         let status = run(&["status", "--servers", &cluster.addresses()], b"").1;
         let verdict = status.lines().next().unwrap_or_default();
-        (verdict.starts_with("Degraded: 2 of 3 ") && verdict.contains(&step)).then_some(())
+        verdict.starts_with("Degraded: 2 of 3 ") && verdict.contains(&step)
     });
     // This server gets no answers, but the others are not missing.
-    let problem = wait_for("its problem", || {
-        let info = text(&cluster.server(0).client().call(&["INFO"]));
-        info.lines().find_map(|line| line.strip_prefix("quorate_problem_no-majority:")).map(str::to_owned)
-    });
+    let problem = cluster.server(0).has_problem("no-majority", "");
     assert!(problem.contains(&format!("cannot connect to this server at 127.0.0.1:{new}")), "{problem}");
 }
 
@@ -274,7 +261,7 @@ fn a_server_returns_although_clients_use_all_open_files() {
     cluster.restart(2);
     cluster.take(1).kill();
     let mut client = cluster.server(2).client();
-    wait_for("a write", || (client.call(&["SET", "k", "v"]) == ok()).then_some(()));
+    eventually("a write", || client.call(&["SET", "k", "v"]) == ok());
     cluster.restart(1);
     let (_, out, _) = run(&["status", "--servers", &cluster.addresses()], b"");
     let verdict = out.lines().next().unwrap_or_default();
@@ -286,8 +273,8 @@ fn a_server_returns_although_clients_use_all_open_files() {
     cluster.server(0).has_logged("connections-full: ");
     cluster.server(0).has_logged("the limit of open files");
     drop(clients);
-    wait_for("the end of the problem", || {
+    eventually("the end of the problem", || {
         let status = run(&["status", "--servers", &cluster.addresses()], b"").1;
-        status.starts_with("Healthy").then_some(())
+        status.starts_with("Healthy")
     });
 }

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_harness::{
-    Client, Cluster, Plan, Preload, Server, ask, ok, pause, run, run_suggested, succeeds, suggested, wait_for,
+    Client, Cluster, Plan, Preload, Server, ask, assert_says, eventually, ok, pause, run, run_suggested,
+    succeeds, suggested,
 };
 use rustix::process::Signal;
 
@@ -51,13 +52,8 @@ impl Site {
     #[track_caller]
     fn shows(&self, at: usize, name: &str, cause: &str) -> String {
         let server = self.cluster.server(at);
-        let text = wait_for(name, || {
-            let info = quorate_harness::text(&server.client().call(&["INFO"]));
-            let field = format!("quorate_problem_{name}:");
-            let text = info.lines().find_map(|line| line.strip_prefix(&field)).map(str::to_owned);
-            text.filter(|text| text.contains(cause))
-        });
-        wait_for("the log", || server.log().contains(&format!("problem {name}: ")).then_some(()));
+        let text = server.has_problem(name, cause);
+        server.has_logged(&format!("problem {name}: "));
         let (status, console) = ask(self.http[at], "/data?SERVERS");
         assert!(status == 200 && console.contains(&format!(r#"\"name\":\"{name}\""#)), "{console}");
         let metric = format!("quorate_problem{{kind=\"{name}\"}} 1");
@@ -80,9 +76,9 @@ impl Site {
     /// Waits until server `at` sees no problem in the cluster.
     #[track_caller]
     fn is_healthy(&self, at: usize) {
-        wait_for("a healthy cluster", || {
+        eventually("a healthy cluster", || {
             let data = ask(self.http[at], "/data?SERVERS").1;
-            data.contains("Healthy: 3 of 3 servers are up, 1 may fail.").then_some(())
+            data.contains("Healthy: 3 of 3 servers are up, 1 may fail.")
         });
         assert_eq!(ask(self.http[at], "/readyz").0, 200);
         assert_eq!(self.cluster.server(at).client().call(&["SET", "k", "v"]), ok());
@@ -92,8 +88,7 @@ impl Site {
     #[track_caller]
     fn is_repaired(&self, at: usize, name: &str) {
         self.is_healthy(at);
-        let solved = format!("solved: {name}");
-        wait_for(&solved, || self.cluster.server(at).log().contains(&solved).then_some(()));
+        self.cluster.server(at).has_logged(&format!("solved: {name}"));
     }
 
     fn restart_with(&mut self, at: usize, flags: &[&str]) {
@@ -158,9 +153,9 @@ fn a_disk_is_slow_needs_preloading() {
     site.is_healthy(0);
     std::fs::write(&switch, "").unwrap();
     let mut client = site.cluster.server(1).client();
-    wait_for("a slow sync", || {
+    eventually("a slow sync", || {
         assert_eq!(client.call(&["SET", "k", "v"]), ok());
-        site.cluster.server(0).info("quorate_problems").contains("disk-slow").then_some(())
+        site.cluster.server(0).info("quorate_problems").contains("disk-slow")
     });
     site.shows(0, "disk-slow", "ms to sync");
     std::fs::remove_file(&switch).unwrap();
@@ -206,9 +201,7 @@ fn the_memory_or_the_connections_are_nearly_used_up() {
 fn a_file_is_damaged_and_a_directory_is_lost() {
     let mut site = Site::start(&[]);
     let mut client = site.cluster.server(0).client();
-    for number in 0..100 {
-        assert_eq!(client.call(&["SET", &format!("k{number}"), "some value"]), ok());
-    }
+    client.set_keys(100, "some value");
     site.cluster.take(2).stop();
     let plan = site.cluster.plans[2].clone();
     let log = std::fs::File::options().read(true).write(true).open(segment(&plan.data)).unwrap();
@@ -216,10 +209,7 @@ fn a_file_is_damaged_and_a_directory_is_lost() {
     log.read_exact_at(&mut byte, 3_000).unwrap();
     log.write_all_at(&[byte[0] ^ 1], 3_000).unwrap();
     let (_, refusal) = plan.refused();
-    assert!(
-        refusal.contains("damaged") && refusal.contains("Keep the directory for examination"),
-        "{refusal}"
-    );
+    assert_says(&refusal, &["damaged", "Keep the directory for examination"]);
     site.shows(0, "servers-missing", "server 3");
 
     // The advice: an empty directory, and this command.

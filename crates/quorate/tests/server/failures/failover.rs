@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Over, Plan, bulk, ok, text, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, bulk, eventually, ok, text};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -41,15 +41,9 @@ fn a_plain_connection_to_a_survivor_sees_no_error_while_the_leader_dies() {
 fn no_acknowledged_write_is_lost_when_all_servers_die_at_once() {
     let mut cluster = Cluster::start(3);
     let mut client = cluster.server(1).client();
-    for number in 0..100 {
-        assert_eq!(client.call(&["SET", &format!("k{number}"), "v"]), ok());
-    }
-    for at in 0..3 {
-        cluster.take(at).kill();
-    }
-    for at in 0..3 {
-        cluster.restart(at);
-    }
+    client.set_keys(100, "v");
+    cluster.kill_all();
+    cluster.start_all();
     let mut client = cluster.server(2).client();
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(100));
     assert_eq!(client.call(&["GET", "k99"]), bulk("v"));
@@ -74,7 +68,7 @@ fn a_minority_answers_no_read_and_no_write() {
     assert!(cluster.server(leader).info("raft_role") != "leader", "a leader without a majority steps down");
     // With a majority again, the cluster serves. A refused write has not run, unless its outcome was unknown.
     cluster.restart(cluster.servers.iter().position(Option::is_none).unwrap());
-    wait_for("service", || matches!(client.call(&["GET", "k"]), Frame::Bulk(_)).then_some(()));
+    eventually("service", || matches!(client.call(&["GET", "k"]), Frame::Bulk(_)));
 }
 
 #[test]
@@ -123,12 +117,8 @@ fn sixteen_clerks_append_while_leaders_die() {
             cluster.restart(leader);
             println!("kill {} of {KILLS}: server {}", kill + 1, leader + 1);
         }
-        for at in 0..3 {
-            cluster.take(at).kill();
-        }
-        for at in 0..3 {
-            cluster.restart(at);
-        }
+        cluster.kill_all();
+        cluster.start_all();
         cluster.leader();
         drop(until);
         clerks.into_iter().map(|clerk| clerk.join().unwrap()).collect()

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_harness::{Client, Cluster, Plan, bulk, ok, run, succeeds, text, wait_for};
+use quorate_harness::{Client, Cluster, Outcome, Plan, bulk, eventually, ok, run, succeeds, text, wait_for};
 use quorate_raft::Index;
 use quorate_resp::Frame;
 use quorate_storage::process_record::PROCESS_FILE;
@@ -59,27 +59,21 @@ fn serves_without_it(cluster: &Cluster) {
         };
         assert_eq!((get("before"), get("bad"), get("after")), (bulk("v"), Frame::Null, bulk("v")));
     }
-    wait_for("equal data", || {
+    eventually("equal data", || {
         let state = |at| (cluster.server(at).info("raft_applied"), cluster.server(at).info("quorate_digest"));
-        (state(0) == state(1) && state(1) == state(2)).then_some(())
+        state(0) == state(1) && state(1) == state(2)
     });
 }
 
 #[test]
 fn all_servers_skip_a_write_that_has_ended_them() {
     let mut cluster = ended();
-    for at in 0..3 {
-        cluster.servers[at] = Some(cluster.plans[at].start());
-    }
+    cluster.start_all();
     serves_without_it(&cluster);
     cluster.server(0).has_logged("no server runs SET of the key \"bad\"");
     // Also after another restart: the write is still in the log.
-    for at in 0..3 {
-        cluster.take(at).kill();
-    }
-    for at in 0..3 {
-        cluster.servers[at] = Some(cluster.plans[at].start());
-    }
+    cluster.kill_all();
+    cluster.start_all();
     serves_without_it(&cluster);
 }
 
@@ -87,13 +81,9 @@ fn all_servers_skip_a_write_that_has_ended_them() {
 fn the_operator_decides_if_a_server_cannot_be_asked() {
     let mut cluster = ended();
     for at in 0..2 {
-        cluster.servers[at] = Some(cluster.plans[at].start());
+        cluster.restart(at);
     }
-    let problem = wait_for("the problem", || {
-        let info = text(&cluster.server(0).client().call(&["INFO"]));
-        let problem = info.lines().find_map(|line| line.strip_prefix("quorate_problem_write-held:"));
-        problem.filter(|problem| problem.contains("have promised not to run it: 3.")).map(str::to_owned)
-    });
+    let problem = cluster.server(0).has_problem("write-held", "have promised not to run it: 3.");
     let directory = cluster.plans[0].data.display().to_string();
     assert!(problem.contains(&format!("`quorate skip --data {directory}`")), "{problem}");
     let (code, said, error) = run(&["skip", "--data", &directory], b"");
@@ -104,7 +94,7 @@ fn the_operator_decides_if_a_server_cannot_be_asked() {
     let (code, said, error) = run(&["skip", "--data", &directory, "--yes-lose-data"], b"");
     assert!(code == 0 && said.ends_with("done: all servers skip it\n"), "{said}{error}");
     // The last server learns it when it returns.
-    cluster.servers[2] = Some(cluster.plans[2].start());
+    cluster.restart(2);
     serves_without_it(&cluster);
 }
 
@@ -115,10 +105,8 @@ fn the_operator_decides_if_a_standby_is_absent() {
     cluster.take(STANDBY).kill();
     let mut cluster = end(cluster);
     (0..3).for_each(|at| cluster.restart(at));
-    wait_for("the problem", || {
-        text(&cluster.server(0).client().call(&["INFO"]))
-            .contains("have promised not to run it: 4.")
-            .then_some(())
+    eventually("the problem", || {
+        text(&cluster.server(0).client().call(&["INFO"])).contains("have promised not to run it: 4.")
     });
     let directory = cluster.plans[0].data.display().to_string();
     succeeds(&["skip", "--data", &directory, "--yes-lose-data"]);
@@ -134,11 +122,8 @@ fn a_new_cluster_from_one_server_has_no_write_that_has_ended_servers() {
     let cluster = ended();
     let plan = &cluster.plans[0];
     let directory = plan.data.display().to_string();
-    let (code, said, error) = run(&["recover", "--data", &directory, "--yes-lose-data"], b"");
-    assert!(
-        code == 0 && said.contains("without SET of the key \"bad\" (write 1 of log entry "),
-        "{said}{error}"
-    );
+    run(&["recover", "--data", &directory, "--yes-lose-data"], b"")
+        .succeeded_with("without SET of the key \"bad\" (write 1 of log entry ");
     let server = Plan { peers: format!("1=127.0.0.1:{}", plan.peer_port), ..plan.clone() }.start_serving();
     let mut client = server.client();
     let values = ["before", "bad", "after"].map(|key| client.call(&["GET", key]));

@@ -5,13 +5,15 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
-use quorate_harness::{Cluster, bulk, free_port, ok, quorate, run_suggested, suggested, text, wait_for};
+use quorate_harness::{Cluster, bulk, eventually, free_port, ok, quorate, run_suggested, suggested, text};
 use quorate_resp::Frame;
+
+use crate::cluster::members::cases::wipe;
 
 /// Waits until the server reports this standing. Returns its notice.
 fn stands(cluster: &Cluster, at: usize, standing: &str) -> String {
     let mut client = cluster.server(at).client();
-    wait_for(standing, || (client.info("quorate_standing") == standing).then_some(()));
+    eventually(standing, || client.info("quorate_standing") == standing);
     let notice = client.info("quorate_notice");
     for command in [&["GET", "k"][..], &["SET", "k", "never"]] {
         assert_eq!(text(&client.call(command)), format!("TRYAGAIN {notice}"));
@@ -24,14 +26,12 @@ fn stands(cluster: &Cluster, at: usize, standing: &str) -> String {
 /// Checks that it serves, and that its vote counts.
 fn is_healthy(cluster: &mut Cluster, at: usize, expected: &str) {
     let mut client = cluster.server(at).client();
-    wait_for("service", || (client.call(&["GET", "k"]) == bulk(expected)).then_some(()));
+    eventually("service", || client.call(&["GET", "k"]) == bulk(expected));
     assert_eq!(client.info("quorate_standing"), "member");
-    wait_for("its vote", || {
-        client.info("raft_members").split(',').any(|id| id == (at + 1).to_string()).then_some(())
-    });
+    eventually("its vote", || client.info("raft_members").split(',').any(|id| id == (at + 1).to_string()));
     let away = (0..3).find(|other| *other != at).unwrap();
     cluster.take(away).kill();
-    wait_for("service by two", || (client.call(&["SET", "k", "by two"]) == ok()).then_some(()));
+    eventually("service by two", || client.call(&["SET", "k", "by two"]) == ok());
 }
 
 pub(crate) fn copy(from: &Path, to: &Path) {
@@ -50,9 +50,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 fn a_server_with_a_deleted_directory_is_refused_until_it_is_rebuilt() {
     let mut cluster = Cluster::start(3);
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
-    cluster.take(2).kill();
-    std::fs::remove_dir_all(&cluster.plans[2].data).unwrap();
-    cluster.restart(2);
+    wipe(&mut cluster, 2);
     let notice = stands(&cluster, 2, "joining");
     run_suggested(suggested(&notice));
     is_healthy(&mut cluster, 2, "v");
@@ -89,10 +87,10 @@ fn a_server_with_an_older_copy_of_its_directory_is_refused_until_it_is_rebuilt()
     // The server continues with the original data directory.
     cluster.restart(2);
     let mut client = cluster.server(2).client();
-    wait_for("service", || (client.call(&["SET", "k", "w"]) == ok()).then_some(()));
+    eventually("service", || client.call(&["SET", "k", "w"]) == ok());
     let heard =
         |at: usize| std::fs::metadata(cluster.plans[at].data.join("boots")).unwrap().len() >= 24 + 2 * 32;
-    wait_for("the others to hear of that boot", || (heard(0) && heard(1)).then_some(()));
+    eventually("the others to hear of that boot", || heard(0) && heard(1));
     cluster.take(2).kill();
     std::fs::remove_dir_all(&cluster.plans[2].data).unwrap();
     std::fs::rename(&older, &cluster.plans[2].data).unwrap();
@@ -127,14 +125,14 @@ fn copies_of_all_directories_that_run_elsewhere_do_not_disturb_the_originals() {
         .collect();
     for (server, id) in copies.iter_mut().zip(1..) {
         server.ready(id);
-        wait_for("connections", || (server.info("quorate_peers_connected") == "2").then_some(()));
+        eventually("connections", || server.info("quorate_peers_connected") == "2");
     }
     for at in 0..3 {
         cluster.take(at).stop();
         cluster.restart(at);
         cluster.server(at).serving();
         let mut client = cluster.server(at).client();
-        wait_for("service", || (client.call(&["SET", "k", "w"]) == ok()).then_some(()));
+        eventually("service", || client.call(&["SET", "k", "w"]) == ok());
     }
     for at in 0..3 {
         assert_eq!(cluster.server(at).info("quorate_standing"), "member");

@@ -6,14 +6,13 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use quorate_harness::{Cluster, Plan, Server, bulk, free_port, ok, quorate, run, succeeds, text, wait_for};
+use quorate_harness::{Cluster, Outcome, Plan, Server, bulk, eventually, ok, quorate, run, text};
 use quorate_resp::Frame;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tempfile::TempDir;
 
-fn path(path: &Path) -> &str {
-    path.to_str().unwrap()
-}
+use crate::backup::archive_remembered::add;
+use crate::backup::single::path;
 
 /// The word after `before`.
 #[track_caller]
@@ -34,11 +33,9 @@ fn lost() -> (Cluster, Vec<String>) {
     assert_eq!(client.call(&once), Frame::Integer(5));
     let digest = client.info("quorate_data_digest");
     for at in 0..3 {
-        wait_for("the same state everywhere", || {
-            (cluster.server(at).info("quorate_data_digest") == digest).then_some(())
-        });
+        eventually("the same state everywhere", || cluster.server(at).info("quorate_data_digest") == digest);
     }
-    (0..3).for_each(|at| cluster.take(at).kill());
+    cluster.kill_all();
     (cluster, once)
 }
 
@@ -50,30 +47,14 @@ fn alone(plan: &Plan) -> Plan {
 /// Adds two servers with empty directories and the old ids.
 fn make_three_of_it(plan: &Plan, survivor: Server, new_cluster: &str) {
     let directory = TempDir::new().unwrap();
-    let servers = plan.address();
-    let others: Vec<_> = [2, 3]
-        .map(|id| {
-            let (port, peer_port) = (free_port(), free_port());
-            let join = plan.peer_address();
-            let own = format!("127.0.0.1:{peer_port}");
-            let flags = ["--join", &join, "--peer-listen", &own].map(str::to_owned).to_vec();
-            let data = directory.path().join(id.to_string());
-            let mut server = Plan { id, port, peer_port, peers: String::new(), data, flags }.spawn();
-            server.ready_line();
-            let add = ["members", "add", &id.to_string(), &own, "--servers", &servers, "--timeout", "30s"];
-            succeeds(&add);
-            server
-        })
-        .into();
+    let others = [2, 3].map(|id| add(plan, id, directory.path()).1);
     for server in &others {
         server.serving();
         assert_eq!(server.info("quorate_cluster"), new_cluster);
         assert_eq!(server.client().call(&["GET", "side"]), bulk("new"));
     }
     survivor.kill();
-    wait_for("service without the survivor", || {
-        (others[0].client().call(&["SET", "side", "newer"]) == ok()).then_some(())
-    });
+    eventually("service without the survivor", || others[0].client().call(&["SET", "side", "newer"]) == ok());
     assert_eq!(others[1].client().call(&["GET", "side"]), bulk("newer"));
 }
 
@@ -93,16 +74,14 @@ fn a_survivor_goes_on_alone_and_the_old_members_never_mix_with_it() {
     assert!(said.starts_with(&shown), "it says what it has before:\n{said}");
     let new_cluster = word(&said, "alone in the new cluster ").to_owned();
     assert_ne!(old_cluster, new_cluster);
-    let (status, verified, _) = run(&["verify", path(&data)], b"");
-    assert!(status == 0 && verified.contains(&new_cluster), "{verified}");
+    run(&["verify", path(&data)], b"").succeeded_with(&new_cluster);
 
     let survivor = alone(&cluster.plans[0]).start_serving();
     let mut client = survivor.client();
     assert_eq!(client.info("quorate_cluster"), new_cluster);
     assert_eq!(client.info("quorate_data_digest"), word(&shown, "data digest "));
     assert_eq!(client.call(&["GET", "log"]), bulk("entry"));
-    let refused = text(&client.call(&once));
-    assert!(refused.starts_with("SESSIONEXPIRED"), "{refused}");
+    client.is_refused(&once, "SESSIONEXPIRED");
     assert_eq!(client.call(&["SET", "side", "new"]), ok());
 
     // The other two come back after all. They are the old cluster, and do not mix with the new one.
@@ -163,9 +142,7 @@ fn nothing_changes_without_a_confirmation() {
     let (status, err) = recover_on_a_terminal(&data, "yes\n");
     assert!(status == 1 && err.contains("nothing was changed") && err.contains("lose data"), "{err}");
     assert_eq!(names(), before);
-    for at in 0..3 {
-        cluster.restart(at);
-    }
+    cluster.start_all();
     cluster.server(2).serving();
     assert_eq!(cluster.server(2).client().call(&once), Frame::Integer(5), "the old session lives");
 }
@@ -182,8 +159,7 @@ fn the_words_on_a_terminal_confirm() {
             }
             false => words,
         };
-        let (status, err) = recover_on_a_terminal(&plan.data, &words);
-        assert_eq!(status, 0, "{err}");
+        recover_on_a_terminal(&plan.data, &words).succeeded();
         let server = plan.start_serving();
         assert_eq!(server.client().call(&["DBSIZE"]), Frame::Integer(101));
     }

@@ -18,8 +18,7 @@ fn run_unchanged(mut program: Command) {
         // first server, but can change to any other server during an election. So only one server dies before
         // the first server: the leader, if the first server does not lead.
         for server in [cluster.leader().max(1), 0] {
-            cluster.take(server).kill();
-            cluster.restart(server);
+            cluster.kill_and_restart(server);
         }
     });
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_harness::{Cluster, ok, words};
+use quorate_harness::{Cluster, succeeds};
 
 use super::{
     NODE_APPLICATIONS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS,
@@ -26,22 +26,19 @@ fn run_while_the_leader_dies(command: &mut Command) {
 fn applications_with_tls_and_a_password_keep_working() {
     let certificates = Certificates::create();
     let [old, new, key] = ["cluster.key", "new.key", "used.key"].map(|name| certificates.path(name));
-    assert_eq!(quorate_harness::run(&["certs", "init", &new], b"").0, 0);
+    succeeds(&["certs", "init", &new]);
     let trust = |first: &str, second: &str| {
         let both = [first, second].map(|path| std::fs::read(path).unwrap()).concat();
         std::fs::write(&key, both).unwrap();
     };
     trust(&old, &new);
-    let (status, ca, _) = quorate_harness::run(&["certs", "ca", "--cluster-key", &key], b"");
-    assert_eq!(status, 0);
+    let ca = succeeds(&["certs", "ca", "--cluster-key", &key]);
     std::fs::write(certificates.path("both.crt"), ca).unwrap();
     let mut cluster = Cluster::start_with(3, &["--cluster-key", &key]);
     let leader = cluster.leader();
     let other = cluster.other(leader);
     let mut admin = cluster.server(other).client();
-    for command in [&application_user("shop", ">secret"), "ACL SETUSER default off"] {
-        assert_eq!(admin.call(&words(command)), ok());
-    }
+    admin.call_all(&[&application_user("shop", ">secret"), "ACL SETUSER default off"]);
     let arguments = [cluster.plans[other].port.to_string(), certificates.path("both.crt")];
     let mut python = python(&PYTHON_APPLICATIONS, "applications.py");
     run_application(python.args(&arguments), || cluster.take(leader).kill());

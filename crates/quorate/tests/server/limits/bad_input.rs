@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use quorate_harness::{Client, Cluster, Over, Plan, Server, ok, pause, text, wait_closely, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, Server, eventually, ok, pause, text, wait_closely};
 use quorate_replica::wire::PROTOCOL_VERSION;
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -34,7 +34,7 @@ fn half_a_gigabyte_that_is_announced_but_not_sent_uses_no_memory() {
     assert_eq!(text(&client.receive().unwrap()), "ERR Protocol error: invalid bulk length");
     assert_eq!(client.receive(), None);
     drop(announcing);
-    wait_for("the end of their connections", || (other.info("connected_clients") == "1").then_some(()));
+    eventually("the end of their connections", || other.info("connected_clients") == "1");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn invalid_greetings_on_the_peer_port() {
         stranger.try_send_raw(bytes);
         assert!(stranger.receive_raw_bytes().len() <= TLS_ALERT_BYTES, "a stranger is told nothing");
     }
-    wait_for("five refusals", || (refused() >= before + 5).then_some(()));
+    eventually("five refusals", || refused() >= before + 5);
     cluster.server(0).has_logged("closed a connection to the peer port");
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
 }
@@ -155,7 +155,7 @@ fn invalid_frames_after_a_greeting_on_the_peer_port() {
         // connection.
         peer_tls::exchange(plan.peer_port, from, &[greeting, rest].concat());
     }
-    wait_for("six refusals", || (refused() >= before + 6).then_some(()));
+    eventually("six refusals", || refused() >= before + 6);
     let log = cluster.server(0).log();
     assert!(!log.contains("panicked"), "{log}");
     for at in 0..3 {
@@ -176,9 +176,7 @@ fn a_client_above_the_connection_limit_gets_an_error() {
     assert_eq!(text(&outside.receive().unwrap()), "ERR max number of clients reached");
     assert_eq!(outside.receive(), None);
     inside.pop();
-    wait_for("room for one more", || {
-        matches!(server.client().try_call(&["PING"]), Some(Frame::Simple(_))).then_some(())
-    });
+    eventually("room for one more", || matches!(server.client().try_call(&["PING"]), Some(Frame::Simple(_))));
 }
 
 #[test]
@@ -247,16 +245,12 @@ fn a_restarted_server_joins_although_silent_connections_crowd_the_peer_ports() {
     std::thread::scope(|scope| {
         let _over = Over(&stop);
         scope.spawn(|| crowd(&up, &stop));
-        wait_for("the first refusal", || {
-            (cluster.server(leader).log().contains("closed a connection to the peer port")).then_some(())
-        });
+        cluster.server(leader).has_logged("closed a connection to the peer port");
         cluster.restart(restarted);
         // Now there is only a majority with the restarted server.
         let other = (0..3).find(|at| ![leader, restarted].contains(at)).unwrap();
         cluster.take(other).kill();
-        wait_for("service", || {
-            (cluster.server(restarted).client().call(&["SET", "k", "v"]) == ok()).then_some(())
-        });
+        eventually("service", || cluster.server(restarted).client().call(&["SET", "k", "v"]) == ok());
     });
 }
 

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, succeeds, text, wait_closely, wait_for};
+use quorate_harness::{
+    Client, Cluster, Plan, Server, bulk, eventually, ok, run, succeeds, text, wait_closely, wait_for,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -32,7 +34,7 @@ fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
             refused.starts_with("OOM command not allowed") && refused.ends_with("the limit is 1048576"),
             "{refused}"
         );
-        assert!(text(&client.call(&["APPEND", "k0", &value])).starts_with("OOM command"));
+        client.is_refused(&["APPEND", "k0", &value], "OOM command");
         assert_eq!(client.call(&["GET", "k9"]), bulk(&value));
         let number = |field: &str| cluster.server(leader).number(field);
         let (used, data) = (number("used_memory"), number("used_memory_dataset"));
@@ -94,7 +96,7 @@ fn the_memory_of_all_unfinished_commands_together_is_limited() {
             client
         })
         .collect();
-    wait_for("the first disconnects", || (number(&server, "evicted_clients") > 200).then_some(()));
+    eventually("the first disconnects", || number(&server, "evicted_clients") > 200);
     // In one answer, because more clients may be disconnected meanwhile.
     let info = text(&server.client().call(&["INFO"]));
     let [used, all] = ["mem_clients_normal:", "used_memory:"].map(|name| {
@@ -143,9 +145,9 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
         .collect();
     // A socket thread reports that up to 100 ms later. The limit is enforced after each eighth of growth, so
     // six of them may stay.
-    wait_for("the disconnects", || {
+    eventually("the disconnects", || {
         let left = silent.len() - number(&server, "evicted_clients");
-        (left <= 6 && number(&server, "mem_clients_normal") <= (64 + 8) << 20).then_some(())
+        left <= 6 && number(&server, "mem_clients_normal") <= (64 + 8) << 20
     });
 }
 
@@ -164,7 +166,7 @@ fn the_memory_of_deleted_keys_goes_back_to_the_system() {
     let full = resident();
     assert_eq!(client.call(&["FLUSHALL"]), ok());
     // The latest part of the log stays in memory.
-    wait_for("the memory", || (resident() + (25 << 20) < full).then_some(()));
+    eventually("the memory", || resident() + (25 << 20) < full);
 }
 
 /// As redis-py does with a pipeline. Returns whether the server took everything.
@@ -249,11 +251,11 @@ fn set(client: &mut Client, key: &str, value: &str) -> String {
 /// of the full disk.
 #[track_caller]
 fn wait_for_service(client: &mut Client, key: &str, value: &str) {
-    wait_for("service", || {
+    eventually("service", || {
         let answer = set(client, key, value);
         let is_expected = answer.starts_with("OOM disk full: ") || answer.starts_with("INDOUBT ");
         assert!(answer == "OK" || is_expected, "{answer}");
-        (answer == "OK").then_some(())
+        answer == "OK"
     });
 }
 
@@ -330,13 +332,7 @@ fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
     let plan =
         Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
     let server = plan.start_serving();
-    let problem = |name: &str| {
-        wait_for(name, || {
-            let field = format!("quorate_problem_{name}:");
-            let info = text(&server.client().call(&["INFO"]));
-            info.lines().find_map(|line| line.strip_prefix(&field)).map(str::to_owned)
-        })
-    };
+    let problem = |name: &str| server.has_problem(name, "");
     assert!(problem("disk-low").contains(" more files (`df -i`)"));
     let mut number = 0;
     while File::create(mounted.0.join(format!("f{number}"))).is_ok() {
@@ -388,7 +384,7 @@ impl SmallDisks {
             cluster.plans[at].data = disk.0.join("data");
             disks.push(disk);
         }
-        (0..3).for_each(|at| cluster.restart(at));
+        cluster.start_all();
         cluster.leader();
         Self { cluster, disks, _directory: directory }
     }
@@ -400,13 +396,13 @@ impl SmallDisks {
     /// Waits until all servers have the same state.
     #[track_caller]
     fn converge(&self) {
-        wait_for("one state", || {
+        eventually("one state", || {
             let state = |at: usize| {
                 let server = self.cluster.server(at);
                 (server.info("raft_applied"), server.info("quorate_digest"), server.info("quorate_disk_full"))
             };
             let first = state(0);
-            (first.2 == "0" && state(1) == first && state(2) == first).then_some(())
+            first.2 == "0" && state(1) == first && state(2) == first
         });
     }
 }
@@ -430,7 +426,7 @@ fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_mounts() {
     write_a_megabyte(&mut clients[other], "a");
     write_a_megabyte(&mut clients[one], "b");
     assert_eq!(clients[one].call(&["GET", "a99"]), clients[leader].call(&["GET", "a99"]));
-    wait_for("the shortage", || (clients[one].info("quorate_disk_full") == "1").then_some(()));
+    eventually("the shortage", || clients[one].info("quorate_disk_full") == "1");
     assert_ne!(clients[one].info("quorate_disk_held_bytes"), "0");
 
     // With two full disks, there is no majority with room.
@@ -450,7 +446,7 @@ fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_mounts() {
     // If only the leader's disk is full, a server with room takes over.
     let full = small.cluster.leader();
     small.disks[full].fill_but(0);
-    wait_for("another leader", || (small.cluster.leader() != full).then_some(()));
+    eventually("another leader", || small.cluster.leader() != full);
     for client in &mut clients {
         wait_for_service(client, "e", &"x".repeat(10_000));
         write_a_megabyte(client, "f");
@@ -477,7 +473,7 @@ fn the_leader_dies_while_all_disks_are_full_needs_mounts() {
     });
     assert_eq!(answer.len(), 10_000);
     small.disks.iter().for_each(Mounted::make_room);
-    wait_for("service", || (set(&mut client, "b", "w") == "OK").then_some(()));
+    eventually("service", || set(&mut client, "b", "w") == "OK");
     small.cluster.restart(leader);
     small.converge();
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(100));

@@ -1,7 +1,7 @@
 //! What a server needs from Linux: the memory that is really available, no huge pages, and its own binary.
 
 use quorate_harness::{
-    Cluster, Plan, Preload, binary, bulk, ok, run, run_suggested, suggested, text, wait_for,
+    Cluster, Plan, Preload, binary, bulk, eventually, ok, run, run_suggested, suggested, text, wait_for,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -36,8 +36,8 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_pre
     assert_eq!(client.call(&["GET", "b"]), bulk("2"));
 
     leave_available(1_024);
-    wait_for("room", || (client.call(&["SET", "c", "3"]) == ok()).then_some(()));
-    wait_for("the end of the problem", || (!status().contains("no memory left")).then_some(()));
+    eventually("room", || client.call(&["SET", "c", "3"]) == ok());
+    eventually("the end of the problem", || !status().contains("no memory left"));
 }
 
 #[test]

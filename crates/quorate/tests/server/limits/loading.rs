@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use quorate_harness::{Client, Plan, Server, bulk, ok, succeeds, text, wait_for};
+use quorate_harness::{Client, Plan, Server, assert_says, bulk, eventually, ok, succeeds, text};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -95,18 +95,17 @@ fn clients_see_the_progress_of_loading() {
         assert!(format!("{:?}", replies[8]).contains("slave"), "{:?}", replies[8]);
         assert!(matches!(replies[9], Frame::Integer(_)), "{:?}", replies[9]);
         let info = text(&replies[11]);
-        for field in
-            ["loading_start_time:", "loading_total_bytes:", "loading_loaded_perc:", "loading_eta_seconds:"]
-        {
-            assert!(info.contains(field), "{field} in {info}");
-        }
+        assert_says(
+            &info,
+            &["loading_start_time:", "loading_total_bytes:", "loading_loaded_perc:", "loading_eta_seconds:"],
+        );
         assert!(info.contains("quorate_standing:loading\r\n"), "{info}");
     }
     println!("{rounds} rounds of questions, up to {last} %, in {:?}", begun.elapsed());
     assert!(rounds > 0, "nothing was seen of loading");
     server.ready(plan.id);
     // The connection that was opened during the loading continues to work.
-    wait_for("service", || matches!(client.call(&["DBSIZE"]), Frame::Integer(_)).then_some(()));
+    eventually("service", || matches!(client.call(&["DBSIZE"]), Frame::Integer(_)));
     for key in &refused_keys {
         assert_eq!(client.call(&["EXISTS", key]), Frame::Integer(0), "{key} was refused, and is there");
     }
@@ -142,8 +141,7 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
 #[test]
 fn changes_after_a_start_reuse_the_memory_of_loaded_keys() {
     const KEYS: usize = 400_000;
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let append = |server: &Server, step: usize, text: &str| {
         let script =
             "for key = ARGV[1], ARGV[1] + 19999, ARGV[2] do redis.call('append', key, ARGV[3]) end return 1";

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, ok, wait_for};
+use quorate_harness::{Client, Cluster, eventually, ok};
 use quorate_resp::Frame;
 
 /// Longer than the longest election timeout.
@@ -96,5 +96,5 @@ fn a_job_that_ends_while_it_rests_leaves_no_connection_behind() {
     // Other clients have written since the first script, so the job has to rest after this script.
     run(&mut job, COUNTING, 5_000_000);
     drop(job);
-    wait_for("the end of its connection", || (server.info("connected_clients") == "1").then_some(()));
+    eventually("the end of its connection", || server.info("connected_clients") == "1");
 }

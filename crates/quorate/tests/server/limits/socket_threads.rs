@@ -6,7 +6,7 @@ use std::net::Shutdown;
 use std::thread::scope;
 
 use bytes::BytesMut;
-use quorate_harness::{Client, Plan, Server, ok, wait_for};
+use quorate_harness::{Client, Plan, Server, eventually, ok};
 use quorate_keyspace::mix;
 use quorate_resp::encode_command;
 use tempfile::TempDir;
@@ -123,7 +123,7 @@ fn burdens(server: &Server) -> Vec<Client> {
     }
     let mut observer = server.client();
     let mut used = || observer.number("mem_clients_normal");
-    wait_for("the memory of all clients", || (used() > CLIENTS * 100_000).then_some(()));
+    eventually("the memory of all clients", || used() > CLIENTS * 100_000);
     clients
 }
 
@@ -134,7 +134,7 @@ fn clients_that_were_killed_use_no_memory() {
     let mut last = server.client();
     let mut used_alone = |command: &[&str]| {
         last.call(command);
-        wait_for("the end of the other clients", || (last.info("connected_clients") == "1").then_some(()));
+        eventually("the end of the other clients", || last.info("connected_clients") == "1");
         last.info("mem_clients_normal")
     };
     let before = used_alone(&["PING"]);

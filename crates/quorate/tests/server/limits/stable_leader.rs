@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, Over, Preload, ok, wait_for};
+use quorate_harness::{Client, Cluster, Over, Preload, eventually, ok, wait_for};
 use quorate_resp::Frame;
 
 const MIB: usize = 1 << 20;
@@ -121,7 +121,7 @@ fn snapshots_of_many_keys_cause_no_leader_change() {
             for server in cluster.servers.iter().flatten() {
                 server.client().call(&["BGSAVE"]);
             }
-            wait_for("a snapshot of each", || (taken() > before).then_some(()));
+            eventually("a snapshot of each", || taken() > before);
         });
         println!("{others} writes while all three took a snapshot");
     });

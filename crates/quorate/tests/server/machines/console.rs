@@ -1,6 +1,6 @@
 //! The console of a machine in a real browser. `QUORATE_SCREENSHOTS=DIR` keeps a picture of each state.
 
-use quorate_harness::{Fleet, host, ok, text, wait_closely, wait_for};
+use quorate_harness::{Fleet, eventually, host, ok, text, wait_closely};
 use rustix::process::{Signal, kill_process};
 
 use super::Shop;
@@ -27,10 +27,8 @@ fn the_console_shows_machines_and_groups_together() {
     shop.close();
 
     fleet.succeeds(1, "config set maxmemory 2mb --group 2");
-    wait_for("the limit", || {
-        (0..100)
-            .any(|key| text(&client.call(&["SET", &key.to_string(), &value])).starts_with("OOM"))
-            .then_some(())
+    eventually("the limit", || {
+        (0..100).any(|key| text(&client.call(&["SET", &key.to_string(), &value])).starts_with("OOM"))
     });
     shows(&fleet, "full", "Not accepting data: group 2 of 4.");
     fleet.succeeds(1, "config set maxmemory 8mb --group 2");

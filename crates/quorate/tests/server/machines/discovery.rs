@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use quorate_harness::{Fleet, host, ok, text, wait_for};
+use quorate_harness::{Fleet, eventually, host, ok, text, wait_for};
 use quorate_keyspace::levels::LEVEL_MAX;
 use rustix::process::Signal;
 
@@ -63,7 +63,7 @@ fn a_stranger_at_a_learned_address_gets_no_password() {
     std::fs::write(fleet.path("password"), "the-secret").unwrap();
     let password = fleet.path("password").display().to_string();
     let proxy = fleet.proxy(1, &["--user", "shop", "--password-file", &password]);
-    wait_for("the map", || text(&proxy.client().call(&["GROUP", "MAP"])).contains("127.0.1.3").then_some(()));
+    eventually("the map", || text(&proxy.client().call(&["GROUP", "MAP"])).contains("127.0.1.3"));
     fleet.kill(3);
     let stranger = wait_for("the address", || TcpListener::bind((host(3), fleet.ports[0] + 10)).ok());
     // Now the proxy must look for another server of group 1, and so must the tool.

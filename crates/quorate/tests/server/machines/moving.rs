@@ -1,6 +1,6 @@
 //! Machines come and go while an application writes.
 
-use quorate_harness::{Fleet, wait_for};
+use quorate_harness::{Fleet, Outcome, eventually};
 
 use super::{Shop, payments};
 
@@ -51,7 +51,7 @@ fn one_group_moves_between_machines_in_a_single_process_each() {
     let shop = Shop::open(fleet.proxy(1, &[]));
     fleet.start([4, 5]);
     // An empty machine is ready as soon as another machine has answered.
-    wait_for("readiness", || (fleet.http(4, "/readyz").0 == 200).then_some(()));
+    eventually("readiness", || fleet.http(4, "/readyz").0 == 200);
     assert!(fleet.succeeds(1, "machines add #4").contains("127.0.1.4 stays empty"));
     fleet.kill(1);
     fleet.succeeds(2, "machines replace #1 #4 --yes");
@@ -62,8 +62,7 @@ fn one_group_moves_between_machines_in_a_single_process_each() {
     fleet.succeeds(4, "machines rebuild #3 --yes");
     assert_eq!(fleet.counts(5, "groups"), [(2, 0), (3, 1), (4, 1), (5, 1)].into());
     fleet.says(2, "status", "Healthy: 3 of 3 servers are up");
-    let (code, said) = fleet.run(4, "machines remove #3");
-    assert!(code == 1 && said.contains("no machine is left for a copy of group 1"), "{said}");
+    fleet.run(4, "machines remove #3").failed_with("no machine is left for a copy of group 1");
     let paid = shop.close().to_string();
     assert_eq!(payments(&mut fleet.client(5)), [paid.clone(), paid]);
 }
@@ -75,9 +74,7 @@ fn leaders_spread_by_themselves_and_memory_follows_the_number_of_groups() {
         assert!(fleet.running.remove(&number).unwrap().stop().success());
         fleet.start([number]);
     }
-    wait_for("one leader on each machine", || {
-        fleet.counts(1, "leads").values().all(|count| *count == 1).then_some(())
-    });
+    eventually("one leader on each machine", || fleet.counts(1, "leads").values().all(|count| *count == 1));
 
     let limits = |fleet: &Fleet| {
         let status: serde_json::Value = serde_json::from_str(&fleet.succeeds(1, "status --json")).unwrap();
@@ -88,7 +85,7 @@ fn leaders_spread_by_themselves_and_memory_follows_the_number_of_groups() {
     fleet.start([4]);
     fleet.succeeds(1, "machines add #4 --yes");
     let is_whole = |limit: &u64| limit.abs_diff(before) <= 1;
-    wait_for("the same memory on each machine", || limits(&fleet).iter().all(is_whole).then_some(()));
+    eventually("the same memory on each machine", || limits(&fleet).iter().all(is_whole));
     fleet.says(1, "status", "Healthy: all 3 groups.");
 
     // A limit that the operator has set survives the next move.
@@ -97,5 +94,5 @@ fn leaders_spread_by_themselves_and_memory_follows_the_number_of_groups() {
     fleet.succeeds(1, "machines add #5 --yes");
     let groups = fleet.counts(1, "groups");
     let kept = |number: usize| limits(&fleet)[number - 1] == 1_024 * groups[&number] as u64;
-    wait_for("the operator's limits", || (1..=4).all(kept).then_some(()));
+    eventually("the operator's limits", || (1..=4).all(kept));
 }

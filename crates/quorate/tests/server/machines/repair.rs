@@ -1,6 +1,6 @@
 //! Lost disks, restores, and the recovery of one group.
 
-use quorate_harness::{Client, Fleet, host, ok, text, wait_for};
+use quorate_harness::{Client, Fleet, Outcome, eventually, host, ok, text};
 
 use super::{Shop, payments};
 
@@ -11,19 +11,19 @@ fn a_machine_gets_its_groups_again_after_a_wiped_disk_and_after_damage() {
     fleet.wipe(2);
     fleet.start([2]);
     fleet.says(1, "machines list", "`quorate machines rebuild 127.0.1.2`");
-    wait_for("the reason why the machine is not ready", || {
+    eventually("the reason why the machine is not ready", || {
         let (status, why) = fleet.http(2, "/readyz");
         assert_eq!(status, 503, "an orchestrator would stop a second machine");
-        why.contains("group 2 has lost its data here: run `quorate machines rebuild 127.0.1.2`").then_some(())
+        why.contains("group 2 has lost its data here: run `quorate machines rebuild 127.0.1.2`")
     });
     fleet.succeeds(2, "machines rebuild #2 --yes");
     fleet.says(1, "status", "Healthy: all 2 groups.");
-    wait_for("readiness", || (fleet.http(2, "/readyz").0 == 200).then_some(()));
+    eventually("readiness", || fleet.http(2, "/readyz").0 == 200);
 
     std::fs::write(fleet.data(3).join("group-2/identity"), "damaged").unwrap();
     rustix::process::kill_process(fleet.children(3)[&2], rustix::process::Signal::KILL).unwrap();
-    wait_for("the metric", || {
-        fleet.http(3, "/metrics").1.contains("quorate_machine_server_up{group=\"2\"} 0").then_some(())
+    eventually("the metric", || {
+        fleet.http(3, "/metrics").1.contains("quorate_machine_server_up{group=\"2\"} 0")
     });
     assert_eq!(fleet.http(3, "/livez").0, 200, "the other group must keep running");
     fleet.says(1, "machines list", "`quorate machines rebuild 127.0.1.3`");
@@ -47,8 +47,7 @@ fn restore_undoes_later_writes(groups: u8) {
     fleet.succeeds(1, "backup --out backup.snap");
     let mut client = fleet.client(2);
     assert_eq!(client.call(&["FLUSHALL"]), ok());
-    let (code, said) = fleet.run(1, "machines restore --from missing.snap --yes");
-    assert!(code == 1 && said.contains("missing.snap: no such file"), "{said}");
+    fleet.run(1, "machines restore --from missing.snap --yes").failed_with("missing.snap: no such file");
 
     // Machine 3 misses the restore, and must not bring the earlier cluster back.
     fleet.kill(3);
@@ -78,8 +77,7 @@ fn a_group_that_has_lost_its_majority_is_recovered_beside_the_other_group() {
     let paid = shop.close().to_string();
     let stale = fleet.proxy(1, &["--wait", "1s"]);
     assert_eq!(payments(&mut stale.client()), [paid.clone(), paid.clone()]);
-    let (code, said) = fleet.run(1, "machines accept #9 --group 2 --timeout 1s");
-    assert!(code == 1 && said.contains("127.0.1.9 does not answer"), "{said}");
+    fleet.run(1, "machines accept #9 --group 2 --timeout 1s").failed_with("127.0.1.9 does not answer");
     // A read on the survivor proves that it has all payments.
     let mut survivor = Client::of(std::net::TcpStream::connect((host(1), fleet.ports[0] + 20)).unwrap());
     assert_eq!(

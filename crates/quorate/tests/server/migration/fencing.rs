@@ -1,7 +1,8 @@
 //! Nothing that an import writes can arrive after the cutover, and nothing that was deleted comes back.
 
 use quorate_harness::{
-    Client, Cluster, Process, Redis, binary, bulk, free_port, ok, quorate, quorate_at, run, text,
+    Client, Cluster, Outcome, Process, Redis, binary, bulk, free_port, ok, quorate, quorate_at, run,
+    succeeds, text,
 };
 use quorate_resp::Frame;
 
@@ -33,8 +34,7 @@ pub(crate) fn sleep_through_the_switch(flags: &[&str], ports: &[u16]) {
     slow.is_held();
     set_user(&mut theirs, "ann", "new");
     assert_eq!(theirs.call(&["ACL", "DELUSER", "bob"]), Frame::Integer(1));
-    let (status, out, err) = run(&[&["import", "--switch", "--users", &source], flags].concat(), b"");
-    assert!(status == 0, "{out}{err}");
+    succeeds(&[&["import", "--switch", "--users", &source], flags].concat());
     slow.release();
     let (status, said) = sleeper.finished();
     for port in ports {
@@ -68,8 +68,7 @@ fn the_switch_brings_copied_users_up_to_date() {
     slow.is_held();
     set_user(&mut theirs, "ann", "new");
     slow.release();
-    let (status, said) = switch.finished();
-    assert!(status == 0, "{said}");
+    switch.finished().succeeded();
     let logins = [("ann", "new"), ("eve", "changed-here"), ("own", "own"), ("ann", "old"), ("bob", "old")];
     let found = logins.map(|(name, password)| can_log_in(cluster.server(0).port, name, password));
     assert_eq!(found, [true, true, true, false, false]);
@@ -102,8 +101,7 @@ fn an_import_that_has_slept_through_the_switch_writes_no_function() {
     slow.hold("library_code");
     let sleeper = Process::spawn(quorate().args(["import", "--switch"]).args(arguments));
     slow.is_held();
-    let (status, said) = import(&["--switch", "--source-lost", &slow.url], &cluster);
-    assert!(status == 0, "{said}");
+    import(&["--switch", "--source-lost", &slow.url], &cluster).succeeded();
     let mut ours = cluster.server(0).client();
     assert_eq!(ours.call(&["FUNCTION", "LOAD", "REPLACE", &library("new")]), bulk("l"));
     slow.release();
@@ -118,8 +116,7 @@ fn a_repeated_import_does_nothing_after_another_move_has_taken_its_database() {
     let mut ours = cluster.server(0).client();
     for (old, source) in &sources {
         Client::connect(old.port).call(&["SET", "job", "1"]);
-        let (status, said) = import(&["--switch", source], &cluster);
-        assert!(status == 0, "{said}");
+        import(&["--switch", source], &cluster).succeeded();
         assert_eq!(ours.call(&["GETDEL", "job"]), bulk("1"));
     }
     let (old, source) = &sources[0];
@@ -166,8 +163,7 @@ fn a_run_ends_the_connection_of_an_earlier_run_with_its_own_process_id() {
         "--servers",
         &cluster.addresses(),
     ]);
-    let (status, said) = Process::spawn(&mut shell).finished();
-    assert_eq!(status, 0, "{said}");
+    Process::spawn(&mut shell).finished().succeeded();
     let clients = text(&Client::connect(old.port).call(&["CLIENT", "LIST"]));
     assert!(!clients.contains("blpop"), "{clients}");
 }

@@ -4,7 +4,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::{fs, thread};
 
-use quorate_harness::{Client, Cluster, Plan, Redis, Server, bulk, ok, run, wait_closely, wait_for};
+use quorate_harness::{
+    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, wait_closely,
+};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -105,8 +107,7 @@ fn a_set_of_a_million_members_comes_along() {
     let redis = Redis::start();
     let mut theirs = redis.client();
     theirs.call(&["EVAL", "for i = 1, 1000000 do redis.call('SADD', 'set', i * 3) end", "0"]);
-    let (status, said) = target.import(&["-"], &saved(&mut theirs));
-    assert!(status == 0, "{said}");
+    target.import(&["-"], &saved(&mut theirs)).succeeded();
     let mut ours = Client::connect(target.port);
     assert_eq!(ours.call(&["SCARD", "set"]), Frame::Integer(1_000_000));
     assert_eq!(ours.call(&["SISMEMBER", "set", "2999997"]), Frame::Integer(1));
@@ -134,8 +135,7 @@ fn a_file_that_is_wrong_changes_nothing() {
         assert!(status == 1 && said.contains(error) && said.contains(name), "{name}: {said}");
         assert_eq!(target.keys(), Frame::Integer(0));
     }
-    let (status, said) = target.import(&["-"], &flipped);
-    assert!(status == 1 && said.contains("standard input: the file is damaged"), "{said}");
+    target.import(&["-"], &flipped).failed_with("standard input: the file is damaged");
     assert_eq!(target.keys(), Frame::Integer(0));
 }
 
@@ -217,12 +217,12 @@ fn redis_loads_what_was_exported() {
     ours.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
     let out = target.directory.path().join("dump.rdb");
     let servers = format!("127.0.0.1:{}", target.port);
-    let (status, said, err) = run(&["export", "--out", out.to_str().unwrap(), "--servers", &servers], b"");
-    assert!(status == 0 && said.contains("14 keys; Redis 7.0 and later"), "{said}{err}");
+    run(&["export", "--out", out.to_str().unwrap(), "--servers", &servers], b"")
+        .succeeded_with("14 keys; Redis 7.0 and later");
     assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o077, 0, "others can read it");
     let redis = Redis::start_with(&fs::read(&out).unwrap());
     let mut theirs = redis.client();
-    wait_for("the keys", || (theirs.call(&["DBSIZE"]) == Frame::Integer(14)).then_some(()));
+    eventually("the keys", || theirs.call(&["DBSIZE"]) == Frame::Integer(14));
     let Frame::Array(keys) = ours.call(&["KEYS", "*"]) else { panic!("no keys") };
     keys.iter().filter_map(Frame::as_text).for_each(|key| assert_equal(key, &mut ours, &mut theirs));
     assert_eq!(theirs.call(&["FCALL", "f", "0"]), Frame::Integer(7));

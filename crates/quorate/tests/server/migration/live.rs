@@ -3,11 +3,11 @@
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::thread::{self, JoinHandle};
 
 use quorate_harness::{
-    Client, Cluster, Process, Redis, Server, bulk, free_port, ok, pause, quorate, run, text, wait_for,
-    wait_long,
+    Client, Cluster, Outcome, Process, Redis, Server, bulk, eventually, free_port, ok, pause, quorate, run,
+    succeeds, text, wait_long,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -62,6 +62,15 @@ pub(crate) fn write(port: u16, seed: u64, stops: &AtomicBool) -> i64 {
     sum
 }
 
+/// Runs [`write`] in this many threads. Returns each thread with its seed.
+pub(crate) fn start_writers(port: u16, count: u64, stops: &Arc<AtomicBool>) -> Vec<(u64, JoinHandle<i64>)> {
+    let start = |seed| {
+        let stops = Arc::clone(stops);
+        (seed, thread::spawn(move || write(port, seed, &stops)))
+    };
+    (1..=count).map(start).collect()
+}
+
 /// The databases that [`write`] uses have more than 20 keys then, whatever it chooses.
 pub(crate) fn fill(client: &mut Client) {
     for database in ["3", "0"] {
@@ -103,30 +112,24 @@ fn a_redis_moves_while_it_is_used() {
     let (source, servers) = (redis.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     let stops = Arc::new(AtomicBool::new(false));
-    let writers: Vec<_> = (1..=3)
-        .map(|seed| {
-            let (port, stops) = (redis.port, Arc::clone(&stops));
-            (seed, thread::spawn(move || write(port, seed, &stops)))
-        })
-        .collect();
+    let writers = start_writers(redis.port, 3, &stops);
     let mut theirs = redis.client();
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     fill(&mut theirs);
     let first = start_import(&arguments);
     // No one else changes the copy.
     let mut ours = cluster.server(0).client();
-    assert!(text(&ours.call(&["SET", "intruder", "x"])).starts_with("READONLY "));
+    ours.is_refused(&["SET", "intruder", "x"], "READONLY ");
     drop(first);
     // The import continues where it was, also when the connection breaks and the leader dies.
     let second = start_import(&arguments);
     let leader = cluster.leader();
-    cluster.take(leader).kill();
-    cluster.restart(leader);
+    cluster.kill_and_restart(leader);
     theirs.call(&["CLIENT", "KILL", "TYPE", "replica"]);
     drop(second);
-    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
-    assert!(text(&theirs.call(&["SET", "a", "b"])).starts_with("NOREPLICAS "));
+    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
+        .succeeded_with("the cluster has taken over");
+    theirs.is_refused(&["SET", "a", "b"], "NOREPLICAS ");
     stops.store(true, Ordering::Relaxed);
     let mut ours = cluster.server(cluster.leader()).client();
     for (seed, writer) in writers {
@@ -143,21 +146,19 @@ fn a_redis_moves_while_it_is_used() {
 
 #[test]
 fn an_import_that_is_aborted_leaves_both_sides_as_they_were() {
-    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0"), Cluster::start(1));
     let (source, servers) = (redis.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
-    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "a", "1"]);
     ours.call(&["SET", "mine", "x"]);
-    let (status, _, err) = run(&[&["import"], &arguments[..]].concat(), b"");
-    assert!(status == 1 && err.contains("database 0 of the cluster has 1 keys already"), "{err}");
+    run(&[&["import"], &arguments[..]].concat(), b"")
+        .failed_with("database 0 of the cluster has 1 keys already");
     ours.call(&["FLUSHALL"]);
     let import = start_import(&arguments);
     let problem = |server: &Server| server.info("quorate_problem_import-open");
-    wait_for("the problem", || problem(cluster.server(0)).contains("into database 0,").then_some(()));
-    let (status, out, err) = run(&[&["import", "--abort"], &arguments[..]].concat(), b"");
-    assert!(status == 0, "{out}{err}");
+    eventually("the problem", || problem(cluster.server(0)).contains("into database 0,"));
+    succeeds(&[&["import", "--abort"], &arguments[..]].concat());
     drop(import);
     assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(0));
     assert_eq!(ours.call(&["SET", "a", "b"]), ok());
@@ -167,10 +168,9 @@ fn an_import_that_is_aborted_leaves_both_sides_as_they_were() {
 /// After a restart, it would accept writes that the cluster never gets.
 #[test]
 fn a_redis_that_cannot_keep_its_settings_is_not_switched_off() {
-    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0"), Cluster::start(1));
     let (source, servers) = (redis.url(), cluster.addresses());
     let mut theirs = redis.client();
-    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "a", "1"]);
     let Frame::Array(directory) = theirs.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
     let file = std::path::Path::new(&text(&directory[1])).join("redis.conf");
@@ -181,8 +181,7 @@ fn a_redis_that_cannot_keep_its_settings_is_not_switched_off() {
     assert!(err.contains("continues as before"), "{err}");
     assert_eq!(theirs.call(&["SET", "a", "b"]), ok());
     let abort = ["import", "--abort", &source, "--servers", &servers];
-    let (status, out, err) = run(&abort, b"");
-    assert!(status == 0, "{out}{err}");
+    succeeds(&abort);
     assert_eq!(cluster.server(0).client().call(&["SET", "a", "b"]), ok());
 }
 
@@ -199,8 +198,8 @@ fn a_source_that_does_not_answer_is_named() {
     }
     let port = redis.port;
     drop(redis);
-    let (status, _, err) = run(&["import", &format!("redis://127.0.0.1:{port}"), "--servers", &servers], b"");
-    assert!(status == 1 && err.contains(&format!("redis://127.0.0.1:{port}: ")), "{err}");
+    run(&["import", &format!("redis://127.0.0.1:{port}"), "--servers", &servers], b"")
+        .failed_with(&format!("redis://127.0.0.1:{port}: "));
 }
 
 /// Waits until everything that has happened to the source has reached the cluster.
@@ -209,9 +208,9 @@ pub(crate) fn catch_up(old: &OldServer, ours: &mut Client) {
     let end = format!("end{}", old.heard("").len());
     old.set("end", &end);
     let position = format!("\"to\":{},", old.position());
-    wait_for("the last change", || {
+    eventually("the last change", || {
         let record = ours.call(&["GET", "quorate:import"]);
-        (record != Frame::Null && text(&record).contains(&position)).then_some(())
+        record != Frame::Null && text(&record).contains(&position)
     });
 }
 
@@ -275,8 +274,7 @@ fn writes_after_an_early_end_of_the_pause_come_along() {
     old.is_held();
     old.set("late", "x");
     old.release();
-    let (status, out, err) = switch.join().unwrap();
-    assert!(status == 0, "{out}{err}");
+    switch.join().unwrap().succeeded();
     assert_eq!(old.setting("min-replicas-to-write"), "99");
     assert_eq!(cluster.server(0).client().call(&["GET", "late"]), bulk("x"));
 }
@@ -322,7 +320,7 @@ fn changes_that_a_new_source_has_never_had_disappear() {
     let first = start_import(&arguments);
     catch_up(&old, &mut ours);
     old.set("lost", "x");
-    wait_for("the change", || (ours.call(&["EXISTS", "lost"]) == Frame::Integer(1)).then_some(()));
+    eventually("the change", || ours.call(&["EXISTS", "lost"]) == Frame::Integer(1));
     old.fail_over_without("lost");
     drop(first);
     old.set("other", &"x".repeat(1_000));
@@ -421,11 +419,7 @@ fn both_sides_are_equal_after_the_switch() {
     old.alter("large", Some(list(&elements)));
     old.set("module", "x");
     old.alter("module", Some(FOREIGN.to_vec()));
-    let (status, out, err) = run(&arguments, b"");
-    assert!(
-        status == 1 && err.contains("1 key differs: module (database 0). Change or delete"),
-        "{out}{err}"
-    );
+    run(&arguments, b"").failed_with("1 key differs: module (database 0). Change or delete");
     assert_eq!(old.heard("CLIENT PAUSE").len(), 0, "applications had to wait");
     let (status, out, err) = run(&[&arguments[..], &["--accept-differences"]].concat(), b"");
     assert!(status == 0 && err.contains("without them"), "{out}{err}");
@@ -449,7 +443,7 @@ fn the_switch_waits_for_an_import_that_is_behind() {
     old.set("b", &"x".repeat(1_000));
     let asked = old.heard("INFO replication").len();
     let switch = thread::spawn(move || run(&["import", "--switch", &source, "--servers", &servers], b""));
-    wait_for("several looks", || (old.heard("INFO replication").len() > asked + 3).then_some(()));
+    eventually("several looks", || old.heard("INFO replication").len() > asked + 3);
     assert_eq!(old.heard("PSYNC").len(), 1);
     old.release();
     let (status, out, err) = switch.join().unwrap();
@@ -540,7 +534,7 @@ fn an_encrypted_redis_comes_with_its_users() {
     let mut ours = cluster.server(0).client();
     assert_eq!(ours.call(&["GET", "a"]), bulk("1"));
     assert_eq!(ours.call(&["AUTH", "bob", "secret"]), ok());
-    assert!(text(&ours.call(&["GET", "a"])).starts_with("NOPERM "));
+    ours.is_refused(&["GET", "a"], "NOPERM ");
     assert_eq!(ours.call(&["GET", "b"]), Frame::Null);
 }
 

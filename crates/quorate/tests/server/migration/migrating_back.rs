@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 
-use quorate_harness::{Client, Cluster, Process, Redis, bulk, free_port, ok, quorate, wait_for};
+use quorate_harness::{Client, Cluster, Process, Redis, bulk, eventually, free_port, ok, quorate};
 use quorate_resp::Frame;
 
-use crate::migration::live::{assert_same, fill, write};
+use crate::migration::live::{assert_same, fill, start_writers};
 
 /// Returns when the source has everything that the cluster has now.
 fn catch_up(number: u32, ours: &mut Client, theirs: &mut Client) {
     let number = number.to_string();
     assert_eq!(ours.call(&["SET", "last-change", &number]), ok());
-    wait_for("the last change", || (theirs.call(&["GET", "last-change"]) == bulk(&number)).then_some(()));
+    eventually("the last change", || theirs.call(&["GET", "last-change"]) == bulk(&number));
 }
 
 /// A `quorate export` that runs until it is killed.
@@ -30,12 +29,7 @@ fn an_old_server_follows_the_cluster_and_takes_over_again() {
     let leader = cluster.leader();
     let used = (leader + 1) % 3;
     let stops = Arc::new(AtomicBool::new(false));
-    let writers: Vec<_> = (1..=2)
-        .map(|seed| {
-            let (port, stops) = (cluster.plans[used].port, Arc::clone(&stops));
-            thread::spawn(move || write(port, seed, &stops))
-        })
-        .collect();
+    let writers = start_writers(cluster.plans[used].port, 2, &stops);
     let export = start_export(port, &servers);
     assert_eq!(theirs.call(&["REPLICAOF", "127.0.0.1", &port.to_string()]), ok());
     let mut ours = cluster.server(used).client();
@@ -44,8 +38,7 @@ fn an_old_server_follows_the_cluster_and_takes_over_again() {
     assert_eq!(theirs.call(&["GET", "of before"]), Frame::Null);
 
     // The source continues to follow after each of these faults.
-    cluster.take(leader).kill();
-    cluster.restart(leader);
+    cluster.kill_and_restart(leader);
     catch_up(2, &mut ours, &mut theirs);
     theirs.call(&["CLIENT", "KILL", "TYPE", "master"]);
     catch_up(3, &mut ours, &mut theirs);
@@ -54,7 +47,7 @@ fn an_old_server_follows_the_cluster_and_takes_over_again() {
     catch_up(4, &mut ours, &mut theirs);
 
     stops.store(true, Ordering::Relaxed);
-    assert!(writers.into_iter().all(|writer| writer.join().unwrap() > 0));
+    assert!(writers.into_iter().all(|(_, writer)| writer.join().unwrap() > 0));
     catch_up(5, &mut ours, &mut theirs);
     assert_eq!(theirs.call(&["REPLICAOF", "NO", "ONE"]), ok());
     assert_same(&mut theirs, &mut ours);
@@ -66,9 +59,9 @@ fn users_that_change_are_named() {
     let export = start_export(free_port(), &cluster.addresses());
     let (mut client, mut count) = (cluster.server(0).client(), 0);
     // The export may look at the users only after the first change.
-    wait_for("the name", || {
+    eventually("the name", || {
         count += 1;
         assert_eq!(client.call(&["ACL", "SETUSER", "bob", &format!("~{count}")]), ok());
-        export.log().contains("the user bob has changed. The source").then_some(())
+        export.log().contains("the user bob has changed. The source")
     });
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, run, succeeds};
+use quorate_harness::{Client, Cluster, Outcome, Redis, bulk, free_port, ok, run, succeeds};
 use quorate_keyspace::dump::of_document;
 use quorate_rdb::{Key, Writer};
 use quorate_resp::Frame;
@@ -39,8 +39,7 @@ fn both_types_are_exported_to_a_file_and_imported() {
     let (status, out, err) =
         run(&["export", "--out", &file, "--servers", &format!("127.0.0.1:{}", first.port)], b"");
     assert!(status == 0 && err.contains("ReJSON-RL") && err.contains("MBbloom--"), "{out}{err}");
-    let (status, said) = second.import(&["-"], &fs::read(file).unwrap());
-    assert_eq!(status, 0, "{said}");
+    second.import(&["-"], &fs::read(file).unwrap()).succeeded();
     assert!(payloads(&mut Client::connect(second.port)) == payloads(&mut old));
 }
 
@@ -56,8 +55,7 @@ fn both_types_move_to_another_cluster_and_are_compared() {
     let changed = of_document(format!("[\"{}\"]", "y".repeat(1_200_000)).as_bytes());
     assert_eq!(old.call(&[b"RESTORE", &b"large document"[..], b"0", &changed, b"REPLACE"]), ok());
     let expected = payloads(&mut old);
-    let (status, said) = second.import(&["--switch", &source], b"");
-    assert_eq!(status, 0, "{said}");
+    second.import(&["--switch", &source], b"").succeeded();
     assert!(payloads(&mut Client::connect(second.port)) == expected);
 }
 
@@ -68,8 +66,9 @@ fn a_binary_document_in_a_file_is_named() {
         file.key(&Key { database: 0, name: name.into(), deadline_ms: None, value: Ok(payload) }).unwrap();
     }
     let target = Target::start();
-    let (status, said) = target.import(&["-"], &file.finish().unwrap());
-    assert!(status == 1 && said.contains("1 key with a JSON document in the binary encoding"), "{said}");
+    target
+        .import(&["-"], &file.finish().unwrap())
+        .failed_with("1 key with a JSON document in the binary encoding");
     assert_eq!(target.keys(), Frame::Integer(1));
 }
 
@@ -104,16 +103,15 @@ fn a_binary_document_is_read_after_each_change() {
 
 #[test]
 fn a_redis_without_modules_is_refused_before_it_loses_its_data() {
-    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0"), Cluster::start(1));
     let (url, servers) = (redis.url(), cluster.addresses());
     let (mut theirs, mut ours) = (redis.client(), cluster.server(0).client());
-    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     theirs.call(&["SET", "old", "x"]);
     succeeds(&["import", "--switch", &url, "--servers", &servers]);
     assert_eq!(ours.call(&["BF.ADD", "f", "a"]), Frame::Integer(1));
     let mut is_refused = |arguments: &[&str]| {
-        let (status, out, err) = run(&[&["export", "--servers", &servers], arguments].concat(), b"");
-        assert!(status == 1 && err.contains("is a Bloom filter of Redis, and"), "{out}{err}");
+        run(&[&["export", "--servers", &servers], arguments].concat(), b"")
+            .failed_with("is a Bloom filter of Redis, and");
         assert_eq!(ours.call(&["SET", "new", "x"]), ok());
     };
     is_refused(&["--switch", &url, "--listen", &format!("127.0.0.1:{}", free_port())]);

@@ -5,7 +5,8 @@ use std::process::Command;
 use std::{fs, thread};
 
 use quorate_harness::{
-    Client, Cluster, Redis, bulk, free_port, ok, quorate, run, text, wait_closely, wait_for,
+    Client, Cluster, Outcome, Redis, bulk, eventually, free_port, ok, quorate, run, succeeds, text,
+    wait_closely, wait_for,
 };
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process};
@@ -53,8 +54,7 @@ fn the_output_of_redis_cli_can_be_piped() {
     redis.client().call(&["SET", "a", "1"]);
     let dump =
         Command::new("redis-cli").args(["-p", &redis.port.to_string(), "--rdb", "-"]).output().unwrap();
-    let (status, said) = target.import(&["-"], &dump.stdout);
-    assert!(status == 0 && said.contains("imported 1 key"), "{said}");
+    target.import(&["-"], &dump.stdout).succeeded_with("imported 1 key");
 }
 
 /// Redis skips them, too.
@@ -72,8 +72,7 @@ fn an_empty_collection_is_skipped() {
         b"\x00\x01z\x011\xff",
         &[0; 8],
     ];
-    let (status, said) = target.import(&["-"], &file.concat());
-    assert!(status == 0 && said.contains("imported 1 key\n"), "{said}");
+    target.import(&["-"], &file.concat()).succeeded_with("imported 1 key\n");
     assert_eq!(target.keys(), Frame::Integer(1));
     // The deadline belonged to one of them.
     assert_eq!(Client::connect(target.port).call(&["TTL", "z"]), Frame::Integer(-1));
@@ -115,8 +114,7 @@ fn an_address_can_end_with_a_database() {
         assert!(status == 0 && out.contains("keys           ok: 1 key\n"), "{out}{err}");
         assert_eq!(err.contains("copies all databases, not only 3"), warns, "{err}");
     }
-    let (status, _, err) = check("/x");
-    assert!(status == 1 && err.contains("x is not a database number"), "{err}");
+    check("/x").failed_with("x is not a database number");
 }
 
 /// Writes an authority (`NAME.crt`, `NAME.key`) and a certificate of it for a server (`NAME-server.crt`,
@@ -157,12 +155,10 @@ fn the_name_in_a_certificate_need_not_count() {
             let (source, servers) = (format!("rediss://127.0.0.1:{port}"), cluster.addresses());
             run(&[&["import", "--check", &source, "--servers", &servers], more].concat(), b"")
         };
-        let (status, _, err) = check(&["--source-ca", &authority]);
-        assert!(status == 1 && err.contains("--source-any-name"), "{err}");
-        let (status, out, err) = check(&["--source-ca", &authority, "--source-any-name"]);
-        assert!(status == 0 && out.contains("keys           ok: 1 key\n"), "{out}{err}");
-        let (status, out, err) = check(&["--source-ca", &path("other.crt"), "--source-any-name"]);
-        assert!(status == 1 && err.contains("invalid peer certificate"), "{out}{err}");
+        check(&["--source-ca", &authority]).failed_with("--source-any-name");
+        check(&["--source-ca", &authority, "--source-any-name"]).succeeded_with("keys           ok: 1 key\n");
+        check(&["--source-ca", &path("other.crt"), "--source-any-name"])
+            .failed_with("invalid peer certificate");
     }
 }
 
@@ -213,8 +209,8 @@ fn a_redis_that_closes_idle_connections_can_be_switched_off() {
     let (redis, cluster) = (Redis::start_as(settings), Cluster::start(1));
     let source = redis.url();
     redis.client().call(&["SET", "a", "1"]);
-    let (status, out, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"")
+        .succeeded_with("the cluster has taken over");
 }
 
 /// As Ctrl-Z and `fg` do it.
@@ -230,13 +226,13 @@ fn an_import_that_was_stopped_goes_on() {
         line.rsplit(") ").next().unwrap().chars().next().unwrap()
     };
     kill_process(pid, Signal::TSTP).unwrap();
-    wait_for("the stop", || (state() == 'T').then_some(()));
+    eventually("the stop", || state() == 'T');
     old.set("b", "2");
     kill_process(pid, Signal::CONT).unwrap();
     let mut ours = cluster.server(0).client();
-    wait_for("the change", || {
+    eventually("the change", || {
         assert!(import.status().is_none(), "the import has ended");
-        (ours.call(&["GET", "b"]) == bulk("2")).then_some(())
+        ours.call(&["GET", "b"]) == bulk("2")
     });
 }
 
@@ -262,8 +258,7 @@ fn a_small_limit_for_replicas_is_named(diskless: &str) {
     wait_closely("the copy", || (theirs.info("rdb_bgsave_in_progress") == "1").then_some(()));
     let value = "x".repeat(1 << 20);
     (0..5).for_each(|_| assert_eq!(theirs.call(&["SET", "large", &value]), ok()));
-    let (status, out, err) = import.join().unwrap();
-    assert!(status == 1 && err.contains("CONFIG SET client-output-buffer-limit"), "{out}{err}");
+    import.join().unwrap().failed_with("CONFIG SET client-output-buffer-limit");
 }
 
 #[test]
@@ -274,12 +269,12 @@ fn a_redis_that_cannot_write_its_dump_is_named() {
     theirs.call(&["SET", "a", "1"]);
     // Root may write into any directory, but not into one that is gone.
     fs::remove_dir_all(directory_of(&mut theirs)).unwrap();
-    let (status, out, err) = run(&["import", &source, "--servers", &cluster.addresses()], b"");
-    assert!(status == 1 && err.contains("CONFIG SET repl-diskless-sync yes"), "{out}{err}");
+    run(&["import", &source, "--servers", &cluster.addresses()], b"")
+        .failed_with("CONFIG SET repl-diskless-sync yes");
     // With --scan, the import writes a key there.
     theirs.call(&["CONFIG", "SET", "save", "3600 1"]);
-    let (status, _, err) = run(&["import", "--scan", &source, "--servers", &cluster.addresses()], b"");
-    assert!(status == 1 && err.contains("CONFIG SET stop-writes-on-bgsave-error no"), "{err}");
+    run(&["import", "--scan", &source, "--servers", &cluster.addresses()], b"")
+        .failed_with("CONFIG SET stop-writes-on-bgsave-error no");
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "0"]);
     let _import = start_import(&[&source, "--servers", &cluster.addresses()]);
 }
@@ -297,7 +292,7 @@ fn an_import_does_not_count_for_wait() {
         for number in ["2", "3"] {
             theirs.call(&["SET", "a", number]);
             assert_eq!(theirs.call(&["WAIT", "1", "1500"]), Frame::Integer(0));
-            wait_for("the change", || (ours.call(&["GET", "a"]) == bulk(number)).then_some(()));
+            eventually("the change", || ours.call(&["GET", "a"]) == bulk(number));
         }
     }
 }
@@ -311,15 +306,14 @@ fn a_redis_cluster_with_one_shard_moves() {
     let count =
         |theirs: &mut Client| (0..300).for_each(|key| drop(theirs.call(&["INCR", &format!("n{key}")])));
     count(&mut theirs);
-    let (status, out, err) = run(&[&["import", "--check"], &arguments[..]].concat(), b"");
-    assert!(status == 0, "{out}{err}");
+    succeeds(&[&["import", "--check"], &arguments[..]].concat());
     let import = start_import(&arguments);
     // These keys differ, and are copied again.
     let silently = "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', KEYS[1])";
     (0..50).for_each(|key| drop(theirs.call(&["EVAL", silently, "1", &format!("n{key}")])));
     count(&mut theirs);
-    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
+        .succeeded_with("the cluster has taken over");
     drop(import);
     for key in 0..300 {
         let key = format!("n{key}");
@@ -340,8 +334,8 @@ fn large_values_are_compared_in_parts() {
                 redis.call('SET', 'string', string.rep('x', 3000000))";
     theirs.call(&["EVAL", fill, "0"]);
     let _import = start_import(&arguments);
-    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
+        .succeeded_with("the cluster has taken over");
     // The only `DUMP` asks for the record of the import, which only the cluster has.
     assert!(
         text(&theirs.call(&["INFO", "commandstats"])).contains("cmdstat_dump:calls=1,"),
@@ -372,8 +366,8 @@ fn a_difference_in_a_large_value_is_found() {
                   redis.call('ZADD', 'zset', 7.5, 'm3') redis.call('LSET', 'list', 20000, 'other') \
                   redis.call('XDEL', 'stream', '9-1') redis.call('SETRANGE', 'string', 2000000, 'other')";
     theirs.call(&["EVAL", change, "0"]);
-    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
+        .succeeded_with("the cluster has taken over");
     // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     for key in ["set", "hash", "zset", "list", "stream", "string"] {

@@ -5,7 +5,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Process, Redis, bulk, free_port, ok, pause, quorate, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Outcome, Process, Redis, bulk, eventually, free_port, ok, pause, quorate, text,
+};
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -54,22 +56,19 @@ impl RedisCluster {
         }
         for master in 0..replicas {
             let replica = slots.len() + master;
-            wait_for("the master", || {
-                (all.call(replica, &["CLUSTER", "REPLICATE", &all.id(master)]) == ok()).then_some(())
+            eventually("the master", || {
+                all.call(replica, &["CLUSTER", "REPLICATE", &all.id(master)]) == ok()
             });
-            wait_for("the replica", || {
-                (all.client(replica).info("master_link_status") == "up").then_some(())
-            });
+            eventually("the replica", || all.client(replica).info("master_link_status") == "up");
         }
         for node in 0..all.ports.len() {
-            wait_for("the Redis Cluster", || {
+            eventually("the Redis Cluster", || {
                 let nodes = text(&all.call(node, &["CLUSTER", "NODES"]));
                 let knows_all = nodes.lines().count() == all.ports.len() && !nodes.contains("handshake");
                 let is_ok = text(&all.call(node, &["CLUSTER", "INFO"])).contains("cluster_state:ok");
                 // A node can know another node long before it has heard which slots that node has.
                 let knows_slots = slots.iter().all(|[from, to]| nodes.contains(&format!(" {from}-{to}")));
-                (knows_all && knows_slots && is_ok && nodes.matches("slave").count() == replicas)
-                    .then_some(())
+                knows_all && knows_slots && is_ok && nodes.matches("slave").count() == replicas
             });
         }
         all
@@ -99,9 +98,9 @@ impl RedisCluster {
         let id = self.id(node);
         self.nodes[node] = None;
         for other in (0..self.nodes.len()).filter(|other| self.nodes[*other].is_some()) {
-            wait_for("the lost link", || {
+            eventually("the lost link", || {
                 let nodes = text(&self.call(other, &["CLUSTER", "NODES"]));
-                nodes.lines().any(|line| line.starts_with(&id) && line.contains("disconnected")).then_some(())
+                nodes.lines().any(|line| line.starts_with(&id) && line.contains("disconnected"))
             });
         }
     }
@@ -116,9 +115,7 @@ impl RedisCluster {
 
     fn promote(&self, replica: usize) {
         assert_eq!(self.call(replica, &["CLUSTER", "FAILOVER", "TAKEOVER"]), ok());
-        wait_for("the promotion", || {
-            text(&self.call(replica, &["CLUSTER", "INFO"])).contains("state:ok").then_some(())
-        });
+        eventually("the promotion", || text(&self.call(replica, &["CLUSTER", "INFO"])).contains("state:ok"));
     }
 
     /// Moves the keys of the slot of `tag`, and leaves that slot open.
@@ -171,13 +168,12 @@ impl RedisCluster {
 
 #[track_caller]
 fn arrives(ours: &mut Client, key: &str, value: &Frame) {
-    wait_for(key, || (ours.call(&["GET", key]) == *value).then_some(()));
+    eventually(key, || ours.call(&["GET", key]) == *value);
 }
 
 #[track_caller]
 fn switch(arguments: &[&str], cluster: &Cluster) {
-    let (status, said) = import(&[&["--switch"], arguments].concat(), cluster);
-    assert!(status == 0 && said.contains("the cluster has taken over"), "{said}");
+    import(&[&["--switch"], arguments].concat(), cluster).succeeded_with("the cluster has taken over");
 }
 
 #[test]
@@ -207,10 +203,8 @@ fn all_masters_move_while_they_are_used_and_all_nodes_are_closed() {
     assert!(text(&old.call(3, &["SET", "b", "x"])).starts_with("NOREPLICAS"));
     switch(&[&old.url(1)], &cluster);
     assert_eq!(old.call(1, &["CONFIG", "SET", "min-replicas-to-write", "0"]), ok());
-    let (status, said) = import(&["--switch", &old.url(2)], &cluster);
-    assert!(status == 1 && said.contains(&format!("but {} accepts writes", old.url(1))), "{said}");
-    let (status, said) = import(&["--abort", "--discard-writes", &old.url(5)], &cluster);
-    assert!(status == 0, "{said}");
+    import(&["--switch", &old.url(2)], &cluster).failed_with(&format!("but {} accepts writes", old.url(1)));
+    import(&["--abort", "--discard-writes", &old.url(5)], &cluster).succeeded();
     for node in 0..6 {
         let setting = old.call(node, &["CONFIG", "GET", "min-replicas-to-write"]);
         assert_eq!(setting, Frame::Array(vec![bulk("min-replicas-to-write"), bulk("0")]));
@@ -223,16 +217,15 @@ fn slots_move_and_a_master_is_emptied(flags: &[&str]) {
     old.fill();
     let _import = start_import(&[&[&*url, "--servers", &servers], flags].concat());
     old.move_keys("b", 0, 2);
-    let (status, said) = import(&[&["--check", &*url], flags].concat(), &cluster);
-    assert!(status == 1 && said.contains("slot 3300 is moving"), "{said}");
+    import(&[&["--check", &*url], flags].concat(), &cluster).failed_with("slot 3300 is moving");
     old.hand_over("b", 0, 2);
     assert_eq!(old.call(2, &["SET", "{b}0", "moved"]), ok());
     assert_eq!(old.call(2, &["DEL", "{b}1"]), Frame::Integer(1));
     // The import continues by itself.
     arrives(&mut ours, "{b}0", &bulk("moved"));
     arrives(&mut ours, "{b}1", &Frame::Null);
-    wait_for("the copy", || {
-        import(&[&["--status", &*url], flags].concat(), &cluster).1.contains("following").then_some(())
+    eventually("the copy", || {
+        import(&[&["--status", &*url], flags].concat(), &cluster).1.contains("following")
     });
     assert_eq!(old.call(1, &["FLUSHALL"]), ok());
     assert_eq!(old.call(1, &["SET", "c", "after"]), ok());
@@ -267,10 +260,9 @@ fn a_dead_master_is_replaced_and_stops_the_cutover_until_it_is_declared_lost() {
     master.call(&["SET", "b", "before"]);
     assert_eq!(master.call(&["WAIT", "1", "0"]), Frame::Integer(1));
     old.kill(0);
-    let (status, said) = import(&["--check", &old.url(1)], &cluster);
-    assert!(status == 1 && said.contains("has the slots 0-5460, and cannot be reached"), "{said}");
-    let (status, said) = import(&["--check", &old.url(1), "--node-lost", &old.address(0)], &cluster);
-    assert!(status == 1 && said.contains("wait until its replica has taken over"), "{said}");
+    import(&["--check", &old.url(1)], &cluster).failed_with("has the slots 0-5460, and cannot be reached");
+    import(&["--check", &old.url(1), "--node-lost", &old.address(0)], &cluster)
+        .failed_with("wait until its replica has taken over");
     // Meanwhile, another master gets more writes than its backlog holds.
     (0..40).for_each(|_| assert_eq!(old.call(1, &["SET", "c", &"x".repeat(50_000)]), ok()));
     old.promote(3);
@@ -281,8 +273,7 @@ fn a_dead_master_is_replaced_and_stops_the_cutover_until_it_is_declared_lost() {
     arrives(&mut ours, "c", &bulk("small"));
     drop(following);
     // The address of the dead node still leads to the migration.
-    let (status, said) = import(&["--switch", &url], &cluster);
-    assert!(status == 1 && said.contains(&format!("--node-lost {}", old.address(0))), "{said}");
+    import(&["--switch", &url], &cluster).failed_with(&format!("--node-lost {}", old.address(0)));
     assert_eq!(old.call(3, &["SET", "b", "still open"]), ok());
     switch(&[&url, "--node-lost", &old.address(0)], &cluster);
     assert_eq!(ours.call(&["GET", "b"]), bulk("still open"));
@@ -317,8 +308,7 @@ fn the_copy_of_a_lost_master_stays_if_another_master_gets_its_empty_slots() {
     old.kill(0);
     [1, 2].into_iter().for_each(|node| assert_eq!(old.call(node, &["CLUSTER", "FORGET", &id]), ok()));
     assert_eq!(old.call(1, &["CLUSTER", "ADDSLOTSRANGE", "0", "2999"]), ok());
-    let (status, said) = import(&["--switch", &old.url(1)], &cluster);
-    assert!(status == 1 && said.contains("has no keys in 32 slots"), "{said}");
+    import(&["--switch", &old.url(1)], &cluster).failed_with("has no keys in 32 slots");
     assert_eq!(cluster.server(0).client().call(&["DBSIZE"]), Frame::Integer(601));
 }
 
@@ -353,11 +343,8 @@ fn one_master_that_has_lost_its_data_does_not_empty_the_copy() {
     assert_eq!(old.call(1, &["CONFIG", "SET", "repl-backlog-size", "16384"]), ok());
     (0..20).for_each(|_| assert_eq!(old.call(1, &["SET", "c", &"x".repeat(50_000)]), ok()));
     for more in [&[][..], &["--switch"], &["--abort"]] {
-        let (status, said) = import(&[&[&*old.url(0)], more].concat(), &cluster);
-        assert!(
-            status == 1 && said.contains(&format!("{} has 1 keys, and the copy has 30", old.url(1))),
-            "{said}"
-        );
+        import(&[&[&*old.url(0)], more].concat(), &cluster)
+            .failed_with(&format!("{} has 1 keys, and the copy has 30", old.url(1)));
     }
     assert_eq!(cluster.server(0).client().call(&["GET", "{c}7"]), bulk("c"));
 }
@@ -368,16 +355,12 @@ fn an_import_that_waits_for_a_slot_does_not_come_back_after_an_abort() {
     let (mut ours, url) = (cluster.server(0).client(), old.url(0));
     old.fill();
     let following = Process::spawn(quorate().args(["import", &url, "--servers", &cluster.addresses()]));
-    wait_for("the copy", || import(&["--status", &url], &cluster).1.contains("following").then_some(()));
+    eventually("the copy", || import(&["--status", &url], &cluster).1.contains("following"));
     old.move_keys("b", 0, 2);
-    wait_for("the end of the run", || {
-        (!text(&old.call(1, &["CLIENT", "LIST"])).contains("quorate-move")).then_some(())
-    });
-    let (status, said) = import(&["--abort", &url], &cluster);
-    assert!(status == 0, "{said}");
+    eventually("the end of the run", || !text(&old.call(1, &["CLIENT", "LIST"])).contains("quorate-move"));
+    import(&["--abort", &url], &cluster).succeeded();
     old.hand_over("b", 0, 2);
-    let (status, said) = following.finished();
-    assert!(status == 1 && said.contains("another import has taken over"), "{said}");
+    following.finished().failed_with("another import has taken over");
     assert_eq!(ours.call(&["SET", "a", "b"]), ok());
 }
 
@@ -396,10 +379,9 @@ fn a_source_without_replication_and_events_is_copied_once_and_compared() {
     assert!(matches!(ours.call(&["TTL", "expires"]), Frame::Integer(4_000..=5_001)));
     assert!(import(&arguments, &cluster).1.contains("1501 keys already"));
     theirs.call(&["DEL", "h7"]);
-    let (status, said) = import(&[&arguments[..], &["--replace"]].concat(), &cluster);
-    assert!(status == 1 && said.contains("1 key differs: h7"), "{said}");
-    let (status, said) = import(&[&arguments[..], &["--empty-first", "--yes"]].concat(), &cluster);
-    assert!(status == 0 && said.contains("copied 1500 keys"), "{said}");
+    import(&[&arguments[..], &["--replace"]].concat(), &cluster).failed_with("1 key differs: h7");
+    import(&[&arguments[..], &["--empty-first", "--yes"]].concat(), &cluster)
+        .succeeded_with("copied 1500 keys");
 }
 
 #[test]

@@ -1,17 +1,19 @@
 //! A migration cannot lose a write, whichever command is repeated, late, or interrupted.
 
-use crate::migration::unusual_sources::redis;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Redis, bulk, free_port, ok, pause, quorate, run, text, wait_for};
+use quorate_harness::{
+    Client, Cluster, Outcome, Redis, assert_says, bulk, eventually, free_port, ok, pause, quorate, run, text,
+};
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::migration::live::start_import;
+use crate::migration::unusual_sources::redis;
 use crate::support::scripted_source::OldServer;
 
 /// Runs `quorate import`, and returns its exit status and all its output.
@@ -28,24 +30,19 @@ fn an_import_that_is_repeated_after_the_switch_does_nothing() {
     let (mut theirs, mut ours) = (Client::connect(old.port), cluster.server(0).client());
     theirs.call(&["SET", "a", "old"]);
     ours.call(&["SET", "test", "x"]);
-    let (status, said) = import(&["--switch", &source], &cluster);
-    assert!(status == 1 && said.contains("With --replace"), "{said}");
+    import(&["--switch", &source], &cluster).failed_with("With --replace");
     let _import = start_import(&[&source, "--replace", "--servers", &cluster.addresses()]);
-    let (status, said) = import(&["--switch", &source], &cluster);
-    assert!(status == 0 && said.contains("the cluster has taken over"), "{said}");
+    import(&["--switch", &source], &cluster).succeeded_with("the cluster has taken over");
     assert_eq!(ours.call(&["MGET", "a", "test"]), Frame::Array(vec![bulk("old"), Frame::Null]));
     ours.call(&["SET", "a", "new"]);
     for arguments in [&["--replace", &*source][..], &[&source], &["--switch", &source]] {
-        let (status, said) = import(arguments, &cluster);
-        assert!(status == 0 && said.contains("the cluster has taken"), "{said}");
+        import(arguments, &cluster).succeeded_with("the cluster has taken");
     }
-    let (status, said) = import(&["--abort", &source], &cluster);
-    assert!(status == 1 && said.contains("applications have written there"), "{said}");
+    import(&["--abort", &source], &cluster).failed_with("applications have written there");
     assert_eq!(ours.call(&["GET", "a"]), bulk("new"));
     // The source may be gone.
     drop(old);
-    let (status, said) = import(&[&source, "--replace"], &cluster);
-    assert!(status == 0 && said.contains("nothing to do"), "{said}");
+    import(&[&source, "--replace"], &cluster).succeeded_with("nothing to do");
     assert_eq!(ours.call(&["GET", "a"]), bulk("new"));
 }
 
@@ -56,9 +53,8 @@ fn a_rehearsal_can_be_undone() {
     theirs.call(&["SET", "a", "old"]);
     assert_eq!(import(&["--switch", &source], &cluster).0, 0);
     ours.call(&["SET", "a", "test"]);
-    assert!(text(&theirs.call(&["SET", "b", "x"])).starts_with("NOREPLICAS "));
-    let (status, said) = import(&["--abort", "--discard-writes", &source], &cluster);
-    assert!(status == 0, "{said}");
+    theirs.is_refused(&["SET", "b", "x"], "NOREPLICAS ");
+    import(&["--abort", "--discard-writes", &source], &cluster).succeeded();
     assert_eq!(theirs.call(&["SET", "b", "x"]), ok());
     assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(0));
     assert_eq!(import(&["--switch", &source], &cluster).0, 0);
@@ -72,11 +68,9 @@ fn a_switch_after_a_failed_import_copies_everything() {
     let source = redis.url();
     let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
-    let (status, said) = import(&[&source, "--scan", "--replace"], &cluster);
-    assert!(status == 1 && said.contains("notify-keyspace-events"), "{said}");
+    import(&[&source, "--scan", "--replace"], &cluster).failed_with("notify-keyspace-events");
     theirs.call(&["CONFIG", "SET", "notify-keyspace-events", "AE"]);
-    let (status, said) = import(&[&source, "--scan", "--switch"], &cluster);
-    assert!(status == 0, "{said}");
+    import(&[&source, "--scan", "--switch"], &cluster).succeeded();
     assert_eq!(cluster.server(0).client().call(&["GET", "a"]), bulk("1"));
 }
 
@@ -104,8 +98,7 @@ fn an_abort_wins_against_a_switch_in_its_pause() {
     assert_eq!(old.setting("min-replicas-to-write"), "0");
     let mut ours = cluster.server(0).client();
     assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(0));
-    let (status, said) = import(&["--abort", &source], &cluster);
-    assert!(status == 1 && said.contains("there is no import to abort"), "{said}");
+    import(&["--abort", &source], &cluster).failed_with("there is no import to abort");
 }
 
 /// Regression: the import continued in a new session, and wrote its old values over those of the
@@ -151,10 +144,9 @@ fn a_second_old_server_takes_only_its_own_databases() {
     theirs.call(&["SELECT", "5"]);
     theirs.call(&["SET", "c", "3"]);
     ours.call(&["SELECT", "5"]);
-    wait_for("the key", || (ours.call(&["GET", "c"]) == bulk("3")).then_some(()));
-    assert!(text(&ours.call(&["SET", "c", "4"])).starts_with("READONLY "));
-    let (status, said) = import(&["--switch", &two], &cluster);
-    assert!(status == 0, "{said}");
+    eventually("the key", || ours.call(&["GET", "c"]) == bulk("3"));
+    ours.is_refused(&["SET", "c", "4"], "READONLY ");
+    import(&["--switch", &two], &cluster).succeeded();
     drop(following);
     let value = |client: &mut Client, database: &str, key: &str| {
         client.call(&["SELECT", database]);
@@ -176,13 +168,11 @@ fn an_old_server_that_comes_back_empty_does_not_delete_the_copy() {
     names.iter().for_each(|name| old.alter(name, None));
     old.fail_over(false);
     for arguments in [&[&*source][..], &["--switch", &source], &["--abort", &source]] {
-        let (status, said) = import(arguments, &cluster);
-        assert!(status == 1 && said.contains("--source-lost"), "{said}");
+        import(arguments, &cluster).failed_with("--source-lost");
     }
     let mut ours = cluster.server(0).client();
     assert_eq!(ours.call(&["GET", "d"]), bulk("1"));
-    let (status, said) = import(&["--switch", "--source-lost", &source], &cluster);
-    assert!(status == 0 && said.contains("last copy"), "{said}");
+    import(&["--switch", "--source-lost", &source], &cluster).succeeded_with("last copy");
     assert_eq!(ours.call(&["SET", "d", "2"]), ok());
     assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(4));
 }
@@ -195,10 +185,7 @@ fn the_status_of_an_import_says_what_to_do() {
     assert!(status().contains("nothing of redis://"), "{}", status());
     let running = start_import(&[&source, "--servers", &cluster.addresses()]);
     let said = status();
-    assert!(
-        said.contains("following since") && said.contains("runs") && said.contains("accepts writes"),
-        "{said}"
-    );
+    assert_says(&said, &["following since", "runs", "accepts writes"]);
     drop(running);
     assert!(status().contains("has ended"), "{}", status());
     assert_eq!(import(&["--switch", &source], &cluster).0, 0);
@@ -240,15 +227,13 @@ fn the_old_server_takes_over_again_without_a_loss() {
     let (status, said) = export(&["--listen", &listen]);
     assert!(status == 1 && said.contains("the cluster has not taken the place of"), "{said}");
     for _ in 0..2 {
-        let (status, said) = import(&["--switch", &source], &cluster);
-        assert!(status == 0, "{said}");
+        import(&["--switch", &source], &cluster).succeeded();
         let (status, said) = export(&[]);
         assert!(status != 0 && said.contains("Add --listen"), "{said}");
-        let (status, said) = export(&["--listen", &listen, "--replica-password-file", file]);
-        assert!(status == 0 && said.contains("has taken over; writes were impossible for"), "{said}");
+        export(&["--listen", &listen, "--replica-password-file", file])
+            .succeeded_with("has taken over; writes were impossible for");
         // As a supervisor does.
-        let (status, said) = export(&[]);
-        assert!(status == 0, "{said}");
+        export(&[]).succeeded();
     }
     stops.store(true, Ordering::Relaxed);
     let confirmed = counter.join().unwrap();
@@ -271,8 +256,7 @@ fn an_old_server_that_cannot_pause_moves_when_its_applications_have_stopped() {
     theirs.call(&["SET", "a", "1"]);
     theirs.call(&["ACL", "SETUSER", "mover", "on", ">x", "~*", "&*", "+@all", "-client|pause"]);
     let source = source.replace("redis://", "redis://mover:x@");
-    let (status, said) = import(&["--switch", &source], &cluster);
-    assert!(status == 1 && said.contains("--writes-stopped"), "{said}");
+    import(&["--switch", &source], &cluster).failed_with("--writes-stopped");
     assert_eq!(theirs.call(&["SET", "a", "2"]), ok());
     let stops = Arc::new(AtomicBool::new(false));
     let (stopped, port) = (Arc::clone(&stops), old.port);
@@ -283,11 +267,9 @@ fn an_old_server_that_cannot_pause_moves_when_its_applications_have_stopped() {
             pause();
         }
     });
-    let (status, said) = import(&["--switch", "--writes-stopped", &source], &cluster);
-    assert!(status == 1 && said.contains("applications still write"), "{said}");
+    import(&["--switch", "--writes-stopped", &source], &cluster).failed_with("applications still write");
     stops.store(true, Ordering::Relaxed);
     application.join().unwrap();
-    let (status, said) = import(&["--switch", "--writes-stopped", &source], &cluster);
-    assert!(status == 0 && said.contains("so stop it"), "{said}");
+    import(&["--switch", "--writes-stopped", &source], &cluster).succeeded_with("so stop it");
     assert_eq!(cluster.server(0).client().call(&["GET", "a"]), bulk("2"));
 }

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 
-use quorate_harness::{Cluster, Redis, run, text};
+use quorate_harness::{Cluster, Outcome, Redis, run, text};
 
-use crate::migration::live::{assert_same, fill, start_import, write};
+use crate::migration::live::{assert_same, fill, start_import, start_writers};
 
 /// What managed services forbid, and their setting for events.
 const SETTINGS: &str = "notify-keyspace-events AE\nrename-command PSYNC \"\"\nrename-command SYNC \"\"\nrename-command REPLCONF \"\"\n\
@@ -25,19 +24,13 @@ fn a_managed_redis_moves_while_it_is_used() {
         "#!lua name=l\nredis.register_function('f', function() return '7' end)",
     ]);
     theirs.call(&["XGROUP", "CREATE", "queue", "g", "$", "MKSTREAM"]);
-    let (status, _, err) = run(&[&["import"], &arguments[..]].concat(), b"");
-    assert!(status == 1 && err.contains("For a managed service, add --scan"), "{err}");
+    run(&[&["import"], &arguments[..]].concat(), b"").failed_with("For a managed service, add --scan");
     let arguments = [&*source, "--scan", "--servers", &servers];
     let (status, out, err) = run(&[&["import", "--check"], &arguments[..]].concat(), b"");
     assert!(out.contains("permissions    ok"), "{status} {out}{err}");
 
     let stops = Arc::new(AtomicBool::new(false));
-    let writers: Vec<_> = (1..=2)
-        .map(|seed| {
-            let (port, stops) = (redis.port, Arc::clone(&stops));
-            (seed, thread::spawn(move || write(port, seed, &stops)))
-        })
-        .collect();
+    let writers = start_writers(redis.port, 2, &stops);
     drop(start_import(&arguments));
     // No event reports these.
     theirs.call(&["FLUSHDB"]);
@@ -46,8 +39,8 @@ fn a_managed_redis_moves_while_it_is_used() {
     theirs.call(&["XADD", "queue", "1-1", "job", "1"]);
     let second = start_import(&arguments);
     theirs.call(&["XREADGROUP", "GROUP", "g", "worker", "STREAMS", "queue", ">"]);
-    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
+        .succeeded_with("the cluster has taken over");
     drop(second);
     stops.store(true, Ordering::Relaxed);
     // The last writes of the applications wait, and must not happen after all.
@@ -66,8 +59,7 @@ fn a_redis_that_does_not_report_changes_is_refused() {
     let (redis, cluster) = (Redis::start_as("notify-keyspace-events E$gl\n"), Cluster::start(1));
     let source = redis.url();
     let arguments = ["import", &source, "--scan", "--servers", &cluster.addresses()];
-    let (status, _, err) = run(&arguments, b"");
-    assert!(status == 1 && err.contains("set notify-keyspace-events to AE"), "{err}");
+    run(&arguments, b"").failed_with("set notify-keyspace-events to AE");
     let (status, out, _) = run(&[&arguments[..], &["--check"]].concat(), b"");
     assert!(status == 1 && out.contains("FAILED: changes are not reported"), "{out}");
 }

@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use quorate_harness::{
-    Client, Cluster, Plan, Preload, Redis, Server, bulk, free_port, ok, pause, text, wait_for,
+    Client, Cluster, Outcome, Plan, Preload, Redis, Server, bulk, eventually, free_port, ok, pause, run,
+    succeeds, text, wait_for,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::migration::live::start_import;
 use crate::security::client_tls::Certificates;
-use crate::support::programs::{IOREDIS, REDIS_PY, node, python, run, script};
+use crate::support::programs::{self, IOREDIS, REDIS_PY, node, python, script};
 
 /// A Redis Sentinel that watches one master.
 struct Sentinel {
@@ -46,9 +47,9 @@ impl Sentinel {
         let all: Vec<_> = (0..3).map(|_| Self::start_as(master, more)).collect();
         for sentinel in &all {
             let mut client = Client::connect(sentinel.port);
-            wait_for("the other Sentinels", || {
+            eventually("the other Sentinels", || {
                 let others = client.call(&["SENTINEL", "SENTINELS", "main"]);
-                matches!(others, Frame::Array(others) if others.len() == 2).then_some(())
+                matches!(others, Frame::Array(others) if others.len() == 2)
             });
         }
         all
@@ -68,7 +69,7 @@ impl Sentinel {
 
     #[track_caller]
     fn finds_its_master(&self) {
-        wait_for("its master", || (self.flags() == "master").then_some(()));
+        eventually("its master", || self.flags() == "master");
     }
 }
 
@@ -103,9 +104,8 @@ fn count(sentinel: u16, stops: &AtomicBool) -> i64 {
 
 #[test]
 fn applications_follow_their_sentinels() {
-    let (redis, mut cluster) = (Redis::start(), Cluster::start(3));
+    let (redis, mut cluster) = (Redis::start_as("repl-diskless-sync-delay 0"), Cluster::start(3));
     let (source, servers) = (redis.url(), cluster.addresses());
-    redis.client().call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     let sentinels = Sentinel::start_all(redis.port);
     let stops = Arc::new(AtomicBool::new(false));
     let counters: Vec<_> = sentinels
@@ -118,15 +118,14 @@ fn applications_follow_their_sentinels() {
     let import = start_import(&[&source, "--servers", &servers]);
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[1].port);
     let arguments = ["import", "--switch", &source, "--servers", &servers, "--sentinel", &sentinel];
-    let (status, out, err) = quorate_harness::run(&arguments, b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&arguments, b"").succeeded_with("the cluster has taken over");
     drop(import);
 
     let first = cluster.plans[0].port;
     let mut ours = Client::connect(first);
     let read = |client: &mut Client| text(&client.call(&["GET", "n"])).parse::<i64>().unwrap();
     let before = read(&mut ours);
-    wait_for("the applications", || (read(&mut ours) > before + 10).then_some(()));
+    eventually("the applications", || read(&mut ours) > before + 10);
     stops.store(true, Ordering::Relaxed);
     let confirmed: i64 = counters.into_iter().map(|counter| counter.join().unwrap()).sum();
     assert_eq!(read(&mut ours), confirmed);
@@ -135,9 +134,9 @@ fn applications_follow_their_sentinels() {
     for sentinel in &sentinels {
         assert_eq!(named_by(sentinel.port), Some(first));
         let mut client = Client::connect(sentinel.port);
-        wait_for("the other servers", || {
+        eventually("the other servers", || {
             let replicas = client.call(&["SENTINEL", "REPLICAS", "main"]);
-            matches!(replicas, Frame::Array(replicas) if replicas.len() == 2).then_some(())
+            matches!(replicas, Frame::Array(replicas) if replicas.len() == 2)
         });
     }
     cluster.take(0).kill();
@@ -156,17 +155,13 @@ fn a_sentinel_that_is_away_prevents_the_switch() {
     drop(sentinels.pop());
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[0].port);
     let switch = |sentinel: &str| {
-        quorate_harness::run(
-            &["import", "--switch", &source, "--servers", &servers, "--sentinel", sentinel],
-            b"",
-        )
+        run(&["import", "--switch", &source, "--servers", &servers, "--sentinel", sentinel], b"")
     };
-    let (status, _, err) = switch(&sentinel);
-    assert!(status == 1 && err.contains("all Sentinels must change together. Start redis://"), "{err}");
+    switch(&sentinel).failed_with("all Sentinels must change together. Start redis://");
     // A Sentinel that watches other servers.
     let other = Sentinel::start(free_port());
-    let (status, _, err) = switch(&format!("redis://127.0.0.1:{}", other.port));
-    assert!(status == 1 && err.contains("does not watch the source. Its masters: main"), "{err}");
+    switch(&format!("redis://127.0.0.1:{}", other.port))
+        .failed_with("does not watch the source. Its masters: main");
     assert_eq!(redis.client().call(&["SET", "a", "1"]), ok());
     assert_eq!(named_by(sentinels[0].port), Some(redis.port));
 }
@@ -190,9 +185,7 @@ fn only_administrators_say_what_sentinels_see() {
 /// Lets only this user log in.
 fn protect(server: &Server) {
     let mut admin = server.client();
-    for command in ["ACL SETUSER admin on >secret ~* &* +@all", "ACL SETUSER default off"] {
-        assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
-    }
+    admin.call_all(&["ACL SETUSER admin on >secret ~* &* +@all", "ACL SETUSER default off"]);
 }
 
 /// Waits until this number of Sentinels has logged in.
@@ -200,10 +193,10 @@ fn protect(server: &Server) {
 fn log_in(server: &Server, sentinels: usize) {
     let mut admin = server.client();
     assert_eq!(admin.call(&["AUTH", "admin", "secret"]), ok());
-    wait_for("the Sentinels", || {
+    eventually("the Sentinels", || {
         let clients = text(&admin.call(&["CLIENT", "LIST"]));
         let is_in = |client: &&str| client.contains("-cmd ") && client.contains(" user=admin ");
-        (clients.lines().filter(is_in).count() == sentinels).then_some(())
+        clients.lines().filter(is_in).count() == sentinels
     });
 }
 
@@ -220,7 +213,7 @@ fn sentinels_find_a_server_that_was_loading_when_they_logged_in_needs_preloading
     let sentinel = Sentinel::start_as(plan.port, settings);
     sentinel.finds_its_master();
     server.stop();
-    wait_for("the Sentinel to miss it", || sentinel.flags().contains("s_down").then_some(()));
+    eventually("the Sentinel to miss it", || sentinel.flags().contains("s_down"));
     // The server loads for some seconds, because each sync takes half a second.
     let slow = directory.path().join("slow");
     fs::write(&slow, "").unwrap();
@@ -244,14 +237,13 @@ fn sentinels_log_in_to_a_cluster_whose_servers_restart() {
     let arguments = [&[&*source, "--servers", &servers], &login[..]].concat();
     let import = start_import(&arguments);
     let one = format!("redis://127.0.0.1:{}", sentinels[0].port);
-    let (status, out, err) =
-        quorate_harness::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"")
+        .succeeded_with("the cluster has taken over");
     drop(import);
     let all_see_all = || {
         for sentinel in &sentinels {
             sentinel.finds_its_master();
-            wait_for("both replicas", || (sentinel.flags_of_replicas() == ["slave", "slave"]).then_some(()));
+            eventually("both replicas", || sentinel.flags_of_replicas() == ["slave", "slave"]);
         }
     };
     all_see_all();
@@ -268,7 +260,7 @@ fn sentinels_log_in_to_a_cluster_whose_servers_restart() {
 fn a_login_that_cannot_be_checked_yet_ends_the_connection() {
     let mut cluster = Cluster::start(3);
     protect(cluster.server(0));
-    (0..3).for_each(|at| cluster.take(at).kill());
+    cluster.kill_all();
     cluster.restart(0);
     for login in
         [&["AUTH", "admin", "secret"][..], &["AUTH", "secret"], &["HELLO", "2", "AUTH", "admin", "secret"]]
@@ -279,11 +271,9 @@ fn a_login_that_cannot_be_checked_yet_ends_the_connection() {
         assert_eq!(client.receive(), None, "{login:?}");
     }
     cluster.restart(1);
-    wait_for("the login", || {
-        (cluster.server(0).client().call(&["AUTH", "admin", "secret"]) == ok()).then_some(())
-    });
+    eventually("the login", || cluster.server(0).client().call(&["AUTH", "admin", "secret"]) == ok());
     let mut client = cluster.server(0).client();
-    assert!(text(&client.call(&["AUTH", "admin", "wrong"])).starts_with("WRONGPASS "));
+    client.is_refused(&["AUTH", "admin", "wrong"], "WRONGPASS ");
     assert_eq!(client.call(&["AUTH", "admin", "secret"]), ok(), "the connection stays");
 }
 
@@ -301,17 +291,15 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
     let (servers, one) = (plan.address(), format!("redis://127.0.0.1:{}", sentinel.port));
     let switch = |more: &[&str]| {
         let arguments = ["import", "--switch", &source, "--servers", &servers, "--sentinel", &one];
-        quorate_harness::run(&[&arguments[..], more].concat(), b"")
+        run(&[&arguments[..], more].concat(), b"")
     };
-    let (status, out, err) = switch(&["--ca", &ca]);
-    assert!(status == 1 && err.contains("without --require-tls"), "{out}{err}");
+    switch(&["--ca", &ca]).failed_with("without --require-tls");
     server.stop();
     // The cutover is also refused if applications connect without a login.
     plan.flags.pop();
     let server = plan.start_serving();
     protect(&server);
-    let (status, out, err) = switch(&[]);
-    assert!(status == 1 && err.contains("NOAUTH "), "{out}{err}");
+    switch(&[]).failed_with("NOAUTH ");
     assert_eq!(redis.client().call(&["SET", "a", "1"]), ok());
     assert_eq!(named_by(sentinel.port), Some(redis.port));
 }
@@ -322,7 +310,7 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
     let (certificates, directory) = (Certificates::create(), TempDir::new().unwrap());
     let [key, ca, server] = ["cluster.key", "ca.crt", "server"].map(|name| certificates.path(name));
     let issue = ["certs", "issue", "1", "--cluster-key", &key, "--out", &server, "--names", "127.0.0.1"];
-    assert_eq!(quorate_harness::run(&issue, b"").0, 0);
+    succeeds(&issue);
     let [redis_port, sentinel_port] = [free_port(), free_port()];
     let encrypted = |port: u16| {
         format!(
@@ -339,9 +327,8 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
     let arguments = [&*source, "--servers", &servers, "--ca", &ca, "--source-ca", &ca];
     let import = start_import(&arguments);
     let one = format!("rediss://127.0.0.1:{sentinel_port}");
-    let (status, out, err) =
-        quorate_harness::run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"");
-    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"")
+        .succeeded_with("the cluster has taken over");
     drop(import);
     assert_eq!(named_by(sentinel.port), Some(plan.port));
 }
@@ -361,9 +348,9 @@ fn clients_see_the_role_that_sentinels_give_to_a_server() {
     assert_eq!(roles(), vec![master.clone(); 3]);
     let named = cluster.other(cluster.leader());
     let sentinel = Sentinel::start(cluster.plans[named].port);
-    wait_for("the roles", || {
+    eventually("the roles", || {
         let expected = (0..3).map(|at| if at == named { master.clone() } else { slave.clone() });
-        (roles() == expected.collect::<Vec<_>>()).then_some(())
+        roles() == expected.collect::<Vec<_>>()
     });
     assert_eq!(replica_readers("main", &[sentinel.port]), ["all replicas ok\n"; 4]);
     let mut replica = Client::connect(cluster.plans[cluster.other(named)].port);
@@ -378,5 +365,5 @@ pub(crate) fn replica_readers(name: &str, sentinels: &[u16]) -> [String; 4] {
     ruby.arg(script("replicas.rb"));
     php.arg(script("replicas.php"));
     [python(&[REDIS_PY], "replicas.py"), node(&[IOREDIS], "replicas.cjs"), ruby, php]
-        .map(|mut program| run(program.arg(name).args(sentinels.iter().map(u16::to_string))))
+        .map(|mut program| programs::run(program.arg(name).args(sentinels.iter().map(u16::to_string))))
 }

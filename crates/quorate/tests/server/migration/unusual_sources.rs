@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_harness::{Client, Cluster, Process, Redis, bulk, ok, quorate, run, text};
+use quorate_harness::{Client, Cluster, Outcome, Process, Redis, bulk, ok, quorate, succeeds, text};
 use quorate_resp::Frame;
 
 use crate::migration::live::start_import;
@@ -33,8 +33,7 @@ fn a_valkey_cluster_with_one_shard_moves() {
     let (redis, cluster) = (RedisCluster::start(&[["0", "16383"]], 0), Cluster::start(1));
     let (valkey, mut theirs) = (Disguise::start(redis.ports[0], VALKEY), Client::connect(redis.ports[0]));
     (0..20).for_each(|key| assert_eq!(theirs.call(&["SET", &format!("key{key}"), "x"]), ok()));
-    let (status, said) = import(&["--switch", &valkey.url], &cluster);
-    assert!(status == 0, "{said}");
+    import(&["--switch", &valkey.url], &cluster).succeeded();
     assert_eq!(cluster.server(0).client().call(&["DBSIZE"]), Frame::Integer(20));
 }
 
@@ -49,8 +48,7 @@ fn only_a_source_that_does_not_answer_may_be_declared_lost() {
         assert!(status == 1 && !said.contains("--source-lost"), "{said}");
     }
     drop(old);
-    let (status, said) = import(&["--switch", &source], &cluster);
-    assert!(status == 1 && said.contains("does not come back, add --source-lost"), "{said}");
+    import(&["--switch", &source], &cluster).failed_with("does not come back, add --source-lost");
 }
 
 #[test]
@@ -65,8 +63,7 @@ fn a_source_that_reports_no_changes_is_refused_at_once() {
         (&[&nameless.url, "--scan"], "does not report all changes"),
         (&[&source.replace("//", "//deaf:x@"), "--scan"], "refuses PSUBSCRIBE"),
     ] {
-        let (status, said) = import(arguments, &cluster);
-        assert!(status == 1 && said.contains(reason), "{said}");
+        import(arguments, &cluster).failed_with(reason);
     }
 }
 
@@ -94,14 +91,12 @@ fn an_import_that_the_source_refuses_leaves_the_cluster_as_it_was() {
 #[test]
 fn the_check_finds_a_configuration_file_that_cannot_be_written() {
     let ((old, source), cluster) = (redis(), Cluster::start(1));
-    let (status, said) = import(&["--check", &source], &cluster);
-    assert!(status == 0, "{said}");
+    import(&["--check", &source], &cluster).succeeded();
     // Root may write every file, but cannot replace a directory by one.
     let file = Client::connect(old.port).info("config_file");
     std::fs::remove_file(Path::new(&file)).unwrap();
     std::fs::create_dir(Path::new(&file)).unwrap();
-    let (status, said) = import(&["--check", &source], &cluster);
-    assert!(status == 1 && said.contains("settings file  FAILED"), "{said}");
+    import(&["--check", &source], &cluster).failed_with("settings file  FAILED");
 }
 
 #[test]
@@ -122,8 +117,7 @@ fn a_source_with_keys_in_all_databases_moves() {
     let ((old, source), cluster) = (redis(), Cluster::start(1));
     let fill = "for database = 0, 15 do redis.call('select', database) redis.call('set', 'a', database) end";
     Client::connect(old.port).call(&["EVAL", fill, "0"]);
-    let (status, out, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
-    assert!(status == 0, "{out}{err}");
+    succeeds(&["import", "--switch", &source, "--servers", &cluster.addresses()]);
     let mut ours = cluster.server(0).client();
     assert_eq!(ours.call(&["SELECT", "15"]), ok());
     assert_eq!(text(&ours.call(&["GET", "a"])), "15");
@@ -135,7 +129,6 @@ fn the_users_of_valkey_come_along() {
     let ((old, _), cluster) = (redis(), Cluster::start(1));
     let valkey = Disguise::start(old.port, &[("resetchannels", "alldbs alldbs")]);
     assert_eq!(Client::connect(old.port).call(&["ACL", "SETUSER", "bob", "on", ">x", "+@read"]), ok());
-    let (status, said) = import(&["--switch", "--users", &valkey.url], &cluster);
-    assert!(status == 0 && said.contains("copied 1 user\n"), "{said}");
+    import(&["--switch", "--users", &valkey.url], &cluster).succeeded_with("copied 1 user\n");
     assert_eq!(cluster.server(0).client().call(&["AUTH", "bob", "x"]), ok());
 }

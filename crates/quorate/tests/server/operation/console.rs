@@ -1,7 +1,6 @@
 //! The console in a real browser.
 
-use quorate_harness::{Cluster, Plan, free_port, ok};
-use tempfile::TempDir;
+use quorate_harness::{Cluster, Plan, ok};
 
 use crate::support::programs::{node, run};
 
@@ -19,10 +18,8 @@ pub(crate) fn browse(name: &str, arguments: &[String]) -> String {
 
 #[test]
 fn people_log_in_to_the_console() {
-    let directory = TempDir::new().unwrap();
-    let port = free_port();
-    let mut plan = Plan::alone(directory.path());
-    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    let (_directory, mut plan) = Plan::temporary();
+    let port = plan.add_port("--http-listen");
     let server = plan.start_serving();
     let mut admin = server.client();
     let password = "päss:wörd";

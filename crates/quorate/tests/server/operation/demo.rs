@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::{ChildStdout, Stdio};
 
 use quorate_harness::{
-    Client, Process, binary, bulk, free_port, free_ports, quorate, quorate_at, run, wait_for,
+    Client, Process, assert_says, binary, bulk, eventually, free_port, free_ports, quorate, quorate_at, run,
+    wait_for,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -45,10 +46,8 @@ impl Demo {
     }
 
     fn wait_until_no_server_is_left(&self) {
-        wait_for("the end of all servers", || {
-            (0..3)
-                .all(|at| std::net::TcpStream::connect(("127.0.0.1", self.port + at)).is_err())
-                .then_some(())
+        eventually("the end of all servers", || {
+            (0..3).all(|at| std::net::TcpStream::connect(("127.0.0.1", self.port + at)).is_err())
         });
     }
 }
@@ -119,8 +118,8 @@ fn the_same_commands_work_with_two_groups() {
     assert!(status.contains("\nGroup 2: ") && status.matches("leader").count() >= 2, "{status}");
     let mut input = demo.process.child.stdin.take().unwrap();
     input.write_all(b"2\n").unwrap();
-    wait_for("the end of machine 2", || {
-        [1, 11, 21].iter().all(|at| Client::try_connect(port + at).is_none()).then_some(())
+    eventually("the end of machine 2", || {
+        [1, 11, 21].iter().all(|at| Client::try_connect(port + at).is_none())
     });
     assert_eq!(Client::connect(port).call(&["GET", "greeting"]), bulk("hello world"));
     demo.process.child.kill().unwrap();
@@ -135,7 +134,7 @@ fn the_user_can_kill_a_server_and_start_it_again() {
     let mut input = demo.process.child.stdin.take().unwrap();
     let port = demo.port + 1;
     input.write_all(b"2\n").unwrap();
-    wait_for("the end of server 2", || Client::try_connect(port).is_none().then_some(()));
+    eventually("the end of server 2", || Client::try_connect(port).is_none());
     assert_eq!(shell(&format!("{} put k v --servers 127.0.0.1:{}", binary().display(), demo.port)), "OK\n");
     input.write_all(b"4\n2\n").unwrap();
     wait_for("server 2", || {
@@ -162,7 +161,5 @@ fn the_help_names_all_ports() {
     let (code, help, _) = run(&["demo", "--help"], b"");
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
     assert_eq!(code, 0);
-    for text in ["N, N+1 and N+2", "10000 higher among themselves", "11000 higher for the console"] {
-        assert!(help.contains(text), "{help}");
-    }
+    assert_says(&help, &["N, N+1 and N+2", "10000 higher among themselves", "11000 higher for the console"]);
 }

@@ -3,21 +3,15 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use quorate_harness::{
-    Cluster, Plan, SOON, Server, ask, ask_with, free_port, ok, wait_closely, wait_for, words,
-};
+use quorate_harness::{Cluster, Plan, SOON, Server, ask, ask_with, free_port, ok, wait_closely, wait_for};
 use rustix::process::Signal;
-use tempfile::TempDir;
 
 #[test]
 fn metrics_and_health_of_a_server() {
-    let directory = TempDir::new().unwrap();
-    let port = free_port();
-    let mut plan = Plan::alone(directory.path());
-    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    let (_directory, mut plan) = Plan::temporary();
+    let port = plan.add_port("--http-listen");
     plan.flags.extend(["--stop-delay".to_owned(), "1s".to_owned()]);
-    let metrics_port = free_port();
-    plan.flags.extend(["--metrics-listen".to_owned(), format!("127.0.0.1:{metrics_port}")]);
+    let metrics_port = plan.add_port("--metrics-listen");
     let server = plan.start_serving();
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "secret-key", "v"]), ok());
@@ -95,10 +89,8 @@ fn a_server_without_a_majority_is_alive_but_not_ready() {
 
 #[test]
 fn idle_connections_do_not_keep_out_health_checks() {
-    let directory = TempDir::new().unwrap();
-    let port = free_port();
-    let mut plan = Plan::alone(directory.path());
-    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    let (_directory, mut plan) = Plan::temporary();
+    let port = plan.add_port("--http-listen");
     let _server = plan.start();
     let connect = || {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -118,15 +110,11 @@ fn idle_connections_do_not_keep_out_health_checks() {
 
 #[test]
 fn users_log_in_as_on_the_port_for_clients() {
-    let directory = TempDir::new().unwrap();
-    let port = free_port();
-    let mut plan = Plan::alone(directory.path());
-    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    let (_directory, mut plan) = Plan::temporary();
+    let port = plan.add_port("--http-listen");
     let server = plan.start_serving();
     let mut admin = server.client();
-    for command in ["ACL SETUSER bob on >secret +info", "ACL SETUSER default off"] {
-        assert_eq!(admin.call(&words(command)), ok());
-    }
+    admin.call_all(&["ACL SETUSER bob on >secret +info", "ACL SETUSER default off"]);
     assert_eq!(ask(port, "/data?SERVERS").0, 401);
     let bob = |password: &str| {
         let login =

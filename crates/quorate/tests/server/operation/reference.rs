@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
 
 use page::{assert_current, sentence, table};
-use quorate_harness::{Cluster, Fleet, Plan, Server, ask, free_port, free_ports, ok, text, wait_for};
+use quorate_harness::{Cluster, Fleet, Server, ask, free_port, free_ports, ok, text, wait_for};
 use quorate_resp::Frame;
-use tempfile::TempDir;
 
 /// The labels that always have the same values. The page lists these values.
 const FIXED_LABELS: [&str; 3] = ["kind", "reason", "use"];
@@ -96,8 +95,7 @@ fn the_page_of_metrics_is_current() {
 #[test]
 fn the_page_of_info_has_each_field_in_its_section() {
     let page = include_str!("../../../../../docs/reference/info.md");
-    let directory = TempDir::new().unwrap();
-    let server = Plan::alone(directory.path()).start_serving();
+    let server = Server::alone(&[]);
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "k", "v"]), ok());
     for section in text(&client.call(&["INFO", "all"])).split("\r\n\r\n") {

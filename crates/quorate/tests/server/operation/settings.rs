@@ -6,7 +6,9 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quorate_harness::{Client, Plan, SOON, Server, free_port, ok, quorate, text, wait_for};
+use quorate_harness::{
+    Client, Outcome, Plan, SOON, Server, assert_says, eventually, free_port, ok, quorate, text, wait_for,
+};
 use quorate_resp::Frame;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -82,13 +84,6 @@ impl Machine {
         let mut server = self.plan.spawn_as(&mut self.command("serve --config quorate.toml", variables));
         server.ready(1);
         server
-    }
-}
-
-#[track_caller]
-fn assert_says(said: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(said.contains(part), "'{part}' is missing in:\n{said}");
     }
 }
 
@@ -381,8 +376,7 @@ fn a_proxy_checks_its_settings_and_can_have_no_limit_of_clients() {
         ("QUORATE_HTTP_LISTEN", "127.0.0.1:1"),
     ];
     let warnings = ["QUORATE_PROXY_WAIT: 3600 has no unit", "do you mean QUORATE_PROXY_HTTP_LISTEN?"];
-    let (code, said) = machine.run("proxy --check", &variables);
-    assert_eq!(code, 0, "{said}");
+    let said = machine.run("proxy --check", &variables).succeeded();
     assert_says(&said, &warnings);
     assert_eq!(machine.run("proxy --check --strict", &variables).0, 1);
 
@@ -467,7 +461,7 @@ fn a_restored_directory_says_which_line_to_write() {
     let servers = format!("--servers {}", machine.listen());
     let login = format!("{servers} --user admin --password-file password");
     let old = machine.serve(&[]);
-    wait_for("a backup", || (machine.run(&format!("backup --out b.snap {login}"), &[]).0 == 0).then_some(()));
+    eventually("a backup", || machine.run(&format!("backup --out b.snap {login}"), &[]).0 == 0);
     old.kill();
     assert_eq!(machine.run("restore --from b.snap --data data --id 1", &[]).0, 0);
 
@@ -491,5 +485,5 @@ fn a_restored_directory_says_which_line_to_write() {
 
     machine.configure(&line);
     let _server = machine.serve(&[]);
-    wait_for("the new cluster", || (machine.run(&format!("status {login}"), &[]).0 == 0).then_some(()));
+    eventually("the new cluster", || machine.run(&format!("status {login}"), &[]).0 == 0);
 }

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_harness::{
-    Client, Cluster, Plan, ask, binary, free_port, ok, quorate, run, succeeds, text, wait_closely, wait_for,
+    Client, Cluster, Outcome, Plan, Server, ask, assert_says, binary, eventually, free_port, ok, quorate,
+    run, succeeds, text, wait_closely,
 };
 use quorate_resp::Frame;
 use rustix::process::Signal;
@@ -45,7 +46,7 @@ fn the_console_and_the_metrics_need_no_tls_on_the_same_machine() {
     let mut plan = Plan::alone(&directory.path().join("data"));
     plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}"), "--require-tls".to_owned()];
     let server = plan.start();
-    wait_for("a leader", || (ask(port, "/readyz").0 == 200).then_some(()));
+    eventually("a leader", || ask(port, "/readyz").0 == 200);
     assert!(ask(port, "/metrics").1.contains("quorate_leader 1"));
     assert!(ask(port, "/").1.contains("<title>Quorate</title>"));
     assert_eq!(ask(port, "/data?SERVERS").0, 200);
@@ -59,7 +60,7 @@ fn the_console_and_the_metrics_need_no_tls_on_the_same_machine() {
     let authority = path(directory.path(), "ca.crt", authority.as_bytes());
     plan.flags.extend(["--client-ca".to_owned(), authority]);
     let _server = plan.start();
-    wait_for("a leader", || ask(port, "/metrics").1.contains("quorate_leader 1").then_some(()));
+    eventually("a leader", || ask(port, "/metrics").1.contains("quorate_leader 1"));
     let (status, why) = ask(port, "/data?SERVERS");
     assert!(status == 403 && why.contains("--client-ca") && why.contains("https://"), "{why}");
 }
@@ -81,12 +82,9 @@ fn files_work_as_windows_saves_them() {
             plan.peers
         );
         let settings = path(here, "quorate.toml", &encode(&settings));
-        let mut command = quorate();
-        command.args(["serve", "--config", &settings]).stdin(std::process::Stdio::null());
-        command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-        let mut server = plan.spawn_as(&mut command);
+        let mut server = Server::spawn(quorate().args(["serve", "--config", &settings]), plan.port);
         server.ready(1);
-        wait_for("the user", || (server.client().call(&["AUTH", "admin", "sécret"]) == ok()).then_some(()));
+        eventually("the user", || server.client().call(&["AUTH", "admin", "sécret"]) == ok());
         let authority = run(&["certs", "ca", "--cluster-key", &key], b"").1;
         let authority = path(here, "ca.crt", &encode(&authority));
         let target = ["--servers", &plan.address(), "--ca", &authority];
@@ -95,8 +93,8 @@ fn files_work_as_windows_saves_them() {
         assert_eq!((code, &*out), (0, "OK\n"), "{err}");
     }
     let half = path(here, "half.key", &key.as_bytes()[..700]);
-    let (code, _, err) = run(&["certs", "ca", "--cluster-key", &half], b"");
-    assert!(code == 1 && err.contains("half.key: the end of the file is missing: copy it again"), "{err}");
+    run(&["certs", "ca", "--cluster-key", &half], b"")
+        .failed_with("half.key: the end of the file is missing: copy it again");
 }
 
 #[test]
@@ -107,20 +105,11 @@ fn a_check_finds_settings_that_do_not_work() {
     let usual = ["--id=1", "--data", &data, "--listen", &listen, "--peers", &plan.peers, "--check"];
     let with = |flags: &[&str]| serve(&[&usual, flags].concat());
     let found = with(&["--admin-password-file=/nowhere/password", "--memory-max=1000TiB"]);
-    assert!(
-        found.contains("passwords      FAILED: --admin-password-file /nowhere/password: No such"),
-        "{found}"
-    );
-    assert!(
-        found.contains("memory         FAILED: --memory-max is 1000.00T, and this machine has "),
-        "{found}"
-    );
+    assert_says(&found, &["passwords      FAILED: --admin-password-file /nowhere/password: No such"]);
+    assert_says(&found, &["memory         FAILED: --memory-max is 1000.00T, and this machine has "]);
     let empty = path(directory.path(), "empty", b"\n");
     let found = with(&["--admin-password-file", &empty, "--memory-max=1GiB"]);
-    assert!(
-        found.contains("there is no password in this file") && found.contains("memory         ok"),
-        "{found}"
-    );
+    assert_says(&found, &["there is no password in this file", "memory         ok"]);
 
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let found = with(&["--metrics-listen", &taken.local_addr().unwrap().to_string()]);
@@ -153,9 +142,9 @@ fn a_server_that_hangs_can_be_the_first_address() {
         cluster.server(at).signal(Signal::CONT);
         assert!(code == 0 && out.starts_with("Degraded: 2 of 3 servers are up"), "{out}");
         assert_eq!(list, 0, "{err}");
-        wait_for("all servers", || {
+        eventually("all servers", || {
             let (_, out, _) = run(&["status", "--servers", &order.join(",")], b"");
-            out.starts_with("Healthy").then_some(())
+            out.starts_with("Healthy")
         });
     }
 }
@@ -165,7 +154,7 @@ fn the_status_does_not_contradict_itself_after_a_restart() {
     let mut cluster = Cluster::start(3);
     let servers = cluster.addresses();
     for _ in 0..3 {
-        (0..3).for_each(|at| cluster.take(at).kill());
+        cluster.kill_all();
         cluster.servers = cluster.plans.iter().map(|plan| Some(plan.spawn())).collect();
         wait_closely("a server without a leader", || {
             let mut client = Client::try_connect(cluster.plans[0].port)?;
@@ -181,11 +170,9 @@ fn the_status_does_not_contradict_itself_after_a_restart() {
 /// Everything else about these problems is tested in `failures.rs`.
 #[test]
 fn the_status_warns_before_new_clients_fail() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
-    let server = plan.start_serving();
+    let server = Server::alone(&[]);
     let mut client = server.client();
-    let servers = plan.address();
+    let servers = server.address();
     let mut open = |count: usize| {
         (0..count).for_each(|_| client.send(&["SESSION", "OPEN"]));
         (0..count).filter(|_| !matches!(client.receive(), Some(Frame::Error(_)))).count()
@@ -227,8 +214,7 @@ fn files_of_another_user_are_named_with_the_command_that_helps_needs_root() {
 
 #[test]
 fn the_port_for_servers_is_recognised() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (_directory, plan) = Plan::temporary();
     let _server = plan.start();
     let (code, out, _) = run(&["status", "--servers", &plan.peer_address()], b"");
     assert!(code == 1 && out.contains("use the port for clients"), "{out}");

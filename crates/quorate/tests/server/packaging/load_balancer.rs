@@ -58,16 +58,9 @@ fn start(directory: &Path, server: &str, dns: u16) -> (Process, u16) {
         .collect();
     let file = directory.join("haproxy.cfg");
     std::fs::write(&file, settings.join("\n") + "\n").unwrap();
-    (
-        Process::spawn_as(
-            Command::new("haproxy")
-                .args(["-db", "-f"])
-                .arg(&file)
-                .stdout(Stdio::null())
-                .stderr(Stdio::null()),
-        ),
-        port,
-    )
+    let mut haproxy = Command::new("haproxy");
+    haproxy.args(["-db", "-f"]).arg(&file).stdout(Stdio::null()).stderr(Stdio::null());
+    (Process::spawn_as(&mut haproxy), port)
 }
 
 /// A server at 127.0.0.N that answers health checks, and all else with N.

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quorate_harness::{Fleet, Process, ask, free_port, ok, wait_for};
+use quorate_harness::{Fleet, Process, ask, eventually, free_port, ok, wait_for};
 use tempfile::TempDir;
 
 use crate::support::programs::run;
@@ -52,7 +52,7 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
         ask(prometheus, &format!("/api/v1/query?query={encoded}"))
     };
     wait_for("Prometheus", || std::net::TcpStream::connect(("127.0.0.1", prometheus)).ok());
-    wait_for("the first metrics", || query("quorate_keys == 1").1.contains(&host).then_some(()));
+    eventually("the first metrics", || query("quorate_keys == 1").1.contains(&host));
 
     let dashboard = std::fs::read_to_string(deploy.join("grafana.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_str(&dashboard).unwrap();

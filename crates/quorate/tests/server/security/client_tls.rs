@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Plan, Server, bulk, ok, run, succeeds, text, wait_for};
+use quorate_harness::{Client, Cluster, Outcome, Plan, Server, bulk, eventually, ok, run, succeeds, text};
 use quorate_resp::Frame;
 use redis::Commands;
 use tempfile::TempDir;
@@ -68,20 +68,16 @@ fn one_port_serves_both_kinds_of_clients() {
     assert_eq!(cluster.server(2).client().call(&["GET", "k"]), bulk("v"));
     let info = redis_cli(port, &certificates, false, &["INFO", "clients"]);
     assert!(info.contains("quorate_encrypted_clients:1\r"), "{info}");
-    wait_for("the end of that client", || {
-        (cluster.server(1).info("quorate_encrypted_clients") == "0").then_some(())
-    });
+    eventually("the end of that client", || cluster.server(1).info("quorate_encrypted_clients") == "0");
     let ca = &certificates.flags()[..2];
     assert_eq!(quorate(&cluster, &["append", "k", "w"], ca), (0, "2\n".to_owned()));
-    let (status, verdict) = quorate(&cluster, &["status"], ca);
-    assert!(status == 0 && verdict.contains("servers are up"), "{verdict}");
+    quorate(&cluster, &["status"], ca).succeeded_with("servers are up");
     // Another authority, and a name that is not in the certificate.
     let stranger = Certificates::create();
     let refused = redis_cli(port, &stranger, false, &["PING"]);
     assert!(refused.contains("certificate verify failed"), "{refused}");
-    let (status, error) =
-        quorate(&cluster, &["get", "k", "--timeout", "1s"], &["--ca".to_owned(), stranger.path("ca.crt")]);
-    assert!(status == 1 && error.contains("no valid certificate from"), "{error}");
+    quorate(&cluster, &["get", "k", "--timeout", "1s"], &["--ca".to_owned(), stranger.path("ca.crt")])
+        .failed_with("no valid certificate from");
     cluster.server(1).has_logged("no connection to client");
 }
 

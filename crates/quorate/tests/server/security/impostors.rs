@@ -4,7 +4,7 @@
 use std::io::Write;
 
 use bytes::{BufMut, BytesMut};
-use quorate_harness::{Cluster, ok, wait_for};
+use quorate_harness::{Cluster, eventually, ok};
 use quorate_raft::{Body, ClockReading, Index, Message, NodeId, Position, Round, Term};
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
 use quorate_storage::{Boot, ClusterId, Incarnation};
@@ -96,8 +96,8 @@ fn greetings_of_another_cluster_stop_no_server() {
             assert!(!answer.is_empty(), "round {round}");
         }
     }
-    wait_for("six refusals", || {
-        (cluster.server(target).number("quorate_peer_connections_refused") >= before + 6).then_some(())
+    eventually("six refusals", || {
+        cluster.server(target).number("quorate_peer_connections_refused") >= before + 6
     });
     cluster.server(target).has_logged("belongs to cluster");
     check_unmoved(&cluster);
@@ -131,8 +131,8 @@ fn messages_of_another_cluster_or_directory_are_dropped_and_counted() {
         }
         let mut caller = peer_tls::connect(cluster.plans[target].peer_port, id(from).get());
         caller.write_all(&bytes).unwrap();
-        wait_for("four dropped messages", || {
-            (cluster.server(target).number("quorate_dropped_messages") >= before + 4).then_some(())
+        eventually("four dropped messages", || {
+            cluster.server(target).number("quorate_dropped_messages") >= before + 4
         });
         drop(caller);
     }
@@ -162,9 +162,9 @@ fn a_message_with_the_id_of_another_server_ends_the_connection() {
         bytes.extend(frame(&envelope));
         peer_tls::exchange(cluster.plans[target].peer_port, id(from).get(), &bytes);
     }
-    wait_for("a refusal each", || {
+    eventually("a refusal each", || {
         let refused = cluster.server(target).number("quorate_peer_connections_refused");
-        (refused >= before + hostile().len() as u64).then_some(())
+        refused >= before + hostile().len() as u64
     });
     check_unmoved(&cluster);
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Cluster, Plan, Server, ok, run, succeeds, wait_for};
+use quorate_harness::{Cluster, Outcome, Plan, Server, eventually, ok, run, succeeds};
 use tempfile::TempDir;
 
 use crate::support::greetings::Greeting;
@@ -14,8 +14,7 @@ use crate::support::peer_tls::{self, issue_into, read_all, shared_key};
 #[track_caller]
 fn new_key(directory: &Path, name: &str) -> PathBuf {
     let key = directory.join(name);
-    let (status, out, err) = run(&["certs", "init", key.to_str().unwrap()], b"");
-    assert!(status == 0 && out.contains("--cluster-key"), "{out}{err}");
+    run(&["certs", "init", key.to_str().unwrap()], b"").succeeded_with("--cluster-key");
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     key
 }
@@ -55,20 +54,18 @@ fn only_servers_of_the_cluster_are_heard() {
         assert!(certificate == "three" || answer.is_empty(), "{certificate}: {answer:?}");
         assert_eq!(refused(), before + 1, "{certificate}");
         // The server logs at most one refusal a second.
-        wait_for(reason, || {
+        eventually(reason, || {
             let is_logged = server.log().contains(reason);
             if !is_logged {
                 greet_from(&plan, &server, &at(certificate));
             }
-            is_logged.then_some(())
+            is_logged
         });
     }
     let mut peer = peer_tls::connect_from(plan.peer_port, &at("two"));
     let cluster = u128::from_str_radix(&server.info("quorate_cluster"), 16).unwrap();
     peer.write_all(&Greeting::new(2, 1, cluster).encode()).unwrap();
-    wait_for("the server that is allowed", || {
-        (!server.info("quorate_peer_versions").is_empty()).then_some(())
-    });
+    eventually("the server that is allowed", || !server.info("quorate_peer_versions").is_empty());
 }
 
 /// The certificates come from outside. They are replaced by those of another authority while the cluster
@@ -83,9 +80,7 @@ fn an_authority_is_replaced_without_a_restart() {
         issue_into(&of(at), plan.id, &keys[0], &[]);
         plan.flags = vec!["--peer-certs".to_owned(), of(at).display().to_string()];
     }
-    for at in 0..3 {
-        cluster.restart(at);
-    }
+    cluster.start_all();
     cluster.leader();
     // First, all servers trust both authorities. Then they get certificates of the new one.
     let texts = keys.map(|key| std::fs::read_to_string(key).unwrap());
@@ -104,7 +99,7 @@ fn an_authority_is_replaced_without_a_restart() {
             std::fs::remove_dir(draft).unwrap();
         }
         for (at, before) in before.into_iter().enumerate() {
-            wait_for("the new certificates", || (renewals(&cluster, at) > before).then_some(()));
+            eventually("the new certificates", || renewals(&cluster, at) > before);
         }
         // A server that comes back gets in.
         let at = cluster.leader();

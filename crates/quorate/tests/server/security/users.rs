@@ -5,7 +5,8 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use quorate_harness::{
-    Client, Cluster, Plan, Redis, Server, bulk, ok, run, run_suggested, succeeds, suggested, text, wait_for,
+    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, run_suggested, succeeds,
+    suggested, text, wait_for,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -68,10 +69,9 @@ fn users_have_their_permissions_on_every_server() {
     assert!(list.contains("user bob on $argon2id$") && !list.contains("secret"), "{list}");
     let denials = format!("{:?}", cluster.server(1).client().call(&["ACL", "LOG"]));
     assert!(denials.contains("config|get") && denials.contains("auth"), "{denials}");
-    wait_for("changes and refused logins in the log", || {
+    eventually("changes and refused logins in the log", || {
         let log = cluster.server(0).log() + &cluster.server(1).log();
-        (log.contains("as user default: ACL SETUSER bob") && log.contains("could not log in as user bob"))
-            .then_some(())
+        log.contains("as user default: ACL SETUSER bob") && log.contains("could not log in as user bob")
     });
     let log = cluster.server(0).log() + &cluster.server(1).log();
     assert!(!log.contains("secret"), "{log}");
@@ -79,9 +79,9 @@ fn users_have_their_permissions_on_every_server() {
     // A removed password ends the connections that used it, and users survive a restart of all servers.
     accepts(&mut admin, &["ACL SETUSER bob >new <secret"]);
     assert!(error(&mut bob, "GET bob:1").starts_with("NO"));
-    wait_for("the end of the connection", || bob.try_call(&["GET", "bob:1"]).is_none().then_some(()));
-    (0..3).for_each(|at| cluster.take(at).kill());
-    (0..3).for_each(|at| cluster.restart(at));
+    eventually("the end of the connection", || bob.try_call(&["GET", "bob:1"]).is_none());
+    cluster.kill_all();
+    cluster.start_all();
     let server = cluster.server(2);
     server.serving();
     let mut bob = server.client();
@@ -261,8 +261,7 @@ fn redis_decides_the_same_about_permissions() {
 
 #[test]
 fn the_owner_needs_no_password() {
-    let directory = TempDir::new().unwrap();
-    let plan = Plan::alone(directory.path());
+    let (directory, plan) = Plan::temporary();
     let server = plan.start_serving();
     let data = plan.data.display().to_string();
     let (status, password, hint) = run(&["users", "passwd", "--data", &data], b"");
@@ -277,13 +276,11 @@ fn the_owner_needs_no_password() {
         (status, out + &err)
     };
     assert_eq!(quorate("put k v", &password), (0, "OK\n".to_owned()));
-    let (status, answer) = quorate("get k", "wrong");
-    assert!(status == 1 && answer.contains("WRONGPASS"), "{answer}");
+    quorate("get k", "wrong").failed_with("WRONGPASS");
     // A backup does not try again until its time is over.
     let file = directory.path().join("password").display().to_string();
     let login = ["--servers", &address, "--timeout", "1h", "--user", "admin", "--password-file", &file];
-    let (status, _, answer) = run(&[&["backup", "--out", "-"][..], &login].concat(), b"");
-    assert!(status == 1 && answer.contains("WRONGPASS"), "{answer}");
+    run(&[&["backup", "--out", "-"][..], &login].concat(), b"").failed_with("WRONGPASS");
     // Without any login, nothing works but a new password.
     let mut admin = server.client();
     assert_eq!(admin.call(&["AUTH", "admin", password.trim()]), ok());
@@ -295,8 +292,7 @@ fn the_owner_needs_no_password() {
     assert_eq!(quorate("get k", &password).0, 1);
     let (status, out, err) = run(&["users", "passwd", "--data", &data, "--password-file", "-"], b"second\n");
     assert_eq!((status, out, err), (0, String::new(), String::new()));
-    let (status, out) = quorate("status", "second");
-    assert!(status == 0 && out.contains("servers is up"), "{out}");
+    quorate("status", "second").succeeded_with("servers is up");
     assert_eq!(quorate("get k", "second"), (0, "v\n".to_owned()));
 }
 
@@ -407,6 +403,5 @@ fn five_commands_start_a_secure_cluster_needs_network() {
     let target = ["--servers", &format!("{address}:{}", cluster.plans[2].port), "--ca", &path("ca.crt")];
     let login = ["--user", "admin", "--password-file", &path("password")];
     succeeds(&[&["put", "k", "v"], &target[..], &login].concat());
-    let (status, _, refused) = run(&[&["get", "k", "--timeout", "1s"], &target[..]].concat(), b"");
-    assert!(status == 1 && refused.contains("NOAUTH"), "{refused}");
+    run(&[&["get", "k", "--timeout", "1s"], &target[..]].concat(), b"").failed_with("NOAUTH");
 }

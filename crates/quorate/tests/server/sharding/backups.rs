@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_harness::{Machines, quorate, run, succeeds, wait_for};
+use quorate_harness::{Machines, Outcome, assert_says, quorate, run, succeeds, wait_for};
 
 use super::answers;
 use crate::backup::archive::{Keeper, history};
@@ -58,8 +58,7 @@ fn the_commands_of_the_console_work_with_groups_in_the_environment() {
     let mut command = quorate();
     command.args(backup.split(' ').skip(1)).env("QUORATE_GROUPS", "2").current_dir(machines.directory.path());
     assert!(command.output().unwrap().status.success());
-    let (status, out, err) = run(&["verify", &machines.path("backup.snap")], b"");
-    assert!(status == 0 && out.contains("group 1:\nstate of group 1 of 2"), "{out}{err}");
+    run(&["verify", &machines.path("backup.snap")], b"").succeeded_with("group 1:\nstate of group 1 of 2");
 }
 
 #[test]
@@ -81,9 +80,9 @@ fn status_names_users_whose_passwords_differ() {
         "$argon2id$v=19$m=19456,t=2,p=1$c29tZXNhbHRzb21lc2FsdA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
     answers(&mut machines.groups[0][0].client(), &[(&format!("acl setuser shop resetpass {hash}"), "+OK")]);
     let said = status();
-    assert!(
-        said.contains("cannot be compared, because the groups have hashed them with different salts: shop."),
-        "{said}"
+    assert_says(
+        &said,
+        &["cannot be compared, because the groups have hashed them with different salts: shop."],
     );
 
     answers(&mut proxy.client(), &[("acl setuser shop resetpass >new", "+OK")]);

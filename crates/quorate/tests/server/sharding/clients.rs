@@ -3,7 +3,9 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use quorate_harness::{Client, Machines, Server, port_for, run, succeeds, text, wait_for};
+use quorate_harness::{
+    Client, Machines, Outcome, Server, eventually, port_for, run, succeeds, text, wait_for,
+};
 use quorate_resp::Frame;
 
 use super::{answers, items};
@@ -146,10 +148,8 @@ fn clients_of_redis_cluster_keep_working_while_a_machine_dies() {
             .map(|at| machines.proxy_of(at, &["--cluster-listen", &format!("127.0.0.1:{}", ports[at])]))
             .collect();
         for port in ports {
-            wait_for("all proxies", || {
-                text(&Client::connect(port).call(&["CLUSTER", "INFO"]))
-                    .contains("known_nodes:6")
-                    .then_some(())
+            eventually("all proxies", || {
+                text(&Client::connect(port).call(&["CLUSTER", "INFO"])).contains("known_nodes:6")
             });
         }
         run_application(program.args(ports.map(|port| port.to_string())), || {
@@ -197,6 +197,5 @@ fn a_proxy_encrypts_and_lets_no_stranger_count_as_local() {
     assert_eq!(run(&["get", "a", "--servers", &servers, "--ca", &ca], b"").1.len(), value.len() + 1);
     answers(&mut proxy.client(), &[("exists a", ":1")]);
     // The proxy exits before it listens.
-    let (status, said) = machines.run(&["proxy", "--listen", "0.0.0.0:1"]);
-    assert!(status == 1 && said.contains("would treat them as local clients"), "{said}");
+    machines.run(&["proxy", "--listen", "0.0.0.0:1"]).failed_with("would treat them as local clients");
 }

@@ -6,7 +6,7 @@ mod scenarios;
 
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Machines, Server, port_for, text, wait_for};
+use quorate_harness::{Client, Cluster, Machines, Server, eventually, port_for, text, wait_for};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 
@@ -169,7 +169,7 @@ fn a_subscriber_counts_at_one_node_until_it_leaves() {
     answers(&mut subscribers[1], &[subscribe]);
     assert_eq!(sum(), 2);
     drop(subscribers);
-    wait_for("no subscribers", || (sum() == 0).then_some(()));
+    eventually("no subscribers", || sum() == 0);
 }
 
 /// The value of a field in the answer to `INFO` or `CLUSTER INFO`.

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use quorate_harness::{Client, Machines, Redis, ok, quorate, text, wait_for};
+use quorate_harness::{Client, Machines, Redis, eventually, ok, quorate, text};
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 
@@ -106,9 +106,7 @@ fn export_while(machines: &Machines, redis: &Redis, meanwhile: impl FnOnce()) ->
     let mut command = quorate();
     command.args(["export", "--to", &url, "--replace", "--groups", "2", "--servers", &machines.addresses()]);
     let export = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    wait_for("the first write", || {
-        text(&theirs.call(&["CLIENT", "LIST"])).contains("cmd=flushall").then_some(())
-    });
+    eventually("the first write", || text(&theirs.call(&["CLIENT", "LIST"])).contains("cmd=flushall"));
     meanwhile();
     answers(&mut theirs, &[("client unpause", "+OK")]);
     let output = export.wait_with_output().unwrap();
@@ -134,7 +132,7 @@ fn writes_during_an_export_are_noticed() {
     let said = export_while(&machines, &redis, || {
         other.send(&["SET", "intruder", "1"]);
         let mut theirs = redis.client();
-        wait_for("the other writer", || (theirs.info("blocked_clients") == "2").then_some(()));
+        eventually("the other writer", || theirs.info("blocked_clients") == "2");
     });
     assert!(said.contains("1 difference: intruder (database 0). Make sure that"), "{said}");
 }

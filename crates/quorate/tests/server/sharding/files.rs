@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use quorate_harness::{Machines, Redis, ok, run, wait_closely, wait_for};
+use quorate_harness::{Machines, Redis, assert_says, eventually, ok, run, wait_closely};
 use quorate_resp::Frame;
 
 use super::{answers, call};
@@ -46,10 +46,7 @@ fn all_files_are_checked_before_any_is_imported() {
         refuses(&machines, &["import", "--check", &first, second], error);
     }
     let said = machines.succeeds(&["import", "--check", &first, &second]);
-    assert!(
-        said.contains("first.rdb: 2 keys and 1 library") && said.contains("second.rdb: 3 keys"),
-        "{said}"
-    );
+    assert_says(&said, &["first.rdb: 2 keys and 1 library", "second.rdb: 3 keys"]);
     let proxy = machines.proxy(&[]);
     answers(&mut proxy.client(), &[("dbsize", ":0"), ("function list", "*0")]);
 
@@ -115,17 +112,14 @@ fn redis_loads_the_one_file_of_all_groups() {
     let loads = |lines: &[(&str, &str)]| {
         let redis = Redis::start_with(&fs::read(&out).unwrap());
         let mut theirs = redis.client();
-        wait_for("the keys", || matches!(theirs.call(&["DBSIZE"]), Frame::Integer(_)).then_some(()));
+        eventually("the keys", || matches!(theirs.call(&["DBSIZE"]), Frame::Integer(_)));
         answers(&mut theirs, lines);
         fs::remove_file(&out).unwrap();
     };
     let all =
         [("get b", "$1 1"), ("xlen a", ":1"), ("fcall one 0", ":1"), ("select 2", "+OK"), ("get c", "$1 2")];
     let said = machines.succeeds(&["export", "--out", &out]);
-    assert!(
-        said.contains("dump.rdb: 3 keys; Redis 7.0") && said.contains("1 key in database 2. A Redis"),
-        "{said}"
-    );
+    assert_says(&said, &["dump.rdb: 3 keys; Redis 7.0", "1 key in database 2. A Redis"]);
     loads(&all);
     let said = machines.succeeds(&["export", "--out", &out, "--group", "2"]);
     assert!(said.contains("only the keys of group 2 of 2") && !said.contains("database"), "{said}");

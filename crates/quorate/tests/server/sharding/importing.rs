@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Machines, Redis, bulk, ok, run, succeeds, text, wait_for};
+use quorate_harness::{Client, Cluster, Machines, Outcome, Redis, bulk, eventually, ok, run, succeeds, text};
 use quorate_resp::Frame;
 
 use super::{answers, items};
@@ -69,7 +69,7 @@ fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
                     assert_eq!(theirs.call(&["SET", "a", &value]), ok());
                 }
                 machines.restart(0, group);
-                wait_for("the change", || (proxy.client().call(&["GET", "a"]) == bulk(&value)).then_some(()));
+                eventually("the change", || proxy.client().call(&["GET", "a"]) == bulk(&value));
             }
             answers(&mut proxy.client(), &[("set a x", "-READONLY"), ("set b x", "-READONLY")]);
             assert!(
@@ -96,9 +96,8 @@ fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
 
 #[test]
 fn a_redis_moves_into_groups_while_it_is_used() {
-    let (redis, mut machines) = (Redis::start(), Machines::start(1, 3, &[]));
+    let (redis, mut machines) = (Redis::start_as("repl-diskless-sync-delay 0"), Machines::start(1, 3, &[]));
     let mut theirs = redis.client();
-    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     move_while_used(&redis.url(), &[redis.port; 3], &mut machines);
     // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
@@ -110,14 +109,13 @@ fn a_cluster_with_one_group_moves_into_groups_while_all_its_servers_are_used() {
     let (mut old, mut machines) = (Cluster::start(3), Machines::start(1, 3, &[]));
     let ports: Vec<u16> = old.plans.iter().map(|plan| plan.port).collect();
     let source = format!("redis://127.0.0.1:{}", ports[0]);
-    let (status, _, said) = run(&["import", &source, "--replace", "--servers", &old.addresses()], b"");
-    assert!(status == 1 && said.contains("belongs to the cluster of --servers"), "{said}");
+    run(&["import", &source, "--replace", "--servers", &old.addresses()], b"")
+        .failed_with("belongs to the cluster of --servers");
     move_while_used(&source, &ports, &mut machines);
     assert_same(&mut old.server(1).client(), &mut machines.proxy(&[]).client());
 
     succeeds(&["snapshot", "--servers", &old.addresses()]);
-    old.take(2).kill();
-    old.restart(2);
+    old.kill_and_restart(2);
     old.server(2).serving();
     answers(&mut old.server(2).client(), &[("set late 1", "-READONLY"), ("flushall", "-READONLY")]);
     let (_, shown, _) = run(&["status", "--servers", &old.addresses()], b"");
@@ -157,28 +155,26 @@ fn three_groups_become_one_while_a_server_of_the_source_restarts_and_a_group_is_
     fill(&mut theirs);
     let _import = start_import(&[&source, "--servers", &cluster.addresses()]);
     old.kill_group(2);
-    wait_for("the end of the run", || {
+    eventually("the end of the run", || {
         let clients = text(&old.groups[0][0].client().call(&["CLIENT", "LIST"]));
-        (!clients.contains("quorate-move")).then_some(())
+        !clients.contains("quorate-move")
     });
     old.start_group(2);
     answers(&mut theirs, &[("set a 1", "+OK"), ("set b 1", "+OK"), ("set c 1", "+OK")]);
-    wait_for("the changes", || (ours.call(&["EXISTS", "a", "b", "c"]) == Frame::Integer(3)).then_some(()));
+    eventually("the changes", || ours.call(&["EXISTS", "a", "b", "c"]) == Frame::Integer(3));
     answers(&mut old.groups[2][0].client(), &[("flushdb", "+OK")]);
-    wait_for("the flush", || (ours.call(&["EXISTS", "a"]) == Frame::Integer(0)).then_some(()));
+    eventually("the flush", || ours.call(&["EXISTS", "a"]) == Frame::Integer(0));
     assert_eq!(ours.call(&["EXISTS", "b", "c"]), Frame::Integer(2));
     fill(&mut theirs);
-    let (status, out, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
-    assert!(status == 0, "{out}{err}");
+    succeeds(&["import", "--switch", &source, "--servers", &cluster.addresses()]);
     assert_same(&mut theirs, &mut ours);
 }
 
 #[test]
 fn databases_that_are_emptied_or_exchanged_arrive_and_keys_in_use_stay() {
-    let (redis, machines) = (Redis::start(), Machines::start(1, 2, &[]));
+    let (redis, machines) = (Redis::start_as("repl-diskless-sync-delay 0"), Machines::start(1, 2, &[]));
     let (mut theirs, source, proxy) = (redis.client(), redis.url(), machines.proxy(&[]));
     let mut ours = proxy.client();
-    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     answers(&mut theirs, &[("set a 1", "+OK"), ("set b 1", "+OK")]);
     answers(&mut ours, &[("set a mine", "+OK")]);
     assert!(machines.run(&["import", &source]).1.contains("has 1 key already"));
@@ -197,7 +193,7 @@ fn databases_that_are_emptied_or_exchanged_arrive_and_keys_in_use_stay() {
         ],
     );
     answers(&mut ours, &[("select 2", "+OK")]);
-    wait_for("the key", || (ours.call(&["GET", "k"]) == bulk("3")).then_some(()));
+    eventually("the key", || ours.call(&["GET", "k"]) == bulk("3"));
     drop(import);
     answers(&mut theirs, &[("swapdb 1 2", "+OK")]);
     assert!(machines.run(&["import", "--switch", &source]).1.contains("has swapped two databases"));

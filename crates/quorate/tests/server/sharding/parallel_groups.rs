@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::Pipeline;
-use quorate_harness::{Client, Machines, SOON, Server, ask_at, bulk, free_port, ok, text, wait_for};
+use quorate_harness::{
+    Client, Machines, SOON, Server, ask_at, bulk, eventually, free_port, ok, text, wait_for,
+};
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
@@ -21,7 +23,7 @@ const PARALLEL: &str = "--parallel-groups";
 /// Waits until a server has this value, without a proxy in between.
 fn has_run(server: &Server, key: &str, value: &str) {
     let mut client = server.client();
-    wait_for(key, || (client.call(&["GET", key]) == bulk(value)).then_some(()));
+    eventually(key, || client.call(&["GET", key]) == bulk(value));
 }
 
 fn next_text(client: &mut Client) -> String {
@@ -152,7 +154,7 @@ fn writes_are_split_only_after_the_upgrade_is_finished() {
     assert!(!text(&call(&mut client, "session open")).ends_with("parallel"));
     answers(&mut servers[1].client(), &[("del a d", "-CROSSSLOT")]);
     machines.succeeds(&["upgrade", "finish"]);
-    wait_for("the new level", || (call(&mut client, "mset a 1 d 1 b 1") == ok()).then_some(()));
+    eventually("the new level", || call(&mut client, "mset a 1 d 1 b 1") == ok());
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use quorate_harness::{Client, Machines, free_port, text, wait_for};
+use quorate_harness::{Client, Machines, eventually, free_port, text};
 use quorate_resp::Frame;
 
 use super::{answers, call};
@@ -28,7 +28,7 @@ fn settings_and_pauses_reach_all_groups() {
     for servers in &machines.groups {
         let setting = "*2 $22 notify-keyspace-events $2 xE";
         answers(&mut servers[0].client(), &[("config get notify-keyspace-events", setting)]);
-        wait_for("the writer", || (servers[0].info("blocked_clients") == "1").then_some(()));
+        eventually("the writer", || servers[0].info("blocked_clients") == "1");
     }
     answers(&mut admin, &[("get a", "$-1"), ("get b", "$-1"), ("client unpause", "+OK")]);
     writers.iter_mut().for_each(|writer| assert_eq!(text(&writer.receive().unwrap()), "OK"));
@@ -55,11 +55,11 @@ fn a_client_has_one_id_with_which_others_unblock_and_kill_it() {
     answers(&mut admin, &[(&unblock, ":0")]);
     for has_restarted in [false, true] {
         worker.send_raw(b"blpop a 0\r\n");
-        wait_for("the worker", || (machines.groups[1][0].info("blocked_clients") == "1").then_some(()));
+        eventually("the worker", || machines.groups[1][0].info("blocked_clients") == "1");
         if has_restarted {
             machines.restart(0, 2);
         }
-        wait_for("the end of the wait", || (call(&mut admin, &unblock) == Frame::Integer(1)).then_some(()));
+        eventually("the end of the wait", || call(&mut admin, &unblock) == Frame::Integer(1));
         assert_eq!(worker.receive(), Some(Frame::Null));
     }
 

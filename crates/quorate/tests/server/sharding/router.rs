@@ -1,7 +1,7 @@
 //! Scripts, sessions and commands for all groups on the plain port of a proxy. The key `b` is in group 1, and
 //! `a` in group 2.
 
-use quorate_harness::{Machines, Server, text, wait_for};
+use quorate_harness::{Machines, Server, eventually, text, wait_for};
 use rustix::process::Signal;
 
 use super::{answers, call};
@@ -207,7 +207,7 @@ fn the_commands_of_a_client_that_has_closed_run_and_the_client_is_not_kept() {
     let sets: String = (0..100).map(|number| format!("set key:{number} 1\r\n")).collect();
     proxy.client().send_raw(sets.as_bytes());
     let mut client = proxy.client();
-    wait_for("all keys", || (call(&mut client, "dbsize") == quorate_resp::Frame::Integer(100)).then_some(()));
+    eventually("all keys", || call(&mut client, "dbsize") == quorate_resp::Frame::Integer(100));
 
     // The client closes only its own side, so it sees when the proxy closes the connection.
     answers(&mut machines.groups[1][0].client(), &[("client pause 600000 write", "+OK")]);

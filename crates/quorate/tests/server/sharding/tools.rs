@@ -4,7 +4,10 @@ use std::fs;
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::utc;
-use quorate_harness::{Machines, Plan, Server, ask, free_port, port_for, quorate, run, succeeds, wait_for};
+use quorate_harness::{
+    Machines, Outcome, Plan, Server, ask, assert_says, eventually, free_port, port_for, quorate, run,
+    succeeds, wait_for,
+};
 
 use super::answers;
 use crate::backup::archive::{Keeper, history};
@@ -29,11 +32,7 @@ fn status_the_page_and_metrics_have_one_verdict() {
         wait_for("health", || Some(status().1).filter(|said| said.starts_with("Healthy: all 2 groups.\n\n")));
     assert!(said.contains("\nMACHINE ") && said.contains("\n\nGroup 1: Healthy"), "{said}");
     let page = ask(http, "/").1;
-    assert!(
-        page.contains(">Healthy: all 2 groups.<")
-            && page.contains(&format!("href=\"http://127.0.0.1:{console}/\"")),
-        "{page}"
-    );
+    assert_says(&page, &[">Healthy: all 2 groups.<", &format!("href=\"http://127.0.0.1:{console}/\"")]);
     assert!(ask(console, "/metrics").1.contains("\nquorate_leader{group=\"2\"} 1\n"));
     assert!(ask(console, "/data?SERVERS").1.contains("group 2 of 2"));
 
@@ -47,7 +46,7 @@ fn status_the_page_and_metrics_have_one_verdict() {
     );
 
     machines.kill_group(2);
-    wait_for("the page", || ask(http, "/").1.contains(">Not serving: group 2 of 2.<").then_some(()));
+    eventually("the page", || ask(http, "/").1.contains(">Not serving: group 2 of 2.<"));
     assert!(ask(http, "/metrics").1.contains("quorate_proxy_group_serves{group=\"2\"} 0\n"));
     assert_eq!(ask(http, "/readyz").0, 200, "group 1 serves");
     let (code, json) = machines.run(&["status", "--json"]);
@@ -80,9 +79,8 @@ fn one_command_backs_up_all_groups_and_one_restores_them() {
         );
     }
     fs::copy(machines.path("group-1/backup.snap"), machines.path("group-2/backup.snap")).unwrap();
-    let (status, _, err) =
-        run(&["restore", "--from", &backup, "--data", &machines.path("new"), "--id", "1"], b"");
-    assert!(status == 1 && err.contains("not of group 2 of 2"), "{err}");
+    run(&["restore", "--from", &backup, "--data", &machines.path("new"), "--id", "1"], b"")
+        .failed_with("not of group 2 of 2");
 }
 
 #[test]
@@ -96,13 +94,13 @@ fn all_groups_go_back_to_one_second() {
     let mut client = proxy.client();
     answers(&mut client, &[("set a 1", "+OK"), ("set b 2 ex 1000", "+OK")]);
     let point_ms = (now_ms() / 1_000 + 1) * 1_000;
-    wait_for("the next second", || (now_ms() > point_ms + 200).then_some(()));
+    eventually("the next second", || now_ms() > point_ms + 200);
     answers(
         &mut client,
         &[("flushall", "+OK"), ("set d 3", "+OK"), ("set {d}2 3", "+OK"), ("set x 3", "+OK")],
     );
-    wait_for("both archives", || {
-        (history(&archive, &["--command", "FLUSHALL"]).matches("FLUSHALL").count() == 2).then_some(())
+    eventually("both archives", || {
+        history(&archive, &["--command", "FLUSHALL"]).matches("FLUSHALL").count() == 2
     });
 
     let at = utc(point_ms);
@@ -125,24 +123,10 @@ fn all_groups_go_back_to_one_second() {
 fn a_group_moves_to_another_machine_while_it_serves() {
     let mut machines = Machines::start(1, 2, &[]);
     let old = machines.plans[0].clone();
-    let (port, peer_port) = (port_for(2), port_for(2));
-    let joining = [
-        "--groups",
-        "2",
-        "--join",
-        &format!("127.0.0.1:{}", old.peer_port),
-        "--peer-listen",
-        &format!("127.0.0.1:{peer_port}"),
-    ];
-    let flags = joining.map(str::to_owned).to_vec();
-    machines.plans.push(Plan {
-        id: 4,
-        port,
-        peer_port,
-        peers: String::new(),
-        data: machines.directory.path().join("4"),
-        flags,
-    });
+    let (port, peer_port, data) = (port_for(2), port_for(2), machines.directory.path().join("4"));
+    let new = Plan { id: 4, port, peer_port, peers: String::new(), data, flags: Vec::new() };
+    let (known, own) = (old.peer_address(), new.peer_address());
+    machines.plans.push(new.with_flags(&["--groups", "2", "--join", &known, "--peer-listen", &own]));
     let proxy = Server::proxy(&machines.addresses(), &["--groups", "2"]);
     let mut client = proxy.client();
     answers(&mut client, &[("incr a", ":1"), ("incr b", ":1")]);

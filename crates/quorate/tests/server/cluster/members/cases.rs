@@ -1,9 +1,8 @@
 //! Shared by the tests of members: commands, the leader's report, and servers that wait to join.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use quorate_harness::{Client, Cluster, Plan, free_port, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Outcome, Plan, run, text, wait_for};
 use quorate_resp::Frame;
 
 /// The fields of a map, sent as a list.
@@ -14,17 +13,12 @@ pub(super) fn fields(frame: &Frame) -> BTreeMap<String, Frame> {
 
 /// Runs `quorate members`. Returns the exit code, standard output and standard error.
 pub(super) fn members(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
-    let servers = cluster.addresses();
-    let mut all = vec!["members"];
-    all.extend(words);
-    all.extend(["--servers", &servers, "--timeout", "20s"]);
-    run(&all, b"")
+    run(&[&["members"], words, &["--servers", &cluster.addresses(), "--timeout", "20s"]].concat(), b"")
 }
 
 /// One column of `members list`, by id.
 pub(super) fn column(cluster: &Cluster, column: usize) -> BTreeMap<u64, String> {
-    let (status, out, notes) = members(cluster, &["list"]);
-    assert_eq!(status, 0, "{notes}");
+    let out = members(cluster, &["list"]).succeeded();
     let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     out.lines().map(words).map(|words| (words[0].parse().unwrap(), words[column].clone())).collect()
 }
@@ -61,14 +55,10 @@ pub(super) fn is_member(cluster: &Cluster, id: u64) -> bool {
 /// Starts a new server with `--join`, and waits until the leader knows it. Returns its index.
 #[track_caller]
 pub(crate) fn join(cluster: &mut Cluster, id: u64) -> usize {
-    let (port, peer_port) = (free_port(), free_port());
     let others: Vec<String> = cluster.plans.iter().map(Plan::peer_address).collect();
-    let flags = ["--join", &others.join(","), "--peer-listen", &format!("127.0.0.1:{peer_port}")];
-    let data = cluster.plans[0].data.parent().unwrap().join(format!("joined-{id}"));
-    let plan =
-        Plan { id, port, peer_port, peers: String::new(), data, flags: flags.map(String::from).to_vec() };
+    let data = cluster.plans[0].data.with_file_name(format!("joined-{id}"));
     cluster.servers.push(None);
-    cluster.plans.push(plan);
+    cluster.plans.push(Plan::joining(id, &data, &others.join(",")));
     restart(cluster, cluster.plans.len() - 1);
     waits(cluster, id);
     cluster.plans.len() - 1
@@ -85,10 +75,9 @@ pub(super) fn waits(cluster: &Cluster, id: u64) {
 
 /// Kills a server, and starts it with an empty directory.
 #[track_caller]
-pub(super) fn wipe(cluster: &mut Cluster, at: usize) {
+pub(crate) fn wipe(cluster: &mut Cluster, at: usize) {
     cluster.take(at).kill();
-    let data: &Path = &cluster.plans[at].data;
-    std::fs::remove_dir_all(data).unwrap();
+    std::fs::remove_dir_all(&cluster.plans[at].data).unwrap();
     cluster.restart(at);
 }
 

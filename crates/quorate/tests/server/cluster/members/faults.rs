@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_harness::{Client, Cluster, free_port, ok, wait_closely, wait_for};
+use quorate_harness::{Client, Cluster, eventually, free_port, ok, wait_closely, wait_for};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -120,12 +120,12 @@ fn run(case: &Case, step: Step, victim: Victim) {
     // Clients of the other servers are served, whatever happened to the change.
     serves(&cluster, survivor, step);
     restart(&mut cluster, dies);
-    wait_for("the command to be finished by running it again", || {
+    eventually("the command to be finished by running it again", || {
         let (status, out, notes) = members(&cluster, &shell_words(&words));
         println!("{status} {out}{notes}");
         // A server that was removed already is unknown.
         let is_gone = case.command.starts_with("REMOVE") && notes.contains("there is no server");
-        (status == 0 || is_gone).then_some(())
+        status == 0 || is_gone
     });
     let votes = column(&cluster, VOTE);
     let with = |word: &str| -> Vec<u64> {
@@ -144,9 +144,9 @@ fn prepared(case: &Case) -> Cluster {
     let mut cluster = Cluster::start(case.servers);
     let target = case.target as usize - 1;
     if case.servers > target {
-        wait_for("another leader", || {
+        eventually("another leader", || {
             let (status, ..) = members(&cluster, &["transfer", "1"]);
-            (status == 0).then_some(())
+            status == 0
         });
     }
     match case.command.split(' ').next().unwrap() {
@@ -158,9 +158,9 @@ fn prepared(case: &Case) -> Cluster {
             waits(&cluster, case.target);
         }
         "PROMOTE" => {
-            wait_for("a learner", || {
+            eventually("a learner", || {
                 let (status, ..) = members(&cluster, &["demote", &case.target.to_string()]);
-                (status == 0).then_some(())
+                status == 0
             });
         }
         _ => {}
@@ -234,12 +234,12 @@ fn begin(case: &Case, step: Step, cluster: &Cluster, words: &[&str]) -> usize {
 fn falls_behind(cluster: &Cluster, leader: usize, target: u64) {
     let mut client = cluster.server(leader).client();
     assert_eq!(client.call(&["SET", "k", "v"]), ok());
-    wait_for("a server that is behind", || {
+    eventually("a server that is behind", || {
         let report = fields(&client.call(&["MEMBERS", "LIST"]));
         let row = rows(&report, "members")
             .into_iter()
             .find(|row| row["id"] == Frame::Integer(target.cast_signed()));
-        row.is_none_or(|row| row["health"] != Frame::bulk("up")).then_some(())
+        row.is_none_or(|row| row["health"] != Frame::bulk("up"))
     });
 }
 

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Over, Plan, ok, wait_for};
+use quorate_harness::{Client, Cluster, Over, Plan, eventually, ok};
 
 use super::cases::{VOTE, column, join, members};
 use crate::failures::failover::{append_until, each_append_is_there_once};
@@ -56,10 +56,10 @@ fn a_cluster_grows_from_three_to_seven_and_shrinks_to_three_others() {
 #[track_caller]
 fn change(cluster: &Cluster, words: &[&str]) {
     let begun = Instant::now();
-    wait_for("the change to be done", || {
+    eventually("the change to be done", || {
         let (status, out, notes) = members(cluster, words);
         println!("{words:?}: {status} after {} ms: {out}{notes}", begun.elapsed().as_millis());
-        (status == 0).then_some(())
+        status == 0
     });
 }
 

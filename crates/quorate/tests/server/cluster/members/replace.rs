@@ -8,7 +8,7 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Instant;
 
-use quorate_harness::{Cluster, ok, quorate, run, succeeds, wait_for};
+use quorate_harness::{Cluster, eventually, ok, quorate, run, succeeds};
 use quorate_resp::{Frame, encode_command};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
@@ -49,9 +49,9 @@ fn a_dead_server_is_replaced_on_a_terminal() {
     assert!(status == 0 && shown.contains(&format!("\n127.0.0.1:{new_client} ")), "{shown}");
     let note = shown.lines().find(|line| line.starts_with(&format!("127.0.0.1:{gone}: ")));
     assert!(note.is_some_and(|note| note.contains("leave this address out of --servers")), "{shown}");
-    wait_for("all keys", || {
+    eventually("all keys", || {
         let size = cluster.server(new).client().call(&["DBSIZE"]);
-        (size == Frame::Integer(i64::try_from(keys).unwrap())).then_some(())
+        size == Frame::Integer(i64::try_from(keys).unwrap())
     });
 }
 
@@ -98,9 +98,7 @@ fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause_needs_mounts() {
     let leader = cluster.leader();
     let mut client = cluster.server(leader).client();
     let value = "x".repeat(1 << 20);
-    for key in 0..24 {
-        assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
-    }
+    client.set_keys(24, &value);
     let servers = cluster.addresses();
     succeeds(&["snapshot", "--servers", &servers, "--timeout", "60s"]);
     // The directory of the new server.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_harness::{Client, Redis, bulk, free_port, ok, text, wait_for};
+use quorate_harness::{Client, Redis, bulk, eventually, free_port, ok, text, wait_for};
 use quorate_keyspace::Placement;
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
@@ -36,9 +36,7 @@ fn redis_cluster() -> (Vec<Redis>, Nodes) {
     }
     for at in 0..3 {
         let follow = format!("cluster replicate {}", text(&call(&mut clients[at], "cluster myid")));
-        wait_for("a replica that knows its master", || {
-            (call(&mut clients[3 + at], &follow) == ok()).then_some(())
-        });
+        eventually("a replica that knows its master", || call(&mut clients[3 + at], &follow) == ok());
     }
     for client in &mut clients {
         wait_for("a cluster that serves", || {
@@ -317,10 +315,10 @@ fn the_combined_answers_of_all_nodes_are_those_of_redis_cluster() {
     compare("a proxy on each machine", &nodes);
     let (proxy, port) = lone_proxy(&machines);
     let mut plain = proxy.client();
-    wait_for("the end of the old subscribers", || {
+    eventually("the end of the old subscribers", || {
         let left =
             ["pubsub channels", "pubsub shardchannels"].map(|line| items(call(&mut plain, line)).len());
-        (left == [0, 0] && call(&mut plain, "pubsub numpat") == Frame::Integer(0)).then_some(())
+        left == [0, 0] && call(&mut plain, "pubsub numpat") == Frame::Integer(0)
     });
     compare("a proxy beside the application", &Nodes::seen_by(port));
 
