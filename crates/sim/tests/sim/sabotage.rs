@@ -9,8 +9,11 @@ use quorate_sim::sabotage::{Bug, SABOTAGES, SEEDS, Sabotage, Seed, Simulation};
 
 use crate::support::numbered;
 
-/// How many seeds of the main simulation a test searches. They take much longer than those of the others.
-const CLUSTER_SEEDS: u64 = 100;
+/// How many seeds of the main simulation a test searches, if this seed has once found the bug. With more
+/// seeds, the test would not notice that a bug has become much harder to find.
+fn cluster_seeds(recorded: u64) -> u64 {
+    (5 * recorded).min(60)
+}
 
 /// Returns false if neither the recorded seed nor a search finds the bug.
 fn is_found(sabotage: &Sabotage, recorded: u64) -> bool {
@@ -20,7 +23,8 @@ fn is_found(sabotage: &Sabotage, recorded: u64) -> bool {
         return true;
     }
     println!("{name}: seed {recorded} no longer finds this bug, so other seeds are tried");
-    let seeds = if let Simulation::Clusters(_) = sabotage.simulation { CLUSTER_SEEDS } else { SEEDS };
+    let seeds =
+        if let Simulation::Clusters(_) = sabotage.simulation { cluster_seeds(recorded) } else { SEEDS };
     let found = sabotage.hunt(1..=seeds);
     found.inspect(|found| println!("{name}: record seed {} in the catalogue", found.seed)).is_some()
 }
