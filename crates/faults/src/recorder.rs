@@ -8,8 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_sim::checks::history::Condition;
-use quorate_sim::checks::history::{Action, History, Operation, OperationId, Outcome};
+use quorate_sim::checks::history::{Action, Condition, History, Operation, OperationId, Outcome};
 use quorate_sim::clients::workload::Vocabulary;
 use quorate_sim::world::prng::Prng;
 

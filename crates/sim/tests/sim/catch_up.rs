@@ -79,18 +79,19 @@ fn catches_up_on(
     service.stop_calls(clerk);
     service.finish(&[clerk], 5 * SECOND)?;
     service.check(Vec::new())?;
+    println!("caught up after {} ms; the leader took {others} snapshots", took / 1_000);
     Ok((took, others))
 }
 
 /// At the lowest rate, clients would write several times the size of the snapshot during the transfer.
 #[test]
 fn the_speed_of_a_transfer_follows_the_writes() {
-    let result = catches_up(|host| {
+    let (took, _) = catches_up(|host| {
         host.log_bytes_max = 300_000;
         host.snapshot_chunk_bytes = 2_000;
         host.snapshot_chunks_per_second = RATE / 2_000;
-    });
-    let (took, _) = result.unwrap_or_else(|violation| panic!("{violation}"));
+    })
+    .unwrap();
     assert!(took < 3 * SECOND, "{took}");
 }
 
@@ -99,13 +100,12 @@ fn the_speed_of_a_transfer_follows_the_writes() {
 /// must keep the entries that the server needs.
 #[test]
 fn a_server_catches_up_even_if_the_transfer_cannot_get_faster() {
-    let result = catches_up(|host| {
+    let (_, taken) = catches_up(|host| {
         host.log_bytes_max = 300_000;
         host.snapshot_chunk_bytes = 300;
         host.snapshot_chunks_per_second = 100_000;
-    });
-    let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
+    })
+    .unwrap();
     assert!(taken >= 1, "{taken}");
 }
 
@@ -113,29 +113,27 @@ fn a_server_catches_up_even_if_the_transfer_cannot_get_faster() {
 /// transfer would take 20 s, and the leader's log would never reach back to the snapshot.
 #[test]
 fn a_server_far_away_catches_up() {
-    let result = catches_up_on(
+    catches_up_on(
         |network| network.move_away(Some(AWAY)),
         |host| {
             host.log_bytes_max = 300_000;
             host.snapshot_chunk_bytes = 2_000;
             host.snapshot_chunks_per_second = 100_000;
         },
-    );
-    let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
+    )
+    .unwrap();
 }
 
 /// The snapshot is much larger than the log limit. While a server receives it, the other servers write a
 /// quarter of its size. The leader must keep all of that log.
 #[test]
 fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
-    let result = catches_up(|host| {
+    let (took, _) = catches_up(|host| {
         host.log_bytes_max = 5_000;
         host.snapshot_chunk_bytes = 2_000;
         host.snapshot_chunks_per_second = 100_000;
-    });
-    let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
+    })
+    .unwrap();
     // The time limit is tight on purpose. With more time, one of many transfers could be fast enough by luck,
     // even if the leader did not keep more of its log.
     assert!(took < 3 * SECOND, "{took}");
@@ -144,7 +142,6 @@ fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
 /// No snapshot exists, and the entries that the server needs are only on disk.
 #[test]
 fn a_server_catches_up_from_the_disk_of_the_leader() {
-    let result = catches_up(|host| host.log_memory_bytes = 20_000);
-    let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
+    let (took, taken) = catches_up(|host| host.log_memory_bytes = 20_000).unwrap();
     assert!(taken == 0 && took < SECOND, "{taken} snapshots, {took} µs");
 }

@@ -1,18 +1,10 @@
 //! A server with a corrupted state notices it and stops serving, the others continue, and a restart from its
 //! log repairs it.
 
-use quorate_sim::invariants::Violation;
 use quorate_sim::world::corruption::Corruption;
 use quorate_sim::world::schedule::SECOND;
 
-/// Runs a scenario with several seeds.
-fn holds(seeds: std::ops::Range<u64>, details: impl Fn(u64) -> Result<(), Violation>) {
-    for seed in seeds {
-        if let Err(violation) = details(seed) {
-            panic!("seed {seed}: {violation}");
-        }
-    }
-}
+use crate::support::holds;
 
 fn follower(run: &Corruption, nodes: usize) -> usize {
     (0..nodes).find(|host| Some(*host) != run.leader()).expect("more than one server")

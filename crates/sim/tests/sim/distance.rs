@@ -2,7 +2,7 @@
 
 #![allow(clippy::print_stdout, reason = "the results are printed")]
 
-use std::cell::Cell;
+use std::cell::OnceCell;
 
 use quorate_sim::report::trace::Trace;
 use quorate_sim::run::options::Options;
@@ -29,16 +29,11 @@ fn options(lasts: Micros, jitter: Micros) -> Options {
 
 /// Runs the cluster, and fails if its term changes after it was founded.
 fn run_without_election(options: Options) -> Report {
-    let founded_in = Cell::new(None);
+    let founded_in = OnceCell::new();
     let report = run_watched(1, options, &mut Prng::new(1), Trace::default(), |world| {
         if world.now() >= FOUNDED {
             let term = world.highest_term();
-            assert_eq!(
-                founded_in.replace(Some(term)).unwrap_or(term),
-                term,
-                "an election at {}",
-                world.now()
-            );
+            assert_eq!(*founded_in.get_or_init(|| term), term, "an election at {}", world.now());
         }
     });
     assert!(report.violation.is_none(), "{:?}", report.violation);

@@ -21,9 +21,13 @@ fn stale_read() -> Case {
         .expect("a seed that finds it")
 }
 
-fn case(sabotage: &str, seed: u64, set: &[&str]) -> Case {
+fn without_bug(seed: u64, set: &[&str]) -> Case {
     let overrides = set.iter().map(|text| text.parse::<Override>().expect("an override")).collect();
-    Case { seed, sabotage: Some(Sabotage::named(sabotage).expect("a bug of the list")), overrides }
+    Case { seed, sabotage: None, overrides }
+}
+
+fn case(sabotage: &str, seed: u64, set: &[&str]) -> Case {
+    Case { sabotage: Some(Sabotage::named(sabotage).expect("a bug of the list")), ..without_bug(seed, set) }
 }
 
 fn ran(case: &Case) -> Report {
@@ -84,9 +88,7 @@ fn a_run_that_passes_is_not_shrunk() {
 
 #[test]
 fn the_limit_of_operations_still_allows_the_check_for_service() {
-    let mut case = Case::of_seed(3);
-    case.overrides = vec!["workload.operations_max=40".parse().expect("an override")];
-    let report = ran(&case);
+    let report = ran(&without_bug(3, &["workload.operations_max=40"]));
     assert_eq!(report.violation, None);
     // The limit, the operations until one was served, and a read of each key at the end.
     assert!((40..500).contains(&report.operations.0), "{} operations", report.operations.0);
@@ -94,12 +96,7 @@ fn the_limit_of_operations_still_allows_the_check_for_service() {
 
 #[test]
 fn a_variation_of_a_seed_is_another_run_with_the_same_options() {
-    let course = |variation: u64| {
-        let mut case = Case::of_seed(3);
-        case.overrides = vec![format!("variation={variation}").parse().expect("an override")];
-        case
-    };
-    let events = |variation| ran(&course(variation)).counts.events;
+    let events = |variation: u64| ran(&without_bug(3, &[&format!("variation={variation}")])).counts.events;
     assert_eq!(events(0), ran(&Case::of_seed(3)).counts.events);
     assert_ne!(events(1), events(0));
     assert_eq!(events(1), events(1));

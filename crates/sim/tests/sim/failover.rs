@@ -10,6 +10,8 @@ use quorate_sim::lab::service::cluster::Service;
 use quorate_sim::world::network::HostIndex;
 use quorate_sim::world::schedule::{MS, Micros, SECOND};
 
+use crate::support::holds;
+
 const SEEDS: u64 = 60;
 
 /// The time from the fault to the acknowledgement of a write that is sent to another server right after the
@@ -36,8 +38,7 @@ fn outage(seed: u64, strike: impl FnOnce(&mut Service, HostIndex)) -> Result<Mic
 }
 
 fn outages(strike: impl Fn(&mut Service, HostIndex)) -> (Micros, Micros) {
-    let outage = |seed| outage(seed, &strike).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
-    let mut all: Vec<Micros> = (1..=SEEDS).map(outage).collect();
+    let mut all = holds(1..=SEEDS, |seed| outage(seed, &strike));
     all.sort_unstable();
     let (median, worst) = (all[all.len() / 2], all[all.len() - 1]);
     println!("median {} ms, worst {} ms", median / MS, worst / MS);
@@ -68,28 +69,25 @@ fn terms(service: &Service) -> Vec<Option<Term>> {
 
 /// Every sync takes 500 ms, as long as the longest election timeout.
 #[test]
-fn syncs_as_long_as_an_election_timeout_cause_no_election() {
-    let no_election = || -> Result<u64, Violation> {
-        let mut service = Service::new(3, false, 7)?;
-        service.leader()?;
-        let terms_before = terms(&service);
-        service.world.options.host.sync_min = 500 * MS;
-        service.world.options.host.sync_max = 500 * MS;
-        let clerk = service.clerk_of_all();
-        let calls: Vec<_> = (0..1_000).map(|_| (Bytes::from_static(b"k"), service.append(clerk))).collect();
-        service.queue_calls(clerk, calls);
-        service.run_for(60 * SECOND)?;
-        assert_eq!(terms(&service), terms_before);
-        service.stop_calls(clerk);
-        service.finish(&[clerk], 10 * SECOND)?;
-        let written = service.operations().iter().filter(|operation| operation.is_complete()).count();
-        service.check(Vec::new())?;
-        Ok(written as u64)
-    };
-    let written = no_election().unwrap_or_else(|violation| panic!("{violation}"));
+fn syncs_as_long_as_an_election_timeout_cause_no_election() -> Result<(), Violation> {
+    let mut service = Service::new(3, false, 7)?;
+    service.leader()?;
+    let terms_before = terms(&service);
+    service.world.options.host.sync_min = 500 * MS;
+    service.world.options.host.sync_max = 500 * MS;
+    let clerk = service.clerk_of_all();
+    let calls: Vec<_> = (0..1_000).map(|_| (Bytes::from_static(b"k"), service.append(clerk))).collect();
+    service.queue_calls(clerk, calls);
+    service.run_for(60 * SECOND)?;
+    assert_eq!(terms(&service), terms_before);
+    service.stop_calls(clerk);
+    service.finish(&[clerk], 10 * SECOND)?;
+    let written = service.operations().iter().filter(|operation| operation.is_complete()).count();
+    service.check(Vec::new())?;
     // A write takes one or two syncs, because a follower's sync can start during the leader's sync of another
     // write.
     assert!(written >= 50, "{written}");
+    Ok(())
 }
 
 #[test]
@@ -111,9 +109,7 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_server_with_room() {
         assert_eq!(service.leader()?, leader, "seed {seed}");
         Ok(took)
     };
-    for seed in 1..=20 {
-        replaced(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
-    }
+    holds(1..=20, replaced);
 }
 
 /// With the third server down, a majority needs the server that has little disk space. But that server must
@@ -142,29 +138,23 @@ fn a_leader_with_little_space_is_replaced_although_another_server_is_down() {
         assert_eq!(service.leader()?, (short + 2) % 3, "seed {seed}");
         Ok(true)
     };
-    let was_tried =
-        |seed: &u64| replaced(*seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
-    assert!((1..=20).filter(was_tried).count() > 5);
+    assert!(holds(1..=20, replaced).into_iter().filter(|was_tried| *was_tried).count() > 5);
 }
 
 /// An election takes two slow syncs: the candidate stores its own vote, then a voter stores its vote.
 #[test]
-fn syncs_as_long_as_an_election_timeout_allow_an_election() {
-    let elected = || -> Result<Micros, Violation> {
-        let mut service =
-            Service::on_hosts(3, 7, |host| (host.sync_min, host.sync_max) = (500 * MS, 500 * MS))?;
-        let leader = service.leader()?;
-        service.stop(leader, false);
-        let others: Vec<HostIndex> = (0..3).filter(|host| *host != leader).collect();
-        let clerk = service.clerk(&others);
-        let append = service.append(clerk);
-        service.queue_calls(clerk, [(Bytes::from_static(b"k"), append)]);
-        let took = service.finish(&[clerk], 20 * SECOND)?;
-        service.start(leader);
-        service.run_for(6 * SECOND)?;
-        service.check(Vec::new())?;
-        Ok(took)
-    };
-    let took = elected().unwrap_or_else(|violation| panic!("{violation}"));
+fn syncs_as_long_as_an_election_timeout_allow_an_election() -> Result<(), Violation> {
+    let mut service = Service::on_hosts(3, 7, |host| (host.sync_min, host.sync_max) = (500 * MS, 500 * MS))?;
+    let leader = service.leader()?;
+    service.stop(leader, false);
+    let others: Vec<HostIndex> = (0..3).filter(|host| *host != leader).collect();
+    let clerk = service.clerk(&others);
+    let append = service.append(clerk);
+    service.queue_calls(clerk, [(Bytes::from_static(b"k"), append)]);
+    let took = service.finish(&[clerk], 20 * SECOND)?;
+    service.start(leader);
+    service.run_for(6 * SECOND)?;
+    service.check(Vec::new())?;
     println!("a write is served after {} ms", took / MS);
+    Ok(())
 }

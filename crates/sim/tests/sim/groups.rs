@@ -2,7 +2,7 @@
 
 use quorate_sim::groups::{run, run_parallel};
 
-use crate::support::numbered;
+use crate::support::{holds, numbered};
 
 #[test]
 fn applications_notice_nothing_of_the_groups() {
@@ -15,10 +15,7 @@ fn parallel_groups_give_up_only_the_order_between_groups() {
 }
 
 fn passes(run: fn(u64) -> Result<Vec<u64>, String>, count: u64) {
-    let seeds: Vec<Vec<u64>> = numbered(1..=count)
-        .into_iter()
-        .map(|seed| run(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}")))
-        .collect();
+    let seeds = holds(numbered(1..=count), run);
     for scenario in 0..seeds[0].len() {
         assert!(
             seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 10 * seeds.len() as u64,

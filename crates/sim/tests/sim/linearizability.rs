@@ -2,8 +2,7 @@
 //! histories.
 
 use bytes::Bytes;
-use quorate_sim::checks::history::Condition;
-use quorate_sim::checks::history::{Action, Operation, Outcome, Stamp};
+use quorate_sim::checks::history::{Action, Condition, Operation, Outcome, Stamp};
 use quorate_sim::linearizability::{Refused, check, check_ranked};
 use quorate_sim::world::prng::Prng;
 

@@ -1,5 +1,6 @@
 //! What several tests need: their numbered seeds, and runs that must pass.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use quorate_sim::report::trace::Trace;
@@ -30,4 +31,13 @@ pub(crate) fn passed(seed: u64, change: impl FnOnce(&mut Options)) -> Report {
         panic!("seed {seed}: {violation}");
     }
     report
+}
+
+/// Runs a scenario with each of these seeds, and returns the results. Fails at the first violation.
+pub(crate) fn holds<T, E: Display>(
+    seeds: impl IntoIterator<Item = u64>,
+    scenario: impl Fn(u64) -> Result<T, E>,
+) -> Vec<T> {
+    let run = |seed| scenario(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}"));
+    seeds.into_iter().map(run).collect()
 }
