@@ -18,7 +18,7 @@ use measure::{MIB, measure};
 use peak_alloc::PeakAlloc;
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Command, Context, Keyspace, Reply};
-use store::{Case, LIMITS, Store, command, script, transaction, words};
+use store::{LIMITS, Store, command, script, transaction, words};
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
@@ -45,159 +45,46 @@ fn pairs(name: &str, count: usize) -> Vec<String> {
         .collect()
 }
 
-/// A collection with many items.
-fn fill(store: &mut Store, name: &str, key: &str, count: usize) {
-    let all = pairs(name, count);
-    for part in all.chunks(20_000) {
-        store.run(&words(&[name, key], part.iter().cloned()));
+fn fill(store: &mut Store, first: &[&str], items: &[String]) {
+    for part in items.chunks(20_000) {
+        store.run(&words(first, part.iter().cloned()));
     }
 }
 
-/// Keys with short values.
-fn fill_keys(store: &mut Store, count: usize) {
-    for part in pairs("mset", count).chunks(20_000) {
-        store.run(&words(&["mset"], part.iter().cloned()));
+/// Prepares the collection `k` with the command `name`.
+fn collection(name: &'static str, count: usize) -> impl Fn(&mut Store) {
+    move |store| fill(store, &[name, "k"], &pairs(name, count))
+}
+
+/// Prepares keys with short values.
+fn keys(count: usize) -> impl Fn(&mut Store) {
+    move |store| fill(store, &["mset"], &pairs("mset", count))
+}
+
+/// Prepares two sets that have half of their members in common.
+fn two_sets(name: &'static str) -> impl Fn(&mut Store) {
+    move |store| {
+        fill(store, &[name, "a"], &pairs(name, MANY));
+        let score = (name == "zadd").then(|| "1".to_owned());
+        let others = numbers(MANY + MANY / 2).skip(MANY / 2);
+        let others: Vec<_> = others.flat_map(|member| score.clone().into_iter().chain([member])).collect();
+        fill(store, &[name, "b"], &others);
     }
 }
 
-/// Two sets that have half of their members in common.
-fn two_sets(store: &mut Store, name: &str) {
-    fill(store, name, "a", MANY);
-    let (add, item) = if name == "zadd" { ("zadd", "1 ") } else { ("sadd", "") };
-    let others = (MANY / 2..MANY + MANY / 2).flat_map(|number| {
-        format!("{item}member:{number}").split(' ').map(str::to_owned).collect::<Vec<_>>()
-    });
-    for part in others.collect::<Vec<_>>().chunks(20_000) {
-        store.run(&words(&[add, "b"], part.iter().cloned()));
-    }
-}
+/// A command, with its name in the output.
+type Case = (&'static str, Command);
 
-fn with_two_sets(store: &mut Store, words: &str) -> Command {
-    two_sets(store, "sadd");
-    line(words)
-}
-
-fn with_two_sorted_sets(store: &mut Store, words: &str) -> Command {
-    two_sets(store, "zadd");
-    line(words)
-}
-
-fn line(words: &str) -> Command {
-    command(&words.split(' ').collect::<Vec<_>>())
-}
-
-fn with(store: &mut Store, name: &str, count: usize, words: &str) -> Command {
-    fill(store, name, "k", count);
-    line(words)
+fn line(words: &'static str) -> Case {
+    (words, command(&words.split(' ').collect::<Vec<_>>()))
 }
 
 /// A command whose arguments are many items.
-fn many(name: &str, count: usize) -> Command {
+fn many(name: &'static str, count: usize) -> Case {
     let first: &[&str] =
         if matches!(name, "mset" | "del" | "mget" | "unlink" | "exists") { &[name] } else { &[name, "k"] };
-    command(&words(first, pairs(name, count)))
+    (name, command(&words(first, pairs(name, count))))
 }
-
-const CASES: &[Case] = &[
-    Case("SINTER", |store| with_two_sets(store, "sinter a b")),
-    Case("SUNION", |store| with_two_sets(store, "sunion a b")),
-    Case("SDIFF", |store| with_two_sets(store, "sdiff a b")),
-    Case("SINTERCARD", |store| with_two_sets(store, "sintercard 2 a b")),
-    Case("SINTERSTORE", |store| with_two_sets(store, "sinterstore d a b")),
-    Case("SUNIONSTORE", |store| with_two_sets(store, "sunionstore d a b")),
-    Case("SDIFFSTORE", |store| with_two_sets(store, "sdiffstore d a b")),
-    Case("ZINTER", |store| with_two_sorted_sets(store, "zinter 2 a b")),
-    Case("ZUNION", |store| with_two_sorted_sets(store, "zunion 2 a b")),
-    Case("ZDIFF", |store| with_two_sorted_sets(store, "zdiff 2 a b")),
-    Case("ZINTERCARD", |store| with_two_sorted_sets(store, "zintercard 2 a b")),
-    Case("ZINTERSTORE", |store| with_two_sorted_sets(store, "zinterstore d 2 a b")),
-    Case("ZUNIONSTORE", |store| with_two_sorted_sets(store, "zunionstore d 2 a b")),
-    Case("ZDIFFSTORE", |store| with_two_sorted_sets(store, "zdiffstore d 2 a b")),
-    Case("ZRANGESTORE", |store| with(store, "zadd", MANY, "zrangestore d k 0 -1")),
-    Case("ZREMRANGEBYRANK", |store| with(store, "zadd", 2 * MANY, "zremrangebyrank k 0 -1001")),
-    Case("ZREMRANGEBYSCORE", |store| with(store, "zadd", 2 * MANY, "zremrangebyscore k -inf 999000")),
-    Case("ZREMRANGEBYRANK of half", |store| with(store, "zadd", 2 * MANY, "zremrangebyrank k 0 125000")),
-    Case("ZPOPMIN", |store| with(store, "zadd", MANY, "zpopmin k 124000")),
-    Case("SPOP", |store| with(store, "sadd", MANY, "spop k 124000")),
-    Case("LPOP", |store| with(store, "rpush", MANY, "lpop k 124000")),
-    Case("LTRIM", |store| with(store, "rpush", MILLION, "ltrim k 0 999")),
-    Case("HSET", |_| many("hset", MANY)),
-    Case("ZADD", |_| many("zadd", MANY)),
-    Case("MSET", |_| many("mset", MANY)),
-    Case("SADD", |_| many("sadd", 2 * MANY)),
-    Case("RPUSH", |_| many("rpush", 2 * MANY)),
-    Case("PFADD", |_| many("pfadd", MANY)),
-    Case("DEL", |store| {
-        fill_keys(store, 2 * MANY);
-        many("del", 2 * MANY)
-    }),
-    Case("EXISTS", |store| {
-        fill_keys(store, 2 * MANY);
-        many("exists", 2 * MANY)
-    }),
-    Case("MGET", |store| {
-        fill_keys(store, MANY);
-        many("mget", MANY)
-    }),
-    Case("HDEL", |store| {
-        fill(store, "hset", "k", MANY);
-        many("hdel", MANY)
-    }),
-    Case("HMGET", |store| {
-        fill(store, "hset", "k", MANY);
-        many("hmget", MANY)
-    }),
-    Case("SREM", |store| {
-        fill(store, "sadd", "k", MANY);
-        many("srem", MANY)
-    }),
-    Case("ZREM", |store| {
-        fill(store, "zadd", "k", MANY);
-        many("zrem", MANY)
-    }),
-    Case("a script with many SETs", |_| {
-        script(&format!("for i = 1, {MANY} do redis.call('set', 'key:' .. i, i) end"))
-    }),
-    Case("a script with many ZADDs", |_| {
-        script(&format!("for i = 1, {MANY} do redis.call('zadd', 'k', i, 'member:' .. i) end"))
-    }),
-    Case("MULTI with many SETs", |_| {
-        transaction((0..MANY).map(|number| command(&["set", &format!("key:{number}"), "value"])))
-    }),
-    Case("LREM", |store| with(store, "rpush", MILLION, "lrem k 0 member:600000")),
-    Case("LINSERT", |store| with(store, "rpush", MILLION, "linsert k before member:600000 x")),
-    Case("LPOS", |store| with(store, "rpush", MILLION, "lpos k member:900000")),
-    Case("LRANGE", |store| with(store, "rpush", MILLION, "lrange k 0 -1")),
-    Case("SMEMBERS", |store| with(store, "sadd", MILLION, "smembers k")),
-    Case("HGETALL", |store| with(store, "hset", MILLION, "hgetall k")),
-    Case("ZRANGE", |store| with(store, "zadd", MILLION, "zrange k 0 -1 withscores")),
-    Case("ZRANGEBYLEX", |store| with(store, "zadd", MILLION, "zlexcount k - +")),
-    Case("SORT ALPHA LIMIT", |store| with(store, "rpush", MILLION, "sort k alpha limit 0 10")),
-    Case("SORT ALPHA STORE", |store| with(store, "rpush", MANY, "sort k alpha store d")),
-    Case("KEYS", |store| {
-        fill_keys(store, MILLION);
-        line("keys *")
-    }),
-    Case("COPY", |store| with(store, "zadd", MILLION, "copy k d")),
-    Case("DUMP", |store| with(store, "zadd", MANY, "dump k")),
-    Case("SETBIT", |_| line("setbit k 125000000 1")),
-    Case("SETRANGE", |_| line("setrange k 15000000 x")),
-    Case("BITCOUNT", |store| {
-        store.run(&["set", "k", &"a".repeat(8 << 20)]);
-        line("bitcount k")
-    }),
-    Case("INCRBYFLOAT", |store| {
-        store.run(&["set", "k", "3e21"]);
-        line("incrbyfloat k 1")
-    }),
-    Case("XTRIM", |store| {
-        for _ in 0..10 {
-            let add = "for i = 1, 12500 do redis.call('xadd', 'k', '*', 'field', 'value') end";
-            store.run(&["eval", add, "0"]);
-        }
-        line("xtrim k maxlen 1000")
-    }),
-];
 
 /// Runs a write at the newest format level, or a read outside of the log. Returns the error.
 fn run(name: &str, keyspace: &mut Keyspace, command: &Command) -> Option<String> {
@@ -222,7 +109,7 @@ fn run(name: &str, keyspace: &mut Keyspace, command: &Command) -> Option<String>
     };
     let (time, charged) = (time.as_secs_f64() * 1e3, context.charged().0 as f64 / 1e4);
     let error_text = error.as_deref().unwrap_or_default();
-    println!("{name:26} {kind:5} {time:7.1} ms, {charged:7.1} ms paid, {:4} MiB {error_text}", memory / MIB);
+    println!("{name:36} {kind:5} {time:7.1} ms, {charged:7.1} ms paid, {:4} MiB {error_text}", memory / MIB);
     error
 }
 
@@ -230,33 +117,77 @@ fn context() -> Context {
     Context::new(LIMITS, 1_700_000_000_000, 1)
 }
 
-/// Runs every fourth case. All cases together would take too long for one test.
-fn run_quarter(first: usize) {
-    let mut refused = Vec::new();
-    for Case(name, prepare) in CASES.iter().skip(first).step_by(4) {
+/// Runs each case on the data that `prepare` creates. No case may be refused.
+fn check(prepare: impl Fn(&mut Store), cases: impl IntoIterator<Item = Case>) {
+    let prepared = || {
         let mut store = Store::new();
-        let command = prepare(&mut store);
+        prepare(&mut store);
+        store
+    };
+    // A clone is much faster than a preparation. But it shares its memory with the original, and that would
+    // distort the figures of the optimised build.
+    let original = (!HAS_OPTIMISATIONS).then(prepared);
+    let mut refused = Vec::new();
+    for (name, command) in cases {
+        let mut store = original.clone().unwrap_or_else(prepared);
         refused.extend(run(name, &mut store.keyspace, &command).map(|error| format!("{name}: {error}")));
     }
     assert!(refused.is_empty(), "{} are refused:\n{}", refused.len(), refused.join("\n"));
 }
 
+/// Sets and hashes.
 #[test]
 fn large_everyday_commands_run_part_1() {
-    run_quarter(0);
+    let reads = ["sinter a b", "sunion a b", "sdiff a b", "sintercard 2 a b"];
+    let writes = ["sinterstore d a b", "sunionstore d a b", "sdiffstore d a b"];
+    check(two_sets("sadd"), reads.into_iter().chain(writes).map(line));
+    check(collection("sadd", MANY), [line("spop k 124000"), many("srem", MANY)]);
+    check(collection("sadd", MILLION), [line("smembers k")]);
+    check(collection("hset", MANY), [many("hdel", MANY), many("hmget", MANY)]);
+    check(collection("hset", MILLION), [line("hgetall k")]);
+    check(|_| {}, [many("hset", MANY), many("sadd", 2 * MANY)]);
 }
 
+/// Sorted sets.
 #[test]
 fn large_everyday_commands_run_part_2() {
-    run_quarter(1);
+    let reads = ["zinter 2 a b", "zunion 2 a b", "zdiff 2 a b", "zintercard 2 a b"];
+    let writes = ["zinterstore d 2 a b", "zunionstore d 2 a b", "zdiffstore d 2 a b"];
+    check(two_sets("zadd"), reads.into_iter().chain(writes).map(line));
+    let cases = [line("zrangestore d k 0 -1"), line("zpopmin k 124000"), line("dump k"), many("zrem", MANY)];
+    check(collection("zadd", MANY), cases);
+    let removals =
+        ["zremrangebyrank k 0 -1001", "zremrangebyscore k -inf 999000", "zremrangebyrank k 0 125000"];
+    check(collection("zadd", 2 * MANY), removals.map(line));
+    check(collection("zadd", MILLION), ["zrange k 0 -1 withscores", "zlexcount k - +", "copy k d"].map(line));
+    check(|_| {}, [many("zadd", MANY)]);
 }
 
+/// Lists and streams.
 #[test]
 fn large_everyday_commands_run_part_3() {
-    run_quarter(2);
+    let reads = ["lpos k member:900000", "lrange k 0 -1", "sort k alpha limit 0 10"];
+    let writes = ["ltrim k 0 999", "lrem k 0 member:600000", "linsert k before member:600000 x"];
+    check(collection("rpush", MILLION), reads.into_iter().chain(writes).map(line));
+    check(collection("rpush", MANY), ["lpop k 124000", "sort k alpha store d"].map(line));
+    check(|_| {}, [many("rpush", 2 * MANY)]);
+    let add = "for i = 1, 12500 do redis.call('xadd', 'k', '*', 'field', 'value') end";
+    check(|store| (0..10).for_each(|_| drop(store.run(&["eval", add, "0"]))), [line("xtrim k maxlen 1000")]);
 }
 
+/// Keys, strings, scripts and transactions.
 #[test]
 fn large_everyday_commands_run_part_4() {
-    run_quarter(3);
+    check(keys(MANY), [many("mget", MANY)]);
+    check(keys(2 * MANY), [many("del", 2 * MANY), many("exists", 2 * MANY)]);
+    check(keys(MILLION), [line("keys *")]);
+    check(|_| {}, [many("mset", MANY), many("pfadd", MANY)]);
+    check(|_| {}, ["setbit k 125000000 1", "setrange k 15000000 x"].map(line));
+    check(|store| drop(store.run(&["set", "k", &"a".repeat(8 << 20)])), [line("bitcount k")]);
+    check(|store| drop(store.run(&["set", "k", "3e21"])), [line("incrbyfloat k 1")]);
+    let in_script = |call: &str| script(&format!("for i = 1, {MANY} do redis.call({call}) end"));
+    check(|_| {}, [("a script with many SETs", in_script("'set', 'key:' .. i, i"))]);
+    check(|_| {}, [("a script with many ZADDs", in_script("'zadd', 'k', i, 'member:' .. i"))]);
+    let sets = (0..MANY).map(|number| command(&["set", &format!("key:{number}"), "value"]));
+    check(|_| {}, [("MULTI with many SETs", transaction(sets))]);
 }
