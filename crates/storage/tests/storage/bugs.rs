@@ -6,33 +6,16 @@ use quorate_storage::{DiskBug, SimDisk};
 
 use crate::crash::{Run, check_promises};
 use crate::lives::two_lives;
-use crate::support::workload;
+use crate::support::{interrupt, workload};
 
 const SEEDS: u64 = 40;
 
 /// Runs until a crash or a failed operation, recovers, continues, and loses the power. Panics if something is
 /// wrong.
 fn lives(seed: u64, bug: Option<DiskBug>) {
-    let steps = workload(seed, 60);
     let disk = SimDisk::new();
-    if let Some(bug) = bug {
-        disk.put_back(bug);
-    }
-    let at = 5 + seed * 7 % 60;
-    if seed.is_multiple_of(2) {
-        disk.crash_at(at, seed);
-    } else {
-        disk.fail_at(at);
-    }
-    let run = Run::new(&disk, &steps);
-    if seed.is_multiple_of(3) {
-        disk.crash_power(seed);
-    } else {
-        disk.crash_process();
-    }
-    let what = format!("seed {seed}");
-    let (mut wal, content) = run.recover(&disk, &what).expect("no crash is planned");
-    check_promises(&disk, &mut wal, &content, &what);
+    let run = interrupt(&disk, seed, bug, 60, || Run::new(&disk, &workload(seed, 60)));
+    check_promises(&disk, &run, &format!("seed {seed}"));
 }
 
 #[test]

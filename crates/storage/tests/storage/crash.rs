@@ -1,8 +1,6 @@
 //! Crashes at every operation of the disk. Synced writes must survive, the log must be a prefix of all
 //! writes, and everything that recovery returns must be durable.
 
-use std::ops::RangeInclusive;
-
 use quorate_storage::{IfMissing, SEGMENT_BYTES_MIN, SimDisk, Wal, WalConfig};
 
 use crate::support::{Content, Step, config, entry, existing, open, vote, workload};
@@ -63,9 +61,8 @@ impl Run {
                 Some(())
             }
             Step::Mark => {
-                let synced = self.written();
                 wal.mark_synced().ok()?;
-                self.synced = synced;
+                self.synced = self.written();
                 Some(())
             }
             Step::Prepare => wal.prepare_next().ok(),
@@ -88,32 +85,30 @@ impl Run {
     }
 
     /// Recovers and checks the content; `None` if the disk crashed meanwhile.
-    pub(crate) fn recover(&self, disk: &SimDisk, what: &str) -> Option<(Wal, Content)> {
+    fn recover(&self, disk: &SimDisk, what: &str) -> Option<(Wal, Content)> {
         let config = if self.is_made { self.existing() } else { self.config.clone() };
         match open(disk, &config) {
             Ok((wal, restored)) => {
                 let content = Content::from(restored);
-                self.check(&content, self.synced..=self.written(), what);
+                let is_legal = self.contents[self.synced..].contains(&content);
+                assert!(is_legal, "{what}: {content:?} is none of the writes from {}", self.synced);
                 Some((wal, content))
             }
             Err(_) if disk.is_crashed() => None,
             Err(error) => panic!("{what}: {error}"),
         }
     }
-
-    fn check(&self, content: &Content, legal: RangeInclusive<usize>, what: &str) {
-        let is_legal = self.contents[legal.clone()].contains(content);
-        assert!(is_legal, "{what}: {content:?} is none of the writes {legal:?}");
-    }
 }
 
-/// What recovery returned must survive a power failure, and the log must continue after it.
-pub(crate) fn check_promises(disk: &SimDisk, wal: &mut Wal, content: &Content, what: &str) {
-    let image = disk.durable_image();
-    let again = Content::from(open(&image, &existing()).unwrap_or_else(|error| panic!("{what}: {error}")).1);
-    assert_eq!(again, *content, "{what}: recovery returned what was not durable");
+/// Recovers. The result must survive a power failure, and the log must continue after it.
+pub(crate) fn check_promises(disk: &SimDisk, run: &Run, what: &str) {
+    let (mut wal, mut content) = run.recover(disk, what).expect("no crash is planned");
+    let durable = || {
+        let opened = open(&disk.durable_image(), &existing());
+        Content::from(opened.unwrap_or_else(|error| panic!("{what}: {error}")).1)
+    };
+    assert_eq!(durable(), content, "{what}: recovery returned what was not durable");
 
-    let mut content = content.clone();
     let term = content.hard_state.term.0 + 1;
     let next = content.entries.len() as u64 + 1;
     for (index, bytes) in [(next, 10), (next + 1, 900), (next + 2, 10)] {
@@ -122,9 +117,7 @@ pub(crate) fn check_promises(disk: &SimDisk, wal: &mut Wal, content: &Content, w
         content.write(write.0, &write.1);
     }
     wal.sync().unwrap();
-    let image = disk.durable_image();
-    let again = Content::from(open(&image, &existing()).unwrap_or_else(|error| panic!("{what}: {error}")).1);
-    assert_eq!(again, content, "{what}: the log did not go on");
+    assert_eq!(durable(), content, "{what}: the log did not go on");
 }
 
 /// Crashes at each operation in turn and calls `judge`. With every second seed, segments grow.
@@ -150,8 +143,7 @@ fn a_killed_process_loses_nothing_synced() {
         at_each_operation(seed, |operation, disk, run| {
             let what = format!("workload {seed}, killed at {operation}");
             disk.crash_process();
-            let (mut wal, content) = run.recover(disk, &what).unwrap();
-            check_promises(disk, &mut wal, &content, &what);
+            check_promises(disk, run, &what);
         });
     }
 }
@@ -164,8 +156,7 @@ fn a_power_cut_loses_nothing_synced() {
                 let what = format!("workload {seed}, power {power} cut at {operation}");
                 let disk = disk.fork();
                 disk.crash_power(power + operation * POWER_SEEDS * u64::from(power > 1));
-                let (mut wal, content) = run.recover(&disk, &what).unwrap();
-                check_promises(&disk, &mut wal, &content, &what);
+                check_promises(&disk, run, &what);
             }
         });
     }
@@ -192,8 +183,7 @@ fn a_crash_during_recovery_loses_nothing_synced() {
                         let disk = disk.fork();
                         disk.crash_power(power);
                         let what = format!("{what}, then power {power}");
-                        let (mut wal, content) = run.recover(&disk, &what).unwrap();
-                        check_promises(&disk, &mut wal, &content, &what);
+                        check_promises(&disk, run, &what);
                     }
                 }
             }
@@ -226,8 +216,7 @@ fn a_second_crash_at_any_operation_loses_nothing_synced() {
                     let disk = disk.fork();
                     disk.crash_power(power);
                     let what = format!("{what}, power {power}");
-                    let (mut wal, content) = second.recover(&disk, &what).unwrap();
-                    check_promises(&disk, &mut wal, &content, &what);
+                    check_promises(&disk, &second, &what);
                 }
                 if is_done {
                     break;

@@ -12,7 +12,7 @@ use quorate_storage::{
     SnapshotError, SnapshotFile, SnapshotReceiver, SnapshotWriter, Wal, identity,
 };
 
-use crate::support::{Content, Dice, entry, members, node, open_directory, shared, vote};
+use crate::support::{Content, Dice, entry, interrupt, members, node, open_directory, shared, vote};
 
 fn cluster() -> ClusterId {
     ClusterId::of(&members())
@@ -78,8 +78,7 @@ impl Snapshot {
     /// The bytes that another server would send.
     fn bytes(&self) -> Vec<u8> {
         let disk = SimDisk::new();
-        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-        let file = self.write(&shared).unwrap();
+        let file = self.write(&shared(&disk)).unwrap();
         disk.content(file.name()).unwrap()
     }
 
@@ -215,6 +214,10 @@ impl Life {
         Self { contents: vec![content], synced: 0, snapshot, coming: None, receiving: None }
     }
 
+    fn empty() -> Self {
+        Self::new(Content::default(), Snapshot::default())
+    }
+
     /// Runs until the disk crashes or fails. Returns whether the end was reached.
     fn run(&mut self, disk: &SimDisk, deeds: &[Deed]) -> bool {
         let Ok(directory) = open(disk) else { return false };
@@ -337,20 +340,13 @@ fn whole(snapshot: &Snapshot, restored: &Restored, what: &str) -> Content {
     Content { hard_state: restored.hard_state, entries }
 }
 
-/// What recovery returned must survive a power failure, and the directory must be usable.
-fn check_promises(
-    disk: &SimDisk,
-    running: Running,
-    content: &Content,
-    snapshot: &Snapshot,
-    life: &Life,
-    what: &str,
-) {
-    let image = disk.durable_image();
+/// Recovers. The result must survive a power failure, and the directory must be usable.
+fn check_promises(disk: &SimDisk, life: &Life, what: &str) {
+    let (running, content, snapshot) = life.recover(disk, what).expect("no crash is planned");
     let known = Life::new(content.clone(), snapshot.clone());
-    known.recover(&image, &format!("{what}, again"));
+    known.recover(&disk.durable_image(), &format!("{what}, again"));
 
-    let mut next = Life::new(content.clone(), snapshot.clone());
+    let mut next = Life::new(content.clone(), snapshot);
     let mut running = Some(running);
     let term = content.hard_state.term.0 + 1;
     let length = content.entries.len() as u64;
@@ -380,11 +376,11 @@ fn at_each_operation(seed: u64, count: usize, mut judge: impl FnMut(u64, &SimDis
     let deeds = Plan::of(seed, count);
     let start = founded();
     let whole = start.fork();
-    assert!(Life::new(Content::default(), Snapshot::default()).run(&whole, &deeds));
+    assert!(Life::empty().run(&whole, &deeds));
     for operation in start.operations() + 1..=whole.operations() {
         let disk = start.fork();
         disk.crash_at(operation, seed.wrapping_mul(1000) + operation);
-        let mut life = Life::new(Content::default(), Snapshot::default());
+        let mut life = Life::empty();
         life.run(&disk, &deeds);
         assert!(disk.is_crashed());
         judge(operation, &disk, &life);
@@ -394,25 +390,10 @@ fn at_each_operation(seed: u64, count: usize, mut judge: impl FnMut(u64, &SimDis
 /// Runs until a crash or a failure, recovers and continues. Panics if something is wrong.
 pub(crate) fn two_lives(seed: u64, bug: Option<DiskBug>) {
     let disk = founded();
-    if let Some(bug) = bug {
-        disk.put_back(bug);
-    }
-    let at = disk.operations() + 5 + seed * 7 % 150;
-    if seed.is_multiple_of(2) {
-        disk.crash_at(at, seed);
-    } else {
-        disk.fail_at(at);
-    }
-    let mut life = Life::new(Content::default(), Snapshot::default());
-    life.run(&disk, &Plan::of(seed, 60));
-    if seed.is_multiple_of(3) {
-        disk.crash_power(seed);
-    } else {
-        disk.crash_process();
-    }
+    let mut life = Life::empty();
+    interrupt(&disk, seed, bug, 150, || life.run(&disk, &Plan::of(seed, 60)));
     let what = format!("seed {seed}");
-    let (running, content, snapshot) = life.recover(&disk, &what).expect("no crash is planned");
-    check_promises(&disk, running, &content, &snapshot, &life, &what);
+    check_promises(&disk, &life, &what);
     // Damage to the newest snapshot is always detected.
     let newest = disk.names().into_iter().rfind(|name| name.ends_with(".snap")).expect("one was taken");
     assert!(disk.flip_bit(&newest, seed % 120, 0));
@@ -427,7 +408,7 @@ fn the_generated_operations_cover_everything() {
     let (mut taken, mut reset, mut held, mut deleted) = (0, 0, 0, 0);
     for seed in 0..8 {
         let disk = founded();
-        let mut life = Life::new(Content::default(), Snapshot::default());
+        let mut life = Life::empty();
         let directory = open(&disk).unwrap();
         let mut running = Some((directory.wal, directory.lock));
         for deed in Plan::of(seed, 60) {
@@ -454,8 +435,7 @@ fn a_killed_process_loses_nothing() {
         at_each_operation(seed, 60, |operation, disk, life| {
             let what = format!("seed {seed}, killed at {operation}");
             disk.crash_process();
-            let (running, content, snapshot) = life.recover(disk, &what).unwrap();
-            check_promises(disk, running, &content, &snapshot, life, &what);
+            check_promises(disk, life, &what);
         });
     }
 }
@@ -468,8 +448,7 @@ fn a_power_cut_loses_nothing() {
                 let what = format!("seed {seed}, power {power} cut at {operation}");
                 let disk = disk.fork();
                 disk.crash_power(power + operation * 5 * u64::from(power > 1));
-                let (running, content, snapshot) = life.recover(&disk, &what).unwrap();
-                check_promises(&disk, running, &content, &snapshot, life, &what);
+                check_promises(&disk, life, &what);
             }
         });
     }
@@ -494,8 +473,7 @@ fn a_crash_while_the_directory_is_opened_loses_nothing() {
                         let disk = disk.fork();
                         disk.crash_power(power);
                         let what = format!("{what}, then power {power}");
-                        let (running, content, snapshot) = life.recover(&disk, &what).unwrap();
-                        check_promises(&disk, running, &content, &snapshot, life, &what);
+                        check_promises(&disk, life, &what);
                     }
                 }
             }
@@ -510,7 +488,7 @@ proptest! {
     #[test]
     fn a_directory_equals_a_list(numbers in vec(any::<u16>(), 1..120)) {
         let disk = founded();
-        let mut life = Life::new(Content::default(), Snapshot::default());
+        let mut life = Life::empty();
         let mut deeds = Plan::by(&numbers);
         deeds.push(Deed::Reopen);
         let directory = open(&disk).unwrap();

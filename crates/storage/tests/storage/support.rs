@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_raft::{Entry, HardState, Index, NodeId, Payload, Position, Restored, Term};
 use quorate_storage::{
-    DataDirectory, DirectoryConfig, DirectoryError, Disk, Founder, IfMissing, Incarnation, OpenError,
-    SEGMENT_BYTES_MIN, SimDisk, Wal, WalConfig,
+    DataDirectory, DirectoryConfig, DirectoryError, Disk, DiskBug, Founder, IfMissing, Incarnation,
+    OpenError, SEGMENT_BYTES_MIN, SimDisk, Wal, WalConfig,
 };
 
 pub(crate) const OWNER: Incarnation = Incarnation(0x1234_5678_9abc_def0);
@@ -248,4 +248,30 @@ pub(crate) fn sentence(error: &impl std::fmt::Display) -> String {
         }
     }
     lines.join("\n") + "\n"
+}
+
+/// Runs `life` with a crash or a failure at one of `span` operations, and then ends the process or the power.
+pub(crate) fn interrupt<T>(
+    disk: &SimDisk,
+    seed: u64,
+    bug: Option<DiskBug>,
+    span: u64,
+    life: impl FnOnce() -> T,
+) -> T {
+    if let Some(bug) = bug {
+        disk.put_back(bug);
+    }
+    let at = disk.operations() + 5 + seed * 7 % span;
+    if seed.is_multiple_of(2) {
+        disk.crash_at(at, seed);
+    } else {
+        disk.fail_at(at);
+    }
+    let result = life();
+    if seed.is_multiple_of(3) {
+        disk.crash_power(seed);
+    } else {
+        disk.crash_process();
+    }
+    result
 }
