@@ -68,7 +68,7 @@ impl Server {
         let call = ClientCommand { from, order, name: "", arguments, bytes, caller, arrived: Duration::ZERO };
         self.clients.step(Input::Command(call), &mut out);
         self.wanted = out.wanted.unwrap_or(self.wanted);
-        let mut requests = requests(out);
+        let mut requests = out.requests;
         requests.extend(self.look(Some(&[])));
         requests
     }
@@ -91,7 +91,7 @@ impl Server {
         self.clients.step(Input::Look(look), &mut out);
         self.closed.append(&mut out.closed);
         self.wanted = out.wanted.unwrap_or(self.wanted);
-        requests(out)
+        out.requests
     }
 
     /// Runs what the replica was asked, and returns what it is asked then.
@@ -124,7 +124,7 @@ impl Server {
         }
         self.wanted = out.wanted.unwrap_or(self.wanted);
         self.closed.append(&mut out.closed);
-        let mut asked = requests_of(&mut out);
+        let mut asked = out.requests;
         asked.extend(self.look(changed.as_deref()));
         asked
     }
@@ -155,12 +155,4 @@ pub(crate) fn changed(
     Some(
         changed.into_iter().map(|changed| ChangedKey { key: changed.key, by: by(changed.version) }).collect(),
     )
-}
-
-pub(crate) fn requests_of(out: &mut Output) -> Vec<Request> {
-    std::mem::take(&mut out.requests)
-}
-
-pub(crate) fn requests(mut out: Output) -> Vec<Request> {
-    requests_of(&mut out)
 }

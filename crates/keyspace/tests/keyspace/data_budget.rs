@@ -2,7 +2,9 @@
 
 use quorate_keyspace::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS};
 use quorate_keyspace::view::WORK_MAX;
-use quorate_keyspace::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply, Transaction, commands};
+use quorate_keyspace::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply, commands};
+
+use crate::checked::transaction;
 
 const LIMITS: Limits =
     Limits { key_bytes_max: 64 << 10, value_bytes_max: 8 << 20, memory_bytes_max: 0, other_bytes: 0 };
@@ -104,7 +106,7 @@ fn expensive_commands_end_and_change_nothing() {
         data.refuses(&single(&script(text)), text);
     }
     let commands = vec![call(&words("pfmerge m m m m m")); 10_000];
-    data.refuses(&Command::Transaction(Box::new(Transaction { commands, ..Transaction::default() })), "EXEC");
+    data.refuses(&transaction(commands), "EXEC");
 }
 
 /// A list of `count` numbers as `RESTORE` takes it: a listpack in which 5 follows itself, compressed to a
@@ -153,8 +155,7 @@ fn zeros_that_fill_a_gap_count() {
     let mut data = Data::new(LEVEL_OF_DATA_BUDGETS);
     data.must(&words("setrange k 8000000 x"));
     let commands = (0..1_000).map(|key| call(&words(&format!("setrange {key} 8000000 x")))).collect();
-    let transaction = Transaction { commands, ..Transaction::default() };
-    data.refuses(&Command::Transaction(Box::new(transaction)), "many gaps");
+    data.refuses(&transaction(commands), "many gaps");
 }
 
 /// After its first change, the budget cannot end a command that has no undo records. So its remaining work

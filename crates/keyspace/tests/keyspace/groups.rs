@@ -1,7 +1,9 @@
 //! In a sharded cluster, a group touches only its own keys, and only one slot or database at a time.
 
 use quorate_keyspace::levels::LEVEL_MAX;
-use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction};
+use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply};
+
+use crate::checked::{command, transaction};
 
 const LIMITS: Limits =
     Limits { key_bytes_max: 100, value_bytes_max: 1_000, memory_bytes_max: 0, other_bytes: 0 };
@@ -19,21 +21,21 @@ fn second() -> Keyspace {
 
 /// Each line begins with its database; several lines are a transaction. Returns the class of the error.
 fn run(keyspace: &mut Keyspace, lines: &[&str]) -> String {
-    run_at(12, keyspace, lines)
+    run_at(LEVEL_MAX, keyspace, lines)
 }
 
 /// Runs these commands as entries of a log at this level.
 fn run_at(level: u16, keyspace: &mut Keyspace, lines: &[&str]) -> String {
     let call = |line: &&str| {
-        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let mut call: Call = Command::of(&words[1..]).unwrap().calls()[0].clone();
-        call.database = words[0][0] - b'0';
+        let (database, line) = line.split_once(' ').unwrap();
+        let mut call = command(line).calls()[0].clone();
+        call.database = database.parse().unwrap();
         call
     };
     let commands: Vec<Call> = lines.iter().map(call).collect();
     let command = match &commands[..] {
         [call] => Command::Single(call.clone()),
-        _ => Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands })),
+        _ => transaction(commands),
     };
     let context = Context::new(LIMITS, 0, 0);
     let reply = match command.is_write() {
@@ -53,7 +55,7 @@ fn a_command_that_proxies_split_may_use_several_slots_only_by_itself() {
         assert_eq!(run(&mut second(), &[&format!("{single} b b")]), "CROSSSLOT", "{line}");
         let script = format!("0 eval redis.call(unpack(ARGV)) 0 {line}");
         assert_eq!(run(&mut second(), &[&script]), "CROSSSLOT", "{line}");
-        let command = Command::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
+        let command = command(line);
         let context = || Context::new(LIMITS, 0, 0);
         for context in [context().at_level(11), context().at_level(LEVEL_MAX).wrapped(true)] {
             assert!(matches!(second().write(&command, &context), Reply::Error(_)), "{line}");

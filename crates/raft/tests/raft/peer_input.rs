@@ -171,19 +171,19 @@ fn started() -> Node {
     node
 }
 
-/// The node under test after it has won an election.
-fn leading() -> Node {
-    let mut node = started();
-    let hear = |node: &mut Node, term: Term, body: Body| {
-        let effects = node.step(Input::Message { from: node_id(2), message: Message { term, body } });
-        assert!(effects.reads.is_empty());
-    };
+fn win_election(node: &mut Node, term: u64) {
     while node.role() == Role::Follower {
         let _ = node.step(Input::Tick);
     }
-    hear(&mut node, Term(5), Body::PreVoteReply { granted: true });
+    assert!(hear(node, 2, term, Body::PreVoteReply { granted: true }).reads.is_empty());
     let _ = node.step(Input::Persisted { write: node.issued() });
-    hear(&mut node, Term(5), Body::VoteReply { granted: true });
+    assert!(hear(node, 2, term, Body::VoteReply { granted: true }).reads.is_empty());
+}
+
+/// The node under test after it has won an election.
+fn leading() -> Node {
+    let mut node = started();
+    win_election(&mut node, 5);
     assert_eq!(node.role(), Role::Leader);
     node
 }
@@ -398,12 +398,7 @@ fn leader_installs_no_snapshot() {
     let last = Position::new(Term(5), Index(9));
     let effects = hear(&mut node, 2, 5, Body::InstallSnapshot { last });
     assert_eq!(effects.fetch, Some(Fetch { from: node_id(2), last }));
-    while node.role() == Role::Follower {
-        let _ = node.step(Input::Tick);
-    }
-    let _ = hear(&mut node, 2, 6, Body::PreVoteReply { granted: true });
-    let _ = node.step(Input::Persisted { write: node.issued() });
-    let _ = hear(&mut node, 2, 6, Body::VoteReply { granted: true });
+    win_election(&mut node, 6);
     assert_eq!((node.role(), node.last().index), (Role::Leader, Index(5)));
     assert_eq!(node.step(Input::Install { last, membership: None }), Effects::default());
     assert_eq!((node.base(), node.last().index), (Position::ZERO, Index(5)));

@@ -270,11 +270,9 @@ fn backup(flipped: &SimDisk, what: &str) -> Effect {
 
 /// `SplitMix64`, so that each run flips the same bits.
 fn draw(count: &mut u64) -> u64 {
+    let bits = quorate_keyspace::mix(*count);
     *count = count.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut bits = *count;
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
+    bits
 }
 
 /// Flips bits of one kind of file, one at a time. Counts the effects.

@@ -286,7 +286,7 @@ fn a_leader_whose_disk_hangs_stops_proposing_and_hands_over() {
 fn a_leader_keeps_leading_if_its_disk_is_not_slower_than_the_others() {
     let mut cluster = founded(3);
     let leader = cluster.leader();
-    let term = |cluster: &Cluster| cluster.servers[&leader].replica.raft().unwrap().term();
+    let term = |cluster: &Cluster| raft(cluster, leader).term();
     let before = term(&cluster);
     let text = "x".repeat(1 << 20);
     for tag in 0..110 {

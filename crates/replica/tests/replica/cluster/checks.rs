@@ -4,7 +4,6 @@
 use quorate_raft::Position;
 use quorate_replica::Agreement;
 use quorate_replica::cluster::checks::{CHECK_INTERVAL_MS, DISPUTE_MS};
-use quorate_replica::wire::ServiceMessage;
 
 use super::*;
 
@@ -142,27 +141,18 @@ fn reports_count_only_from_voters_with_their_right_directory() {
     let mut cluster = founded(3);
     cluster.run(CHECK_TICKS);
     let index = Index(checks(&cluster, id(1)).0);
-    let position = Position::new(raft(&cluster, id(1)).term_at(index).unwrap(), index);
-    let message = PeerMessage::Service(ServiceMessage::CheckReport { position, digest: 1, asks: true });
-    let ours = cluster.servers[&id(1)].identity.cluster();
+    let term = raft(&cluster, id(1)).term_at(index).unwrap();
+    let (to, ours) = (id(1), cluster.servers[&id(1)].identity.cluster());
     for from in [id(2), id(3), id(9)] {
-        for (whose, incarnation) in [(ours, 7), (None, 100 + from.get())] {
-            let (incarnation, boot) = (Incarnation(incarnation), cluster.boot_of(from));
-            let message = message.clone();
-            cluster.step(
-                id(1),
-                Event::Peer(PeerEnvelope { cluster: whose, from, to: id(1), incarnation, boot, message }),
-            );
-        }
-        for index in [0, u64::MAX] {
-            let position = Position::new(position.term, Index(index));
-            let message =
-                PeerMessage::Service(ServiceMessage::CheckReport { position, digest: 1, asks: true });
-            let (incarnation, boot) = (Incarnation(100 + from.get()), cluster.boot_of(from));
-            cluster.step(
-                id(1),
-                Event::Peer(PeerEnvelope { cluster: ours, from, to: id(1), incarnation, boot, message }),
-            );
+        let (right, boot) = (100 + from.get(), cluster.boot_of(from));
+        for (whose, incarnation, index) in
+            [(ours, 7, index.0), (None, right, index.0), (ours, right, 0), (ours, right, u64::MAX)]
+        {
+            let (position, incarnation) = (Position::new(term, Index(index)), Incarnation(incarnation));
+            let report = ServiceMessage::CheckReport { position, digest: 1, asks: true };
+            let message = PeerMessage::Service(report);
+            let envelope = PeerEnvelope { cluster: whose, from, to, incarnation, boot, message };
+            cluster.step(to, Event::Peer(envelope));
         }
     }
     cluster.run(DISPUTE_MS);

@@ -144,7 +144,7 @@ fn each_gateway_of_a_new_cluster_opens_one_session() {
     for node in 1..=3 {
         assert_eq!(cluster.call(id(node), append("k", "x")), Reply::integer(node as i64));
     }
-    let log = cluster.servers[&cluster.leader()].replica.raft().unwrap();
+    let log = raft(&cluster, cluster.leader());
     let openings = log.entries_after(Index::ZERO).filter_map(|entry| match &entry.payload {
         Payload::Data(payload) => match entry::parse(payload) {
             Ok(EntryPayload::Batch { items, .. }) => Some(items),

@@ -2,9 +2,8 @@
 //! the leader, and the writes that it refused.
 
 use quorate_keyspace::{CommandError, Transaction};
-use quorate_replica::replica::PeerReport;
-
 use quorate_replica::EvictionPolicy;
+use quorate_replica::replica::PeerReport;
 
 use super::*;
 
@@ -281,7 +280,7 @@ fn a_leader_with_a_full_disk_hands_over_once_to_a_server_with_free_space() {
     let mut cluster = with_reserve();
     let full = cluster.leader();
     let others = others_than(full);
-    let term = |cluster: &Cluster| cluster.servers[&cluster.leader()].replica.raft().unwrap().term();
+    let term = |cluster: &Cluster| raft(cluster, cluster.leader()).term();
     see_room(&mut cluster, full, 10);
     assert_eq!(server_in(&cluster.call(full, append("k", "x"))), Some(full));
     cluster.run(150);

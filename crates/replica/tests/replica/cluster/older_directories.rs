@@ -27,15 +27,8 @@ fn copy(cluster: &Cluster, node: NodeId) -> (Identity, Restored, KnownBoots) {
 }
 
 fn refusal(cluster: &Cluster, node: NodeId) -> Option<String> {
-    match cluster.servers[&node].replica.standing() {
-        Standing::Refused { why } => Some(why.to_string()),
-        Standing::Founding { .. }
-        | Standing::Joining { .. }
-        | Standing::Member
-        | Standing::Removed { .. }
-        | Standing::InDoubt { .. }
-        | Standing::Holding { .. } => None,
-    }
+    let Standing::Refused { why } = cluster.servers[&node].replica.standing() else { return None };
+    Some(why.to_string())
 }
 
 #[test]
@@ -79,12 +72,11 @@ fn messages_from_an_old_copy_are_ignored() {
     restart(&mut cluster, node);
     cluster.run(100);
     cluster.servers.remove(&node);
-    let term = |cluster: &Cluster, node: NodeId| cluster.servers[&node].replica.raft().unwrap().term();
+    let term = |cluster: &Cluster, node: NodeId| raft(cluster, node).term();
     let before = term(&cluster, other);
     let (identity, boot) = (older.0.booted(77), older.0.booted(77).boot());
     let (from, incarnation) = (node, identity.incarnation);
-    let body =
-        Body::Vote { last: cluster.servers[&leader].replica.raft().unwrap().last(), is_transfer: true };
+    let body = Body::Vote { last: raft(&cluster, leader).last(), is_transfer: true };
     let message = PeerMessage::Raft(Message { term: Term(before.0 + 5), body });
     for to in [leader, other] {
         let (cluster_id, message) = (identity.cluster(), message.clone());
@@ -114,7 +106,7 @@ fn a_new_boot_is_stored_before_its_first_message_counts() {
         boot,
         message: PeerMessage::Identity(IdentityMessage::Introduction { earlier: identity.nonces.clone() }),
     };
-    let term = cluster.servers[&leader].replica.raft().unwrap().term();
+    let term = raft(&cluster, leader).term();
     let said = |term: u64| {
         let message =
             PeerMessage::Raft(Message { term: Term(term), body: Body::VoteReply { granted: false } });
