@@ -18,6 +18,8 @@ use crate::replica::running_write;
 pub(crate) const EXIT_REFUSED: u8 = 1;
 /// An environment variable. It tells a restarted process that its predecessor has already printed `ready`.
 const READY_PRINTED: &str = "QUORATE_READY_SAID";
+/// `QUORATE_LOG` and JSON logs know these lines by this name.
+const LOG_TARGET: &str = "quorate::serve";
 
 /// Whether this process has printed `ready`.
 static IS_READY_PRINTED: AtomicBool = AtomicBool::new(false);
@@ -26,7 +28,7 @@ static RESTARTING: Mutex<()> = Mutex::new(());
 
 /// Restarts the server: replaces this process by the same command (`exec`).
 pub fn replace_process(why: &str) -> ExitCode {
-    info!("this server restarts {why}");
+    info!(target: LOG_TARGET, "this server restarts {why}");
     log_output::finish();
     // If a package manager has replaced the binary, its old path ends with " (deleted)". The link in `/proc`
     // still leads to the running binary, but would change the name of the process.
@@ -39,7 +41,7 @@ pub fn replace_process(why: &str) -> ExitCode {
         let _restarting = RESTARTING.lock();
         command.exec()
     };
-    error!("this server stops, because it could not restart ({error}): start it again");
+    error!(target: LOG_TARGET, "this server stops, because it could not restart ({error}): start it again");
     ExitCode::from(EXIT_REFUSED)
 }
 
@@ -55,11 +57,11 @@ pub fn exit_on_panic() {
         wait_for_restart();
         // The message goes through the log output. A direct write to standard error would block if nothing
         // reads it, and this process would not end.
-        error!("{panic}");
+        error!(target: LOG_TARGET, "{panic}");
         running_write::note_panic();
         let trace = Backtrace::capture();
         if trace.status() == BacktraceStatus::Captured {
-            error!("{trace}");
+            error!(target: LOG_TARGET, "{trace}");
         }
         log_output::finish();
         std::process::exit(i32::from(EXIT_REFUSED));
@@ -75,7 +77,7 @@ pub fn print_ready_line(line: String) {
     std::thread::spawn(move || {
         let mut out = io::stdout().lock();
         if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {
-            warn!("standard output cannot be written: {error}");
+            warn!(target: LOG_TARGET, "standard output cannot be written: {error}");
         }
         // If this were set earlier, a restart could end this thread, and the line would never be printed.
         IS_READY_PRINTED.store(true, Ordering::Relaxed);
