@@ -2,11 +2,13 @@
 
 import asyncio
 import sys
+from unittest import TestCase
 
 import quorate
 import quorate.asyncio
 import redis
 
+expect = TestCase()
 servers = sys.argv[1]
 first = servers.split(",")[0]
 host, port = first.split(":")[0], int(first.split(":")[1])
@@ -55,28 +57,16 @@ asyncio.run(check_async())
 clients[0][0].quit()
 assert clients[0][0].get("place") == b"0"
 for wrong in ({"retry_for": "long"}, {"unix_socket_path": "/run/redis.sock"}):
-    try:
+    with expect.assertRaisesRegex(ValueError, next(iter(wrong))):
         quorate.Redis(servers, **wrong)
-        raise SystemExit(f"it accepts {wrong}")
-    except ValueError as error:
-        assert next(iter(wrong)) in str(error), error
-try:
+with expect.assertRaisesRegex(ValueError, "damaged"):
     clients[0][0].continued("cut off")
-    raise SystemExit("it accepts a damaged state")
-except ValueError as error:
-    assert "damaged" in str(error), error
 # Django and others create the client themselves.
 plain = redis.Redis(connection_pool=quorate.ConnectionPool.from_url(f"redis://{servers}/2"))
 check_pool(plain, 2)
 assert plain.get("place") == b"2"
-try:
+with expect.assertRaises(redis.AuthenticationError):
     quorate.Redis(servers, username="me", password="wrong").get("place")
-    raise SystemExit("it accepts a wrong password")
-except redis.AuthenticationError:
-    pass
-try:
+with expect.assertRaisesRegex(ValueError, "is not an address such as"):
     quorate.Redis("10.0.0.1:port")
-    raise SystemExit("it accepts a wrong address")
-except ValueError as error:
-    assert "is not an address such as" in str(error)
 print("all forms ok")

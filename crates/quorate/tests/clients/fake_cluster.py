@@ -1,6 +1,8 @@
 """Servers in this process that keep the rules of sessions, and break when a test wants it."""
 
 import socket
+import ssl
+import subprocess
 import threading
 
 WRITES = {"SET", "INCRBY", "RPUSH", "BLPOP", "XADD", "PUBLISH"}
@@ -16,6 +18,16 @@ def text(value):
 
 def array(items):
     return b"*%d\r\n%s" % (len(items), b"".join(items))
+
+
+def tls_with_new_certificate(key, certificate, name):
+    """Writes a key and a self-signed certificate for this name to these paths. Returns the context of a server."""
+    options = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -subj /CN=test"
+    options += f" -addext subjectAltName={name} -keyout {key} -out {certificate}"
+    subprocess.run(["openssl", *options.split()], check=True, capture_output=True)
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(certificate, key)
+    return tls
 
 
 class Server:
@@ -78,6 +90,14 @@ class Cluster:
         With `crash`, its server ends before it runs, and so does each one that gets it again.
         """
         self.faults[name] = fault
+
+    def cut(self):
+        for server in self.servers:
+            server.cut()
+
+    def set_silent(self, is_silent):
+        for server in self.servers:
+            server.is_silent = is_silent
 
     def count(self, *words):
         with self.changed:

@@ -7,17 +7,16 @@ import asyncio
 import contextlib
 import os
 import signal
-import ssl
-import subprocess
 import sys
 import tempfile
 import threading
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from unittest import TestCase
 
 import quorate.asyncio
-from fake_cluster import Cluster
+from fake_cluster import Cluster, tls_with_new_certificate
 from quorate import NoAnswer, Redis, SessionExpired
 from redis import ConnectionPool
 from redis.backoff import NoBackoff
@@ -28,6 +27,8 @@ try:
     from redis.cache import CacheConfig
 except ImportError:
     CacheConfig = None
+
+expect = TestCase()
 
 
 def a_lost_answer(cluster):
@@ -50,8 +51,7 @@ def an_idle_connection_breaks(cluster):
     db = Redis(cluster.addresses)
     for turn in range(1, 4):
         assert db.incr("n") == turn
-        for server in cluster.servers:
-            server.cut()
+        cluster.cut()
 
 
 def pipelines(cluster):
@@ -74,8 +74,7 @@ def reading_a_stream(cluster):
         cluster.wait_until(lambda: any("BLOCK" in words for words in cluster.received))
         time.sleep(1.5)
         with cluster.changed:
-            for server in cluster.servers:
-                server.cut()
+            cluster.cut()
             cluster.streams["s"].append((2, ("new", "1")))
         found = answer.result()
     entries = found[b"s"][0] if isinstance(found, dict) else found[0][1]
@@ -124,8 +123,7 @@ def reading_a_stream_with_asyncio(cluster):
             await asyncio.sleep(0.01)
         await asyncio.sleep(1.5)
         with cluster.changed:
-            for server in cluster.servers:
-                server.cut()
+            cluster.cut()
             cluster.streams["s"].append((1, ("new", "1")))
         found = await reading
         entries = found[b"s"][0] if isinstance(found, dict) else found[0][1]
@@ -161,8 +159,7 @@ def administration(cluster):
     db.execute_command("CLIENT", "PAUSE", 1, "WRITE")
     db.execute_command("CLIENT", "KILL", "TYPE", "pubsub")
     for _ in range(3):
-        for server in cluster.servers:
-            server.cut()
+        cluster.cut()
         db.get("n")
     assert cluster.count("CLIENT", "PAUSE") == cluster.count("CLIENT", "KILL") == 1
 
@@ -181,7 +178,7 @@ def subscribers(cluster):
     messages = subscriber.listen()
     assert next(messages)["data"] == b"first"
     assert cluster.count("SUBSCRIBE") == 1
-    threading.Timer(0.3, lambda: [server.cut() for server in cluster.servers]).start()
+    threading.Timer(0.3, cluster.cut).start()
     with ThreadPoolExecutor() as pool:
         second = pool.submit(next, messages)
         cluster.wait_until(lambda: sum(words[0] == "SUBSCRIBE" for words in cluster.received) == 2)
@@ -196,12 +193,7 @@ def with_tls(_):
     """Large values, because what is decrypted already no longer wakes who waits for the socket."""
     with tempfile.TemporaryDirectory() as folder:
         key, certificate = f"{folder}/key", f"{folder}/certificate"
-        options = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -subj /CN=test"
-        options += f" -addext subjectAltName=IP:127.0.0.1 -keyout {key} -out {certificate}"
-        subprocess.run(["openssl", *options.split()], check=True, capture_output=True)
-        tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        tls.load_cert_chain(certificate, key)
-        cluster = Cluster(tls)
+        cluster = Cluster(tls_with_new_certificate(key, certificate, "IP:127.0.0.1"))
         value = b"v" * 3_000_000
         options = {"ssl": True, "ssl_ca_certs": certificate, "password": "secret"}
         db = Redis(cluster.addresses, **options)
@@ -210,8 +202,7 @@ def with_tls(_):
             assert db.incr("n") == turn
             assert db.set("key", value) is True
             assert db.get("key") == value
-        for server in cluster.servers:
-            server.is_silent = False
+        cluster.set_silent(False)
 
         async def run():
             db = quorate.asyncio.Redis(cluster.addresses, **options)
@@ -227,15 +218,10 @@ def with_tls(_):
 def nobody_answers(cluster):
     db = Redis(cluster.addresses, retry_for=1)
     assert db.incr("n") == 1
-    for server in cluster.servers:
-        server.is_silent = True
-    try:
+    cluster.set_silent(True)
+    with expect.assertRaisesRegex(NoAnswer, "may have run"):
         db.incr("n")
-        raise AssertionError("it got an answer")
-    except NoAnswer as error:
-        assert "may have run" in str(error), error
-    for server in cluster.servers:
-        server.is_silent = False
+    cluster.set_silent(False)
     assert db.incr("n") == 3
 
 
@@ -244,21 +230,15 @@ def a_command_that_closes_connections(cluster):
 
     async def run():
         db = quorate.asyncio.Redis(cluster.addresses)
-        try:
+        with expect.assertRaisesRegex(NoAnswer, "have closed the connection"):
             await db.set("key", "bad")
-            raise AssertionError("it got an answer")
-        except NoAnswer as error:
-            assert "have closed the connection" in str(error), error
         assert await db.incr("n") == 2
         await close(db)
 
     db = Redis(cluster.addresses)
     cluster.break_at("SET", "always cut")
-    try:
+    with expect.assertRaisesRegex(NoAnswer, "have closed the connection"):
         db.set("key", "bad")
-        raise AssertionError("it got an answer")
-    except NoAnswer as error:
-        assert "have closed the connection" in str(error), error
     assert cluster.count("SET") == 3
     assert db.incr("n") == 1
     asyncio.run(run())
@@ -293,18 +273,14 @@ def a_session_ends_before_the_answer(cluster):
 def a_command_that_ends_servers(_):
     """It is not sent to the third one, and the next command is."""
 
-    def check(error, cluster):
-        assert "two servers have crashed during this command" in str(error), error
-        assert cluster.count("SET") == 2
+    refusal = "two servers have crashed during this command"
 
     async def run(cluster):
         db = quorate.asyncio.Redis(cluster.addresses)
         assert await db.incr("n") == 1
-        try:
+        with expect.assertRaisesRegex(ResponseError, refusal):
             await db.set("key", "bad")
-            raise AssertionError("it got an answer")
-        except ResponseError as error:
-            check(error, cluster)
+        assert cluster.count("SET") == 2
         assert await db.incr("n") == 2
         await close(db)
 
@@ -313,11 +289,9 @@ def a_command_that_ends_servers(_):
         cluster.break_at("SET", "crash")
     db = Redis(clusters[0].addresses)
     assert db.incr("n") == 1
-    try:
+    with expect.assertRaisesRegex(ResponseError, refusal):
         db.set("key", "bad")
-        raise AssertionError("it got an answer")
-    except ResponseError as error:
-        check(error, clusters[0])
+    assert clusters[0].count("SET") == 2
     assert db.incr("n") == 2
     asyncio.run(run(clusters[1]))
 
@@ -337,11 +311,8 @@ def other_ways_to_a_client(cluster):
         assert client.incr("n") == turn
     url = f"redis://{cluster.addresses}?db=2"
     assert Redis.from_url(url).connection_pool.connection_kwargs["db"] == 2
-    try:
+    with expect.assertRaisesRegex(ValueError, "redis://"):
         Redis.from_url("unix:///tmp/redis")
-        raise AssertionError("it knows no sockets in files")
-    except ValueError as error:
-        assert "redis://" in str(error)
 
 
 def a_saved_session(cluster):
@@ -349,12 +320,10 @@ def a_saved_session(cluster):
     steps = Redis(cluster.addresses, retry_for=0.5).continued()
     saved = steps.state()
     assert steps.incr("n") == 1
-    for server in cluster.servers:
-        server.is_silent = True
+    cluster.set_silent(True)
     with contextlib.suppress(NoAnswer):
         steps.incr("n")
-    for server in cluster.servers:
-        server.is_silent = False
+    cluster.set_silent(False)
     assert [steps.incr("n"), steps.incr("n")] == [2, 3]
     again = Redis(cluster.addresses).continued(saved)
     assert [again.incr("n") for _ in range(4)] == [1, 2, 3, 4]
@@ -426,21 +395,14 @@ SCENARIOS = [
 ]
 
 
-def attempt(scenario):
-    started = time.monotonic()
-    scenario(Cluster())
-    if os.environ.get("TIMES"):
-        print(f"{time.monotonic() - started:5.1f} s  {scenario.__name__}")
-
-
 def main(names):
     def chosen(scenarios):
         return [scenario for scenario in scenarios if not names or scenario.__name__ in names]
 
     for scenario in chosen(ALONE):
-        attempt(scenario)
+        scenario(Cluster())
     threads = ThreadPoolExecutor(len(SCENARIOS))
-    running = [threads.submit(attempt, scenario) for scenario in chosen(SCENARIOS)]
+    running = [threads.submit(scenario, Cluster()) for scenario in chosen(SCENARIOS)]
     failures = [scenario.exception() for scenario in as_completed(running)]
     for failure in filter(None, failures):
         traceback.print_exception(failure)

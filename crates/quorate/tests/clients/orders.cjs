@@ -1,8 +1,7 @@
 // Orders with ioredis and Sentinel, until it is killed. Prints the number of each one that is confirmed. Arguments: the name of the master, and the
 // ports of the Sentinels.
+const { setTimeout: pause } = require("node:timers/promises");
 const Redis = require("ioredis");
-
-const pause = (ms) => new Promise((resume) => setTimeout(resume, ms));
 
 async function main() {
   const [name, ...ports] = process.argv.slice(2);

@@ -8,6 +8,7 @@ import os
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from unittest import TestCase
 
 import fake_cluster
 import quorate.asyncio
@@ -21,8 +22,7 @@ LONG_PAUSE = 5.2
 
 def restart_and_expire(cluster: Cluster) -> None:
     cluster.expired = cluster.sessions
-    for server in cluster.servers:
-        server.cut()
+    cluster.cut()
 
 
 def freeze_the_server_in_use(cluster: Cluster) -> None:
@@ -87,11 +87,8 @@ def servers_that_are_well_but_refuse_each_write(cluster: Cluster) -> None:
         await quorate.asyncio.Redis(cluster.addresses, retry_for=1).decr("n")
 
     for call in (lambda: Redis(cluster.addresses, retry_for=1).decr("n"), lambda: asyncio.run(write())):
-        try:
+        with TestCase().assertRaisesRegex(NoAnswer, "CLUSTERDOWN"):
             call()
-            raise AssertionError("it got an answer")
-        except NoAnswer as error:
-            assert "CLUSTERDOWN" in str(error), error
 
 
 def refuse_late(connection: fake_cluster.Connection, *_: object) -> bytes:

@@ -1,6 +1,7 @@
 """redis-py with its defaults does SET, APPEND, GET against every port given. It keeps values, and portalocker has locks."""
 
 import sys
+from unittest import TestCase
 
 import portalocker
 import redis
@@ -34,11 +35,8 @@ keeper.close()
 # The lock belongs to the only subscriber of a channel.
 locks = [portalocker.RedisLock("lock", connection=client, timeout=0.5) for client in (first, last)]
 locks[0].acquire()
-try:
+with TestCase().assertRaises(portalocker.AlreadyLocked):
     locks[1].acquire()
-    raise AssertionError("two clients have the lock")
-except portalocker.AlreadyLocked:
-    pass
 locks[0].release()
 locks[1].acquire()
 locks[1].release()

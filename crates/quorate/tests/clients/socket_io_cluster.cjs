@@ -1,11 +1,9 @@
 // Two servers of socket.io with clients for Redis Cluster count each other, and find each other's sockets. Arguments: pairs of ports.
 const assert = require("node:assert");
-const http = require("node:http");
 const { createAdapter, createShardedAdapter } = require("@socket.io/redis-adapter");
 const { Cluster } = require("ioredis");
 const { createCluster } = require("redis");
-const { Server } = require("socket.io");
-const { io } = require("socket.io-client");
+const { startServers } = require("./socket_io_servers.cjs");
 
 // This library adds up the subscribers of all nodes.
 async function ioredis(port) {
@@ -22,18 +20,7 @@ async function nodeRedis(port) {
 }
 
 async function check(ports, connect, adapter) {
-  const servers = [];
-  for (const port of ports) {
-    const [publisher, subscriber] = await Promise.all([connect(port), connect(port)]);
-    const web = http.createServer();
-    await new Promise((listens) => web.listen(0, "127.0.0.1", listens));
-    servers.push({ web, io: new Server(web, { adapter: adapter(publisher, subscriber) }) });
-  }
-  const clients = servers.flatMap(({ web }) => {
-    const address = `http://127.0.0.1:${web.address().port}`;
-    return [1, 2, 3].map(() => io(address, { transports: ["websocket"], forceNew: true }));
-  });
-  await Promise.all(clients.map((client) => new Promise((connected) => client.on("connect", connected))));
+  const { servers, clients } = await startServers(ports, async (port) => adapter(await connect(port), await connect(port)));
   for (const server of servers) {
     // The adapter does not say when its subscriptions have begun.
     const deadline = Date.now() + 20_000;

@@ -3,28 +3,16 @@
 // Argument: the port. Prints "now" when the leader should die. Each client must get every message once, in order.
 
 const assert = require("node:assert");
-const http = require("node:http");
+const { setTimeout: pause } = require("node:timers/promises");
 const { createAdapter } = require("@socket.io/redis-streams-adapter");
 const Redis = require("ioredis");
-const { Server } = require("socket.io");
-const { io } = require("socket.io-client");
+const { startServers } = require("./socket_io_servers.cjs");
 
 const MESSAGES = 400;
 const port = Number(process.argv[2]);
-const pause = (ms) => new Promise((ends) => setTimeout(ends, ms));
 
 async function main() {
-  const servers = [];
-  for (let number = 0; number < 2; number += 1) {
-    const web = http.createServer();
-    await new Promise((listens) => web.listen(0, "127.0.0.1", listens));
-    servers.push({ web, io: new Server(web, { adapter: createAdapter(new Redis(port)) }) });
-  }
-  const clients = servers.flatMap(({ web }) => {
-    const address = `http://127.0.0.1:${web.address().port}`;
-    return [1, 2, 3].map(() => io(address, { transports: ["websocket"], forceNew: true }));
-  });
-  await Promise.all(clients.map((client) => new Promise((connected) => client.on("connect", connected))));
+  const { servers, clients } = await startServers([port, port], () => createAdapter(new Redis(port)));
   const received = clients.map((client) => {
     const numbers = [[], []];
     client.on("message", (server, number) => numbers[server].push(number));

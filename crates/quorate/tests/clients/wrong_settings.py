@@ -4,7 +4,6 @@ import asyncio
 import http.server
 import re
 import ssl
-import subprocess
 import tempfile
 import threading
 import time
@@ -12,7 +11,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import quorate.asyncio
-from fake_cluster import Cluster
+from fake_cluster import Cluster, tls_with_new_certificate
 from quorate import Redis
 from redis import RedisError
 
@@ -52,12 +51,8 @@ def no_password_is_shown():
 
 def main(folder):
     key, certificate, empty = (f"{folder}/{name}" for name in ("key", "certificate", "empty"))
-    options = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -subj /CN=test"
-    options += f" -addext subjectAltName=DNS:elsewhere -keyout {key} -out {certificate}"
-    subprocess.run(["openssl", *options.split()], check=True, capture_output=True)
+    tls = tls_with_new_certificate(key, certificate, "DNS:elsewhere")
     open(empty, "w").close()
-    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    tls.load_cert_chain(certificate, key)
 
     class Quiet(http.server.BaseHTTPRequestHandler):
         def log_message(self, *_):
