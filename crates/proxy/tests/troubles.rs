@@ -3,11 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a failure of a test server fails the test")]
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_client::upstream::Upstream;
-use quorate_harness::free_port;
+use quorate_harness::{SOON, free_port};
 use quorate_proxy::{Address, PlainClients, Settings, run};
 use quorate_resp::{
     CommandDecoder, CommandLimits, Frame, Incoming, ReplyDecoder, ReplyLimits, encode_command,
@@ -100,10 +100,12 @@ struct Client {
 
 impl Client {
     async fn connect(address: &str) -> Self {
+        let begun = Instant::now();
         loop {
             if let Ok(stream) = TcpStream::connect(address).await {
                 return Self { address: address.to_owned(), stream, input: BytesMut::new() };
             }
+            assert!(begun.elapsed() < SOON, "the proxy does not listen on {address}");
             sleep(Duration::from_millis(10)).await;
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::{Config, Failure, Why, blocking, tcp};
+use quorate_harness::free_port;
 use quorate_resp::{CommandDecoder, CommandLimits, Encoder, Frame, Incoming, Protocol};
 
 const LONG: Duration = Duration::from_secs(30);
@@ -162,8 +163,7 @@ impl Store {
 
 /// An address that refuses connections.
 fn dead_server() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    format!("127.0.0.1:{}", free_port())
 }
 
 /// A short timeout, for servers that do not answer.

@@ -10,11 +10,12 @@
 )]
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_lua::{Budget, Edition, Machine, Reply};
+use tempfile::TempDir;
 
 use crate::common::evaluate;
 use crate::generator::Generator;
@@ -23,21 +24,25 @@ use crate::generator::Generator;
 const SCRIPTS: u64 = 1_500;
 const DIFFERENCES_MAX: usize = 8;
 
+/// Redis on a Unix socket, so that it needs no free port. The crate `harness` depends on this crate, so its
+/// Redis is out of reach.
 struct Redis {
     process: Child,
-    stream: BufReader<TcpStream>,
+    stream: BufReader<UnixStream>,
+    _directory: TempDir,
 }
 
 impl Redis {
     fn start() -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let directory = TempDir::new().unwrap();
+        let socket = directory.path().join("socket");
         let mut command = Command::new("redis-server");
-        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--dir", "/tmp"]);
+        command.args(["--port", "0", "--save", "", "--unixsocket"]).arg(&socket).current_dir(&directory);
         let process = command.stdout(Stdio::null()).spawn().expect("redis-server is installed");
         let begun = Instant::now();
         loop {
-            if let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) {
-                return Self { process, stream: BufReader::new(stream) };
+            if let Ok(stream) = UnixStream::connect(&socket) {
+                return Self { process, stream: BufReader::new(stream), _directory: directory };
             }
             assert!(begun.elapsed() < Duration::from_secs(30), "redis-server does not start");
             std::thread::yield_now();
