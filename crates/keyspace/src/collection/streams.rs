@@ -417,13 +417,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::collection::tests::saved;
 
     /// A copy of the stream, as a snapshot restores it.
     fn reloaded(stream: &Collection) -> Collection {
-        let mut bytes = Vec::new();
-        while !stream.piece_at(bytes.len()).is_empty() {
-            bytes.extend_from_slice(stream.piece_at(bytes.len()));
-        }
+        let bytes = saved(stream);
         assert_eq!(bytes.len(), stream.bytes());
         let loaded = Collection::load(Kind::Stream, 7, &bytes).unwrap();
         assert_eq!((loaded.digest(), loaded.len()), (stream.digest(), stream.len()));
@@ -479,10 +477,7 @@ mod tests {
         ) {
             let mut stream = Collection::new(Kind::Stream, 7);
             steps.iter().for_each(|step| change(&mut stream, *step));
-            let mut bytes = Vec::new();
-            while !stream.piece_at(bytes.len()).is_empty() {
-                bytes.extend_from_slice(stream.piece_at(bytes.len()));
-            }
+            let mut bytes = saved(&stream);
             let at = at % bytes.len();
             bytes[at] ^= bits;
             if let Some(mut damaged) = Collection::load(Kind::Stream, 7, &bytes) {

@@ -2,12 +2,18 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A copy of the collection, as a snapshot restores it.
-fn reloaded(collection: &Collection) -> Collection {
+/// The bytes that a snapshot stores for the collection.
+pub(super) fn saved(collection: &Collection) -> Vec<u8> {
     let mut bytes = Vec::new();
     while !collection.piece_at(bytes.len()).is_empty() {
         bytes.extend_from_slice(collection.piece_at(bytes.len()));
     }
+    bytes
+}
+
+/// A copy of the collection, as a snapshot restores it.
+fn reloaded(collection: &Collection) -> Collection {
+    let bytes = saved(collection);
     let loaded = Collection::load(collection.kind(), 7, &bytes).unwrap();
     assert_eq!(loaded.digest(), collection.digest());
     assert_eq!((loaded.len(), loaded.overhead_bytes()), (collection.len(), collection.overhead_bytes()));
