@@ -79,6 +79,12 @@ pub fn suggested(message: &str) -> &str {
     message.split('`').nth(1).unwrap_or_else(|| panic!("no command in: {message}"))
 }
 
+/// Runs the binary. Returns its exit code, and all its output.
+pub fn run_merged(arguments: &[&str], stdin: &[u8]) -> (i32, String) {
+    let (status, out, err) = run(arguments, stdin);
+    (status, out + &err)
+}
+
 /// Runs the binary. Returns its exit code, standard output and standard error.
 pub fn run(arguments: &[&str], stdin: &[u8]) -> (i32, String, String) {
     let mut child = quorate()

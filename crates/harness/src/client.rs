@@ -132,6 +132,17 @@ impl Client {
         }
     }
 
+    /// Sets these keys to their values, in pipelines of `depth` commands.
+    #[track_caller]
+    pub fn set_in_pipelines(&mut self, depth: usize, pairs: impl Iterator<Item = (String, String)>) {
+        let mut pairs = pairs.peekable();
+        while pairs.peek().is_some() {
+            let batch: Vec<_> = pairs.by_ref().take(depth).collect();
+            batch.iter().for_each(|(key, value)| self.send(&["SET", key, value]));
+            batch.iter().for_each(|_| assert_eq!(self.receive(), Some(ok())));
+        }
+    }
+
     /// Sends a command, whose reply must be an error that begins with this text.
     #[track_caller]
     pub fn is_refused<A: AsRef<[u8]>>(&mut self, command: &[A], beginning: &str) {

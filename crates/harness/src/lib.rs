@@ -36,7 +36,9 @@ mod redis;
 mod server;
 mod waits;
 
-pub use binary::{binary, quorate, quorate_at, run, run_suggested, state_directory, succeeds, suggested};
+pub use binary::{
+    binary, quorate, quorate_at, run, run_merged, run_suggested, state_directory, succeeds, suggested,
+};
 pub use client::{Client, bulk, ok, text, words};
 pub use cluster::Cluster;
 pub use fleet::{Fleet, host};

@@ -2,7 +2,7 @@
 
 use tempfile::TempDir;
 
-use crate::{Outcome as _, Plan, Server, port_for, run};
+use crate::{Outcome as _, Plan, Server, port_for, run_merged};
 
 /// Machines that each run one server of every group.
 pub struct Machines {
@@ -47,8 +47,7 @@ impl Machines {
     /// Runs a command for all groups. Returns its exit status, and all its output.
     pub fn run(&self, words: &[&str]) -> (i32, String) {
         let (groups, servers) = (self.groups.len().to_string(), self.addresses());
-        let (status, out, err) = run(&[words, &["--groups", &groups, "--servers", &servers]].concat(), b"");
-        (status, out + &err)
+        run_merged(&[words, &["--groups", &groups, "--servers", &servers]].concat(), b"")
     }
 
     /// Runs a command for all groups, which must succeed. Returns its output.

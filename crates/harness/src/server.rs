@@ -277,6 +277,16 @@ impl Server {
         Client::connect(self.port)
     }
 
+    /// Opens this many connections, and prepares each connection before it opens the next.
+    pub fn prepared_clients(&self, count: usize, mut prepare: impl FnMut(&mut Client)) -> Vec<Client> {
+        let open = |_| {
+            let mut client = self.client();
+            prepare(&mut client);
+            client
+        };
+        (0..count).map(open).collect()
+    }
+
     /// The value of a field of `INFO`.
     #[track_caller]
     pub fn info(&self, field: &str) -> String {

@@ -17,7 +17,9 @@ mod tools;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_harness::{Client, Machines, Plan, Server, bulk, eventually, ok, run, succeeds, text, words};
+use quorate_harness::{
+    Client, Machines, Over, Plan, Server, bulk, eventually, ok, run, succeeds, text, words,
+};
 use quorate_keyspace::Home;
 use quorate_resp::Frame;
 use rustix::process::Signal;
@@ -237,32 +239,28 @@ fn each_payment_counts_once_while_servers_and_a_whole_group_die() {
             let (port, paid, is_over) = (proxies[at % 2].port, &paid[at], &is_over);
             scope.spawn(move || pay(port, key, paid, is_over));
         }
-        let troubles = scope.spawn(|| {
-            let go_on = |down: u8| {
-                let before = paid.each_ref().map(|count| count.load(Ordering::Relaxed));
-                for at in (0..keys.len()).filter(|at| group_of(*at) != down) {
-                    let enough = before[at] + 20;
-                    eventually("more payments", || paid[at].load(Ordering::Relaxed) >= enough);
-                }
-            };
-            for (machine, group) in (0..3).flat_map(|machine| (1..=3).map(move |group| (machine, group))) {
-                go_on(0);
-                machines.restart(machine, group);
+        let _over = Over(&is_over);
+        let go_on = |down: u8| {
+            let before = paid.each_ref().map(|count| count.load(Ordering::Relaxed));
+            for at in (0..keys.len()).filter(|at| group_of(*at) != down) {
+                let enough = before[at] + 20;
+                eventually("more payments", || paid[at].load(Ordering::Relaxed) >= enough);
             }
+        };
+        for (machine, group) in (0..3).flat_map(|machine| (1..=3).map(move |group| (machine, group))) {
             go_on(0);
-            machines.kill_group(2);
-            go_on(2);
-            let (code, out, _) = run(&["status", "--groups", "3", "--servers", &machines.addresses()], b"");
-            assert!(
-                code == 1 && out.starts_with("Not serving: group 2 of 3.\n") && out.contains("\nGroup 1: "),
-                "{out}"
-            );
-            machines.start_group(2);
-            go_on(0);
-        });
-        let result = troubles.join();
-        is_over.store(true, Ordering::Relaxed);
-        result.unwrap();
+            machines.restart(machine, group);
+        }
+        go_on(0);
+        machines.kill_group(2);
+        go_on(2);
+        let (code, out, _) = run(&["status", "--groups", "3", "--servers", &machines.addresses()], b"");
+        assert!(
+            code == 1 && out.starts_with("Not serving: group 2 of 3.\n") && out.contains("\nGroup 1: "),
+            "{out}"
+        );
+        machines.start_group(2);
+        go_on(0);
     });
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use quorate_harness::{Client, Cluster, Outcome, eventually, ok, quorate, run, wait_for};
+use quorate_harness::{Client, Cluster, Outcome, eventually, ok, quorate, run, run_merged, wait_for};
 use tempfile::TempDir;
 
 use crate::backup::archive::{Keeper, directory, files, history, position};
@@ -359,10 +359,7 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
     fs::rename(&kept, &first_snapshot).unwrap();
     fs::write(Path::new(&archive).join("notes.txt"), "not a part").unwrap();
 
-    let verify = || {
-        let (status, out, err) = run(&["verify", &archive], b"");
-        (status, out + &err)
-    };
+    let verify = || run_merged(&["verify", &archive], b"");
     let shown = || {
         let (_, out, err) = run(&["history", &archive], b"");
         let key = |line: &str| line.rsplit(' ').next().unwrap().to_owned();

@@ -159,14 +159,8 @@ fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
         for (group, key) in [(1, "b"), (2, "a")] {
             let [port, peer_port] = [(); 2].map(|()| free_ports([0, 10 * group]));
             let flags = ["--groups", "2", "--group", &group.to_string()].map(str::to_owned).to_vec();
-            let plan = Plan {
-                id: 1,
-                port,
-                peer_port,
-                peers: format!("1=127.0.0.1:{peer_port}"),
-                data: path.join(directory),
-                flags,
-            };
+            let peers = format!("1=127.0.0.1:{peer_port}");
+            let plan = Plan { id: 1, port, peer_port, peers, data: path.join(directory), flags };
             let mut server = plan.spawn();
             server.port += 10 * group;
             server.ready(1);

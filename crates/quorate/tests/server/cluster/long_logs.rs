@@ -17,8 +17,7 @@ const KEYS: usize = 600;
 
 /// Sets the first `count` keys.
 fn write(client: &mut Client, count: usize) {
-    let value = "v".repeat(VALUE_BYTES);
-    client.set_keys(count, &value);
+    client.set_keys(count, &"v".repeat(VALUE_BYTES));
 }
 
 fn snapshot(cluster: &Cluster, at: usize) {

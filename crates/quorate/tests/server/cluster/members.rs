@@ -5,7 +5,7 @@ mod faults;
 mod growth;
 mod replace;
 
-use cases::{ADDRESS, VOTE, column, done, fields, is_member, join, members, wipe};
+use cases::{ADDRESS, VOTE, column, done, fields, holds_all, is_member, join, members, wipe};
 use quorate_harness::{Cluster, Outcome, eventually, free_port, ok, run, text};
 use quorate_resp::Frame;
 
@@ -139,7 +139,7 @@ fn a_new_server_is_added_once_it_has_caught_up() {
     let out = done(&cluster, &["add", "4", &cluster.plans[new].peer_address()]);
     assert!(out.contains("voters 1, 2, 3 -> 1, 2, 3, 4; quorum 2 of 3 -> 3 of 4"), "{out}");
     assert_eq!(column(&cluster, VOTE)[&4], "voter");
-    holds_all(&cluster, new);
+    holds_all(&cluster, new, KEYS);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_dead_server_is_replaced_by_one_command() {
     done(&cluster, &["replace", &id.to_string(), "4", &address]);
     assert!(!is_member(&cluster, id));
     assert_eq!(column(&cluster, VOTE)[&4], "voter");
-    holds_all(&cluster, new);
+    holds_all(&cluster, new, KEYS);
     let (status, out, notes) = members(&cluster, &["replace", &id.to_string(), "4", &address]);
     assert_eq!((status, out.lines().last()), (0, Some("done: nothing to change")), "{notes}");
 }
@@ -174,16 +174,7 @@ fn a_server_that_lost_its_directory_continues_once_it_is_rebuilt() {
     assert!(notes.contains(&format!("quorate members rebuild {id}")), "{notes}");
     done(&cluster, &["rebuild", &id]);
     eventually("a member that is up", || column(&cluster, 3)[&(lost as u64 + 1)] == "up");
-    holds_all(&cluster, lost);
+    holds_all(&cluster, lost, KEYS);
 }
 
 const KEYS: usize = 100;
-
-/// Waits until this server has all keys.
-#[track_caller]
-fn holds_all(cluster: &Cluster, at: usize) {
-    eventually("all keys", || {
-        let size = cluster.server(at).client().call(&["DBSIZE"]);
-        size == Frame::Integer(KEYS as i64)
-    });
-}

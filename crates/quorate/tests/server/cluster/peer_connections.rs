@@ -3,23 +3,24 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use quorate_harness::{Cluster, Plan, Server, eventually, free_port, ok, succeeds};
+use quorate_harness::{Cluster, Outcome, Plan, Server, eventually, free_port, ok};
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_replica::wire::PROTOCOL_VERSION;
 
+use crate::cluster::members::cases::members;
 use crate::support::greetings::Greeting;
-use crate::support::peer_tls::{self, Peer};
+use crate::support::peer_tls;
 
 fn cluster_of(server: &Server) -> u128 {
     u128::from_str_radix(&server.info("quorate_cluster"), 16).unwrap()
 }
 
 fn refused(server: &Server) -> u64 {
-    server.info("quorate_peer_connections_refused").parse().unwrap()
+    server.number("quorate_peer_connections_refused")
 }
 
 /// Connects to a server and exchanges greetings.
-fn greet(peer_port: u16, greeting: &Greeting) -> (impl Peer + use<>, Option<Greeting>) {
+fn greet(peer_port: u16, greeting: &Greeting) -> (impl Read + use<>, Option<Greeting>) {
     let mut stream = peer_tls::connect(peer_port, greeting.from);
     stream.write_all(&greeting.encode()).unwrap();
     let theirs = read_greeting(&mut stream);
@@ -199,14 +200,6 @@ fn all_addresses_of_a_name_are_tried() {
     cluster.server(0).serving();
 }
 
-/// Runs `quorate members`, which must succeed.
-#[track_caller]
-fn members(cluster: &Cluster, words: &[&str]) {
-    let servers = cluster.addresses();
-    let all = [&["members"], words, &["--servers", &servers, "--timeout", "20s"]].concat();
-    succeeds(&all);
-}
-
 fn address_of(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
@@ -229,7 +222,7 @@ fn links_follow_the_addresses_of_the_log() {
     let mut cluster = Cluster::start(3);
     let ports: Vec<u16> = cluster.plans.iter().map(|plan| plan.peer_port).collect();
     for (at, port) in ports.iter().enumerate() {
-        members(&cluster, &["set-address", &(at + 1).to_string(), &address_of(*port)]);
+        members(&cluster, &["set-address", &(at + 1).to_string(), &address_of(*port)]).succeeded();
     }
     let founding = cluster.plans[0].peers.clone();
     for (at, port) in ports.iter().enumerate() {
@@ -245,7 +238,7 @@ fn links_follow_the_addresses_of_the_log() {
     let moved = free_port();
     cluster.plans[2].peer_port = moved;
     cluster.plans[2].peers = format!("3={}", address_of(moved));
-    members(&cluster, &["set-address", "3", &address_of(moved)]);
+    members(&cluster, &["set-address", "3", &address_of(moved)]).succeeded();
     cluster.restart(2);
     cluster.server(2).serving();
     has_links(cluster.server(0), &[(2, ports[1]), (3, moved)]);
@@ -267,13 +260,10 @@ fn links_follow_the_addresses_of_the_log() {
 fn the_link_to_a_removed_server_is_closed() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
-    let (removed, stays) = match leader {
-        0 => (1, 2),
-        1 => (0, 2),
-        _ => (0, 1),
-    };
+    let removed = cluster.other(leader);
+    let stays = (0..3).find(|at| ![leader, removed].contains(at)).unwrap();
     let removed_id = cluster.plans[removed].id;
-    members(&cluster, &["remove", &removed_id.to_string()]);
+    members(&cluster, &["remove", &removed_id.to_string()]).succeeded();
     cluster.take(removed).kill();
     for (at, other) in [(leader, stays), (stays, leader)] {
         has_links(cluster.server(at), &[(cluster.plans[other].id, cluster.plans[other].peer_port)]);

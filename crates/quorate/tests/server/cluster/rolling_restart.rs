@@ -14,21 +14,14 @@ use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use crate::operation::installed::blocks_of;
+
 /// Clients of each server.
 const CLIENTS: usize = 4;
 /// The longest call that a client of another server may see, in microseconds.
 const GAP_US_MAX: u64 = 1_000_000;
 /// The value while no server is being restarted.
 const NOBODY: u64 = u64::MAX;
-
-/// The commands in this section of that page.
-fn commands(heading: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/without-supervisor.md");
-    let page = std::fs::read_to_string(page).unwrap();
-    let section = page.split("\n## ").find(|section| section.lines().next() == Some(heading)).expect(heading);
-    let block = section.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());
-    block.expect("a block of commands").to_owned()
-}
 
 /// The operator's shell. All servers run on this machine, and end with the shell.
 struct Operator {
@@ -137,7 +130,7 @@ impl Caller {
 /// Clients of the other servers see no error, and only short pauses.
 #[test]
 fn a_rolling_restart_as_documented() {
-    let procedure = commands("Rolling restarts and upgrades");
+    let procedure = blocks_of("without-supervisor.md", "Rolling restarts and upgrades", "sh").remove(0);
     let start =
         procedure.lines().find(|line| line.starts_with("quorate serve")).expect("how a server is started");
     let programs = TempDir::new().unwrap();

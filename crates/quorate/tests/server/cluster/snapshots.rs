@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_client::blocking::Clerk;
 use quorate_harness::{
-    Client, Cluster, Outcome, Over, Plan, bulk, eventually, free_port, ok, run, succeeds, wait_closely,
+    Client, Cluster, Outcome, Over, Plan, bulk, eventually, free_port, run, succeeds, wait_closely,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -27,15 +27,8 @@ fn directory_bytes(directory: &Path, is_meant: impl Fn(&str) -> bool) -> u64 {
 /// Writes `numbers` to the keys `number % keys`, in pipelines. Each value has 1,000 bytes and begins with its
 /// number.
 fn fill(client: &mut Client, numbers: std::ops::Range<usize>, keys: usize) {
-    let numbers: Vec<usize> = numbers.collect();
-    for batch in numbers.chunks(100) {
-        for number in batch {
-            client.send(&["SET", &format!("k{}", number % keys), &format!("{number:-<1000}")]);
-        }
-        for _ in batch {
-            assert_eq!(client.receive(), Some(ok()));
-        }
-    }
+    let pair = |number: usize| (format!("k{}", number % keys), format!("{number:-<1000}"));
+    client.set_in_pipelines(100, numbers.map(pair));
 }
 
 #[test]
@@ -221,7 +214,6 @@ fn verify_checks_every_byte_of_a_stopped_directory_and_of_a_snapshot() {
     // The file name does not matter.
     let copy = TempDir::new().unwrap();
     let copy = copy.path().join("copy");
-    std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
     std::fs::copy(&snapshot, &copy).unwrap();
     let (status, out, err) = run(&["verify", copy.to_str().unwrap()], b"");
     assert_eq!((status, err.as_str()), (0, ""));

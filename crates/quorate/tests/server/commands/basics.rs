@@ -162,32 +162,20 @@ fn flags_win_over_the_environment_and_the_file() {
     let directory = TempDir::new().unwrap();
     let (port, peer_port) = (free_port(), free_port());
     let file = directory.path().join("quorate.toml");
-    let text = format!(
+    let settings = format!(
         "id = 1\nlisten = \"127.0.0.1:1\"\nmax-connections = 1\nelection-hold = \"1s\"\n[peers]\n1 = \"127.0.0.1:{peer_port}\"\n"
     );
-    std::fs::write(&file, text).unwrap();
-    let mut plan = Plan::alone(directory.path());
-    plan.port = port;
-    plan.flags = vec!["--config".to_owned(), file.display().to_string()];
+    std::fs::write(&file, settings).unwrap();
     let mut command = quorate();
     command.arg("serve").arg("--config").arg(&file).args(["--listen", &format!("127.0.0.1:{port}")]);
-    command.env("QUORATE_DATA", directory.path().join("data")).stdout(std::process::Stdio::piped());
-    let mut child = command.stderr(std::process::Stdio::null()).spawn().unwrap();
-    let mut ready = String::new();
-    let out = child.stdout.take().unwrap();
-    std::io::BufRead::read_line(&mut std::io::BufReader::new(out), &mut ready).unwrap();
-    assert_eq!(ready, format!("ready id=1 listen=127.0.0.1:{port}\n"));
+    let mut server = Server::spawn(command.env("QUORATE_DATA", directory.path().join("data")), port);
+    server.ready(1);
     let mut first = Client::connect(port);
     assert_eq!(first.call(&["PING"]), Frame::simple("PONG"));
     // The file limits the server to one connection.
     let mut second = Client::connect(port);
-    assert_eq!(
-        second.receive().map(|error| quorate_harness::text(&error)).as_deref(),
-        Some("ERR max number of clients reached")
-    );
+    assert_eq!(text(&second.receive().unwrap()), "ERR max number of clients reached");
     assert_eq!(second.receive(), None);
-    child.kill().unwrap();
-    child.wait().unwrap();
 }
 
 #[test]
@@ -221,9 +209,7 @@ fn the_command_line_writes_and_reads_keys() {
     let cluster = Cluster::start(3);
     let servers = cluster.addresses();
     let quorate = |arguments: &[&str], stdin: &[u8]| {
-        let mut all = arguments.to_vec();
-        all.extend(["--servers", &servers]);
-        let (status, out, err) = run(&all, stdin);
+        let (status, out, err) = run(&[arguments, &["--servers", &servers]].concat(), stdin);
         assert_eq!(err, "", "{arguments:?}");
         (status, out)
     };

@@ -46,9 +46,7 @@ fn an_element_from_another_server_ends_the_wait() {
     let error = other.call(&words("BLPOP a x"));
     assert_eq!(error, Frame::Error("ERR timeout is not a float or out of range".into()));
     assert_eq!(other.call(&words("SET a text")), ok());
-    assert!(
-        matches!(other.call(&words("BLPOP a 0")), Frame::Error(error) if error.starts_with(b"WRONGTYPE"))
-    );
+    other.is_refused(&words("BLPOP a 0"), "WRONGTYPE");
 }
 
 #[test]
@@ -168,7 +166,7 @@ fn no_element_is_lost_when_a_server_stops() {
         let mut client = cluster.server(1).client();
         let server = cluster.take(0);
         let stopping = std::sync::atomic::AtomicBool::new(false);
-        let stopper = std::thread::scope(|scope| {
+        let mut client = std::thread::scope(|scope| {
             let pushes = scope.spawn(|| {
                 for job in 0..JOBS {
                     if job == JOBS / 3 {
@@ -182,7 +180,6 @@ fn no_element_is_lost_when_a_server_stops() {
             assert!(server.stop().success());
             pushes.join().unwrap()
         });
-        let mut client = stopper;
         let done: usize = workers.into_iter().map(|worker| worker.join().unwrap()).sum();
         let Frame::Integer(left) = client.call(&words("LLEN jobs")) else { panic!("no length") };
         assert_eq!(done + usize::try_from(left).unwrap(), JOBS);

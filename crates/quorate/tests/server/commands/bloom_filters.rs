@@ -35,13 +35,8 @@ fn filters_come_back_from_a_backup() {
     let (backup, second) =
         (directory.path().join("backup.snap"), Plan::alone(&directory.path().join("second")));
     let (backup, data) = (backup.to_str().unwrap(), second.data.to_str().unwrap());
-    let servers = server.address();
-    for words in [
-        &["backup", "--out", backup, "--servers", &servers][..],
-        &["restore", "--from", backup, "--id", "1", "--data", data],
-    ] {
-        succeeds(words);
-    }
+    succeeds(&["backup", "--out", backup, "--servers", &server.address()]);
+    succeeds(&["restore", "--from", backup, "--id", "1", "--data", data]);
     let restored = second.start_serving();
     for key in ["small", "large"] {
         let found = restored.client().call(&["BF.MEXISTS", key, "a", "b"]);

@@ -6,7 +6,7 @@ use quorate_resp::Frame;
 use crate::commands::differential::Random;
 
 /// Commands that make one value of each type and form.
-pub(crate) const VALUES: &[&str] = &[
+const VALUES: &[&str] = &[
     "set int 12345",
     "set text {long}",
     "rpush list a 1 -70000 {long}",
@@ -46,7 +46,7 @@ const QUESTIONS: &[&str] = &[
     "pttl K",
 ];
 
-pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
+fn words(line: &str) -> Vec<Vec<u8>> {
     let numbers = |each: fn(usize) -> String| (0..700).map(each).collect::<Vec<_>>().join(" ");
     let line = line
         .replace("{long}", &"x".repeat(300))
@@ -56,8 +56,12 @@ pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
     line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 
-pub(crate) fn call(client: &mut Client, words: &[Vec<u8>]) -> Frame {
-    client.call(words)
+/// Creates one value of each type and form.
+#[track_caller]
+pub(crate) fn write_values(client: &mut Client) {
+    for value in VALUES {
+        assert!(!matches!(client.call(&words(value)), Frame::Error(_)), "{value}");
+    }
 }
 
 /// Copies all keys from one side to the other, and compares them.
@@ -65,12 +69,12 @@ fn copy(from: &mut Client, to: &mut Client) {
     let Frame::Array(keys) = from.call(&["KEYS", "*"]) else { panic!("no keys") };
     assert!(keys.len() >= 14);
     for key in keys.iter().filter_map(Frame::as_text) {
-        let payload = call(from, &[b"dump".to_vec(), key.to_vec()]);
+        let payload = from.call(&[b"dump".to_vec(), key.to_vec()]);
         let payload = payload.as_text().expect("a payload").to_vec();
         let ttl = b"100000".to_vec();
         let restore = [b"restore".to_vec(), key.to_vec(), ttl, payload];
-        assert_eq!(call(to, &restore), Frame::Simple("OK".into()), "{}", key.escape_ascii());
-        assert!(matches!(call(to, &restore), Frame::Error(error) if error.starts_with(b"BUSYKEY")));
+        assert_eq!(to.call(&restore), Frame::Simple("OK".into()), "{}", key.escape_ascii());
+        assert!(matches!(to.call(&restore), Frame::Error(error) if error.starts_with(b"BUSYKEY")));
         from.call(&["pexpire", std::str::from_utf8(key).unwrap(), "100000"]);
         assert_equal(key, from, to);
     }
@@ -83,7 +87,7 @@ pub(crate) fn assert_equal(key: &[u8], one: &mut Client, other: &mut Client) {
             .split(' ')
             .map(|word| if word == "K" { key.to_vec() } else { word.as_bytes().to_vec() })
             .collect();
-        let [one, other] = [&mut *one, &mut *other].map(|client| call(client, &question));
+        let [one, other] = [&mut *one, &mut *other].map(|client| client.call(&question));
         let are_close = match (&one, &other) {
             (Frame::Integer(one), Frame::Integer(other)) => (one - other).abs() < 5_000,
             (Frame::Array(one), Frame::Array(other)) if question[0] == b"xpending" => {
@@ -100,9 +104,7 @@ fn redis_and_quorate_restore_each_others_dumps() {
     let quorate = Server::alone(&[]);
     let redis = Redis::start();
     let (mut ours, mut theirs) = (Client::connect(quorate.port), redis.client());
-    VALUES
-        .iter()
-        .for_each(|value| assert!(!matches!(call(&mut theirs, &words(value)), Frame::Error(_)), "{value}"));
+    write_values(&mut theirs);
     copy(&mut theirs, &mut ours);
     theirs.call(&["FLUSHALL"]);
     copy(&mut ours, &mut theirs);
@@ -120,10 +122,7 @@ fn damaged_payloads_are_refused() {
             payload.extend((0..random.below(90)).map(|_| random.below(256) as u8));
             // A checksum of 0 is not checked.
             payload.extend_from_slice(&[9, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-            let answer = call(
-                &mut client,
-                &[b"restore".to_vec(), b"k".to_vec(), b"0".to_vec(), payload, b"replace".to_vec()],
-            );
+            let answer = client.call(&[&b"restore"[..], b"k", b"0", &payload, b"replace"]);
             assert!(matches!(answer, Frame::Error(_) | Frame::Simple(_)), "{answer:?}");
         }
     }

@@ -69,9 +69,7 @@ fn positions(specifications: &[Frame]) -> BTreeSet<isize> {
 
 #[test]
 fn commands_have_the_categories_and_keys_of_redis() {
-    let directory = TempDir::new().unwrap();
-    let (redis, server) = (Redis::start(), Plan::alone(directory.path()).start());
-    server.serving();
+    let (redis, server) = (Redis::start(), Server::alone(&[]));
     let expected = commands(&mut redis.client());
     let rows = commands(&mut server.client());
     let mut compared = 0;

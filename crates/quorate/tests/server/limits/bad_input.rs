@@ -17,13 +17,9 @@ use crate::support::peer_tls;
 fn half_a_gigabyte_that_is_announced_but_not_sent_uses_no_memory() {
     let server = Server::alone(&[]);
     let before = server.number("used_memory_rss");
-    let announcing: Vec<Client> = (0..100)
-        .map(|_| {
-            let mut client = server.client();
-            client.send_raw(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\nonly the beginning");
-            client
-        })
-        .collect();
+    let announcing = server.prepared_clients(100, |client| {
+        client.send_raw(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\nonly the beginning");
+    });
     let mut other = server.client();
     assert_eq!(other.call(&["SET", "k", "v"]), ok());
     let after = server.number("used_memory_rss");
@@ -286,13 +282,9 @@ fn a_large_answer_leaves_no_memory_in_use() {
     let value = vec![b'x'; 8 << 20];
     let resident = || server.info("used_memory_rss").parse::<usize>().unwrap();
     let before = resident();
-    let clients: Vec<Client> = (0..CLIENTS)
-        .map(|_| {
-            let mut client = server.client();
-            assert!(matches!(client.call(&[b"ECHO".as_slice(), &value]), Frame::Bulk(_)));
-            client
-        })
-        .collect();
+    let clients = server.prepared_clients(CLIENTS, |client| {
+        assert!(matches!(client.call(&[b"ECHO".as_slice(), &value]), Frame::Bulk(_)));
+    });
     let kept = resident().saturating_sub(before);
     assert!(kept < CLIENTS * value.len() / 2, "{kept} bytes for {} clients", clients.len());
 }
@@ -304,23 +296,14 @@ fn a_lingering_connection_counts_until_it_is_closed() {
     let directory = TempDir::new().unwrap();
     let plan = Plan::alone(directory.path()).with_flags(&["--max-connections", "10"]);
     let server = plan.start();
-    let _inside: Vec<Client> = (0..8)
-        .map(|_| {
-            let mut client = server.client();
-            assert_eq!(client.call(&["PING"]), Frame::simple("PONG"));
-            client
-        })
-        .collect();
+    let _inside =
+        server.prepared_clients(8, |client| assert_eq!(client.call(&["PING"]), Frame::simple("PONG")));
     // If the machine is too slow, they are closed already.
     wait_closely("a refusal", || {
-        let _cut_off: Vec<Client> = (0..2)
-            .map(|_| {
-                let mut client = server.client();
-                client.send_raw(b"*x\r\n");
-                client.receive();
-                client
-            })
-            .collect();
+        let _cut_off = server.prepared_clients(2, |client| {
+            client.send_raw(b"*x\r\n");
+            client.receive();
+        });
         let mut another = server.client();
         another.send(&["PING"]);
         (text(&another.receive()?) == "ERR max number of clients reached").then_some(())

@@ -77,26 +77,18 @@ fn a_full_cache_accepts_every_write() {
     }
 }
 
-fn number(server: &Server, field: &str) -> usize {
-    server.info(field).parse().unwrap()
-}
-
 #[test]
 fn the_memory_of_all_unfinished_commands_together_is_limited() {
     let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut small = server.client();
     small.send_raw(b"*2\r\n$3\r\nGET\r\n$1\r\n");
-    let before = number(&server, "used_memory_rss");
+    let before = server.number("used_memory_rss");
     let mut unfinished = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$8000000\r\n".to_vec();
     unfinished.resize(8_000_000, b'x');
-    let clients: Vec<Client> = (0..250)
-        .map(|_| {
-            let mut client = server.client();
-            client.try_send_raw(&unfinished);
-            client
-        })
-        .collect();
-    eventually("the first disconnects", || number(&server, "evicted_clients") > 200);
+    let clients = server.prepared_clients(250, |client| {
+        client.try_send_raw(&unfinished);
+    });
+    eventually("the first disconnects", || server.number("evicted_clients") > 200);
     // In one answer, because more clients may be disconnected meanwhile.
     let info = text(&server.client().call(&["INFO"]));
     let [used, all] = ["mem_clients_normal:", "used_memory:"].map(|name| {
@@ -104,7 +96,7 @@ fn the_memory_of_all_unfinished_commands_together_is_limited() {
         value.parse::<usize>().unwrap()
     });
     assert!((16 << 20..80 << 20).contains(&used) && all >= used, "{used} of {all}");
-    let grown = number(&server, "used_memory_rss").saturating_sub(before);
+    let grown = server.number("used_memory_rss").saturating_sub(before);
     assert!(grown < 160 << 20, "{grown} bytes for {} clients", clients.len());
     server.has_logged("--client-memory-max 67108864 bytes");
     // The largest are disconnected first.
@@ -122,17 +114,11 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
     };
     (0..4).for_each(&mut set);
     // 320 MB of answers, but the values are in memory once.
-    let readers: Vec<Client> = (0..20)
-        .map(|_| {
-            let mut client = server.client();
-            client.send(&["MGET", "k0", "k1", "k2", "k3"]);
-            client
-        })
-        .collect();
+    let readers = server.prepared_clients(20, |client| client.send(&["MGET", "k0", "k1", "k2", "k3"]));
     for reader in readers {
         reader.sender().read_exact(&mut vec![0; 4 * 4_000_000]).unwrap();
     }
-    assert_eq!(number(&server, "evicted_clients"), 0);
+    assert_eq!(server.number("evicted_clients"), 0);
     // Each of these clients keeps four values that no key has any more.
     let silent: Vec<Client> = (0..10)
         .map(|round| {
@@ -146,8 +132,8 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
     // A socket thread reports that up to 100 ms later. The limit is enforced after each eighth of growth, so
     // six of them may stay.
     eventually("the disconnects", || {
-        let left = silent.len() - number(&server, "evicted_clients");
-        left <= 6 && number(&server, "mem_clients_normal") <= (64 + 8) << 20
+        let left = silent.len() as u64 - server.number("evicted_clients");
+        left <= 6 && server.number("mem_clients_normal") <= (64 + 8) << 20
     });
 }
 
@@ -155,7 +141,7 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
 fn the_memory_of_deleted_keys_goes_back_to_the_system() {
     let server = Server::alone(&["--client-memory-max", "64MiB"]);
     let mut client = server.client();
-    let resident = || number(&server, "used_memory_rss");
+    let resident = || server.number("used_memory_rss");
     let value = "v".repeat(80);
     for thousand in 0..320 {
         let keys: Vec<String> = (0..1_000).map(|key| format!("key:{}", thousand * 1_000 + key)).collect();
@@ -199,7 +185,7 @@ fn a_client_may_send_everything_before_it_reads() {
     let mut greedy = server.client();
     let is_sent = send_before_reading(&mut greedy, 200, &value);
     assert!(!is_sent || (0..200).any(|_| greedy.receive().is_none()), "it got everything");
-    assert_eq!(number(&server, "evicted_clients"), 1);
+    assert_eq!(server.number("evicted_clients"), 1);
     server.has_logged("--client-memory-max 67108864 bytes");
 }
 

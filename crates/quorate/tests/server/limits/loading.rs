@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use quorate_harness::{Client, Plan, Server, assert_says, bulk, eventually, ok, succeeds, text};
+use quorate_harness::{Client, Plan, Server, assert_says, bulk, eventually, succeeds, text};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -16,16 +16,7 @@ const VALUE_BYTES: usize = 60_000;
 fn large_directory(directory: &TempDir) -> Plan {
     let plan = Plan::alone(directory.path());
     let server = plan.start_serving();
-    let mut client = server.client();
-    let numbers: Vec<usize> = (0..KEYS).collect();
-    for batch in numbers.chunks(50) {
-        for number in batch {
-            client.send(&["SET", &format!("k{number}"), &value(*number)]);
-        }
-        for _ in batch {
-            assert_eq!(client.receive(), Some(ok()));
-        }
-    }
+    server.client().set_in_pipelines(50, (0..KEYS).map(|number| (format!("k{number}"), value(number))));
     succeeds(&["snapshot", "--servers", &plan.address()]);
     assert_eq!(server.stop().code(), Some(0));
     plan

@@ -47,8 +47,7 @@ impl Random {
 }
 
 fn server_with(threads: &str, directory: &TempDir) -> Server {
-    let mut plan = Plan::alone(&directory.path().join(threads));
-    plan.flags = vec!["--socket-threads".to_owned(), threads.to_owned()];
+    let plan = Plan::alone(&directory.path().join(threads)).with_flags(&["--socket-threads", threads]);
     let server = plan.start_serving();
     assert_eq!(server.info("quorate_socket_threads"), threads);
     server

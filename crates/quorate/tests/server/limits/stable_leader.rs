@@ -103,14 +103,7 @@ fn snapshots_of_many_keys_cause_no_leader_change() {
     const BATCH: usize = 1_000;
     let cluster = Cluster::start(3);
     let mut client = cluster.server(cluster.leader()).client();
-    for first in (0..KEYS).step_by(BATCH) {
-        for key in first..first + BATCH {
-            client.send(&["SET", &format!("key:{key:012}"), &"x".repeat(100)]);
-        }
-        for _ in 0..BATCH {
-            assert_eq!(client.receive(), Some(ok()));
-        }
-    }
+    client.set_in_pipelines(BATCH, (0..KEYS).map(|key| (format!("key:{key:012}"), "x".repeat(100))));
     is_steady(&cluster, || {
         let taken = || -> u64 {
             let servers = cluster.servers.iter().flatten();

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use quorate_harness::{
-    Client, Fleet, Process, SOON, Server, free_port, host, ok, quorate, succeeds, text, wait_for,
+    Client, Fleet, Process, SOON, Server, eventually, free_port, host, ok, quorate, succeeds, text, wait_for,
 };
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process, test_kill_process};
@@ -21,9 +21,7 @@ fn the_supervisor_restarts_its_children_and_they_end_with_it() {
     for group in [0, 1] {
         let before = fleet.children(1)[&group];
         kill_process(before, Signal::KILL).unwrap();
-        wait_for("another process", || {
-            fleet.children(1).get(&group).is_some_and(|now| *now != before).then_some(())
-        });
+        eventually("another process", || fleet.children(1).get(&group).is_some_and(|now| *now != before));
     }
     let lines = [
         "quorate_machine_restarts_total{process=\"proxy\"} 1",
@@ -33,9 +31,9 @@ fn the_supervisor_restarts_its_children_and_they_end_with_it() {
         "quorate_keys{group=\"2\"} 1",
         "quorate_proxy_group_serves{group=\"2\"} 1",
     ];
-    wait_for("all metrics", || {
+    eventually("all metrics", || {
         let (_, metrics) = fleet.http(1, "/metrics");
-        lines.iter().all(|line| metrics.lines().any(|found| found == *line)).then_some(())
+        lines.iter().all(|line| metrics.lines().any(|found| found == *line))
     });
     fleet.running[&1].has_logged("[group 2] ");
 
@@ -53,7 +51,7 @@ fn the_supervisor_restarts_its_children_and_they_end_with_it() {
             std::fs::read_to_string(format!("/proc/{}/stat", rustix::process::Pid::as_raw(Some(*pid))));
         test_kill_process(*pid).is_err() || state.is_ok_and(|state| state.contains(") Z "))
     };
-    wait_for("the end of the children", || children.values().all(has_ended).then_some(()));
+    eventually("the end of the children", || children.values().all(has_ended));
     shop.close();
 }
 
@@ -92,9 +90,7 @@ fn a_frozen_proxy_is_a_problem_and_no_sentinel_port_names_it() {
     let named = wait_for("a master", || master(1));
     let proxy = fleet.children(named)[&0];
     kill_process(proxy, Signal::STOP).unwrap();
-    wait_for("another master", || {
-        (1..=3).all(|number| master(number).is_some_and(|it| it != named)).then_some(())
-    });
+    eventually("another master", || (1..=3).all(|number| master(number).is_some_and(|it| it != named)));
     let status = fleet.says(named % 3 + 1, "status", "proxy-down");
     assert!(
         status.starts_with("Degraded") && status.contains(&format!("The proxy at {}", host(named))),
@@ -116,7 +112,7 @@ fn a_full_group_is_named_and_all_its_servers_get_a_new_limit() {
     assert!(refusal.starts_with("OOM ") && refusal.ends_with("(in group 2)"), "{refusal}");
     assert_eq!(client.call(&["SET", "b", "1"]), ok());
     assert_eq!(fleet.succeeds(1, "config set maxmemory 1gb").lines().count(), 6);
-    wait_for("the new limit", || (client.call(&["SET", "a", "1"]) == ok()).then_some(()));
+    eventually("the new limit", || client.call(&["SET", "a", "1"]) == ok());
 }
 
 #[test]

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::{fs, thread};
 
 use quorate_harness::{
-    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, wait_closely,
+    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, run_merged, text, wait_closely,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::commands::dumps::{VALUES, assert_equal, call, words};
+use crate::commands::dumps::{assert_equal, write_values};
 
 /// A cluster of one server, and a directory for files.
 pub(crate) struct Target {
@@ -28,8 +28,7 @@ impl Target {
 
     pub(crate) fn import(&self, arguments: &[&str], stdin: &[u8]) -> (i32, String) {
         let servers = format!("127.0.0.1:{}", self.port);
-        let (status, out, err) = run(&[&["import", "--servers", &servers], arguments].concat(), stdin);
-        (status, out + &err)
+        run_merged(&[&["import", "--servers", &servers], arguments].concat(), stdin)
     }
 
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> String {
@@ -43,12 +42,16 @@ impl Target {
     }
 }
 
+/// The directory in which Redis has its files.
+pub(crate) fn directory_of(redis: &mut Client) -> PathBuf {
+    let Frame::Array(directory) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
+    PathBuf::from(text(&directory[1]))
+}
+
 /// What Redis writes to its file now.
 pub(crate) fn saved(redis: &mut Client) -> Vec<u8> {
     assert_eq!(redis.call(&["SAVE"]), ok());
-    let Frame::Array(directory) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
-    let directory = std::str::from_utf8(directory[1].as_text().unwrap()).unwrap();
-    fs::read(PathBuf::from(directory).join("dump.rdb")).unwrap()
+    fs::read(directory_of(redis).join("dump.rdb")).unwrap()
 }
 
 #[test]
@@ -56,9 +59,7 @@ fn all_types_of_values_come_along() {
     let target = Target::start();
     let redis = Redis::start();
     let (mut theirs, mut ours) = (redis.client(), Client::connect(target.port));
-    for value in VALUES {
-        assert!(!matches!(call(&mut theirs, &words(value)), Frame::Error(_)), "{value}");
-    }
+    write_values(&mut theirs);
     theirs.call(&["PEXPIRE", "text", "1000000"]);
     theirs.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
     theirs.call(&["SELECT", "3"]);
@@ -210,9 +211,7 @@ fn an_import_goes_on_when_the_leader_is_killed() {
 fn redis_loads_what_was_exported() {
     let target = Target::start();
     let mut ours = Client::connect(target.port);
-    for value in VALUES {
-        assert!(!matches!(call(&mut ours, &words(value)), Frame::Error(_)), "{value}");
-    }
+    write_values(&mut ours);
     ours.call(&["PEXPIRE", "text", "1000000"]);
     ours.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
     let out = target.directory.path().join("dump.rdb");

@@ -13,6 +13,8 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::commands::dumps::assert_equal;
+use crate::migration::files::directory_of;
+use crate::migration::older_sources::certify;
 use crate::support::scripted_source::{OldServer, list, string};
 
 /// The payload of a value that belongs to a module.
@@ -106,6 +108,12 @@ pub(crate) fn start_import(arguments: &[&str]) -> Process {
     import
 }
 
+/// Runs the cutover, which must succeed.
+#[track_caller]
+pub(crate) fn take_over(arguments: &[&str]) {
+    run(&[&["import", "--switch"], arguments].concat(), b"").succeeded_with("the cluster has taken over");
+}
+
 #[test]
 fn a_redis_moves_while_it_is_used() {
     let (redis, mut cluster) = (Redis::start(), Cluster::start(3));
@@ -127,8 +135,7 @@ fn a_redis_moves_while_it_is_used() {
     cluster.kill_and_restart(leader);
     theirs.call(&["CLIENT", "KILL", "TYPE", "replica"]);
     drop(second);
-    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&arguments);
     theirs.is_refused(&["SET", "a", "b"], "NOREPLICAS ");
     stops.store(true, Ordering::Relaxed);
     let mut ours = cluster.server(cluster.leader()).client();
@@ -172,8 +179,7 @@ fn a_redis_that_cannot_keep_its_settings_is_not_switched_off() {
     let (source, servers) = (redis.url(), cluster.addresses());
     let mut theirs = redis.client();
     theirs.call(&["SET", "a", "1"]);
-    let Frame::Array(directory) = theirs.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
-    let file = std::path::Path::new(&text(&directory[1])).join("redis.conf");
+    let file = directory_of(&mut theirs).join("redis.conf");
     std::fs::remove_file(&file).unwrap();
     std::fs::create_dir(&file).unwrap();
     let (status, _, err) = run(&["import", "--switch", &source, "--servers", &servers], b"");
@@ -218,7 +224,7 @@ pub(crate) fn catch_up(old: &OldServer, ours: &mut Client) {
 #[test]
 fn an_import_that_dies_between_two_steps_applies_each_change_once() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     old.set("n000", "1");
     let first = start_import(&arguments);
@@ -248,7 +254,7 @@ fn an_import_that_dies_between_two_steps_applies_each_change_once() {
 #[test]
 fn a_key_is_read_again_only_once() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let mut ours = cluster.server(0).client();
     let _import = start_import(&[&source, "--servers", &servers]);
     old.hold("COMMAND GETKEYS", 0);
@@ -267,7 +273,7 @@ fn a_key_is_read_again_only_once() {
 #[test]
 fn writes_after_an_early_end_of_the_pause_come_along() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     old.set("a", "1");
     old.hold("CONFIG SET min-replicas-to-write", 0);
     let switch = thread::spawn(move || run(&["import", "--switch", &source, "--servers", &servers], b""));
@@ -282,7 +288,7 @@ fn writes_after_an_early_end_of_the_pause_come_along() {
 #[test]
 fn an_import_goes_on_with_the_server_that_takes_over() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     let mut ours = cluster.server(0).client();
     old.set("lost", "x");
@@ -313,7 +319,7 @@ fn an_import_goes_on_with_the_server_that_takes_over() {
 #[test]
 fn changes_that_a_new_source_has_never_had_disappear() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     let mut ours = cluster.server(0).client();
     old.set("kept", "x");
@@ -333,7 +339,7 @@ fn changes_that_a_new_source_has_never_had_disappear() {
 #[test]
 fn databases_can_be_exchanged_during_an_import() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let arguments = [&*source, "--servers", &servers];
     let mut ours = cluster.server(0).client();
     old.set("a", "0");
@@ -376,7 +382,7 @@ fn databases_can_be_exchanged_during_an_import() {
 #[test]
 fn a_large_value_is_read_again_in_pieces() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let mut ours = cluster.server(0).client();
     let _import = start_import(&[&source, "--servers", &servers]);
     let element = "x".repeat(1 << 20);
@@ -403,7 +409,7 @@ fn a_large_value_is_read_again_in_pieces() {
 #[test]
 fn both_sides_are_equal_after_the_switch() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let arguments = ["import", "--switch", &*source, "--servers", &servers];
     for name in ["same", "other", "lost", "large"] {
         old.set(name, "x");
@@ -435,7 +441,7 @@ fn both_sides_are_equal_after_the_switch() {
 #[test]
 fn the_switch_waits_for_an_import_that_is_behind() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let _import = start_import(&[&source, "--servers", &servers]);
     old.hold("COMMAND GETKEYS", 0);
     old.change(0, &[("a", Some(string("1")))], &["FUTURE a"]);
@@ -503,16 +509,10 @@ fn a_replica_is_not_switched_off() {
 fn an_encrypted_redis_comes_with_its_users() {
     let directory = TempDir::new().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
-    let mut authority = rcgen::CertificateParams::default();
-    authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(rcgen::DnType::CommonName, "authority");
-    let key = rcgen::KeyPair::generate().unwrap();
-    std::fs::write(path("ca.crt"), authority.self_signed(&key).unwrap().pem()).unwrap();
-    let (issuer, key) = (rcgen::Issuer::new(authority, key), rcgen::KeyPair::generate().unwrap());
-    let own =
-        rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
-    std::fs::write(path("tls.crt"), own.pem()).unwrap();
-    std::fs::write(path("tls.key"), key.serialize_pem()).unwrap();
+    certify(directory.path(), "ca", &["127.0.0.1"]);
+    for end in ["crt", "key"] {
+        std::fs::rename(path(&format!("ca-server.{end}")), path(&format!("tls.{end}"))).unwrap();
+    }
     let (port, cluster) = (free_port(), Cluster::start(1));
     let (crt, key, ca) = (path("tls.crt"), path("tls.key"), path("ca.crt"));
     let settings = format!(
@@ -544,7 +544,7 @@ fn an_encrypted_redis_comes_with_its_users() {
 fn scripts_of_an_old_redis_cannot_write_after_the_switch() {
     for (version, pause, ends) in [("6.2.5", "31536000000", 0), ("7.0.0", "20000", 1)] {
         let (old, cluster) = (OldServer::start(), Cluster::start(1));
-        let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+        let (source, servers) = (old.url(), cluster.addresses());
         old.is_version(version);
         let (status, out, err) = run(&["import", "--switch", &source, "--servers", &servers], b"");
         assert!(status == 0 && out.contains("so stop it") == (ends == 0), "{out}{err}");

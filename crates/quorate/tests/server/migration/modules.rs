@@ -75,7 +75,7 @@ fn a_binary_document_in_a_file_is_named() {
 #[test]
 fn a_binary_document_is_read_after_each_change() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     let mut ours = cluster.server(0).client();
     let document = |text: &str| Frame::bulk(of_document(text.as_bytes()));
     old.is_version("8.8.0");

@@ -1,6 +1,6 @@
 //! `quorate import` with the servers and files that people have.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::{fs, thread};
 
@@ -13,15 +13,10 @@ use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::commands::dumps::assert_equal;
-use crate::migration::files::{Target, saved};
-use crate::migration::live::start_import;
+use crate::migration::files::{Target, directory_of, saved};
+use crate::migration::live::{start_import, take_over};
 use crate::migration::redis_cluster::RedisCluster;
 use crate::support::scripted_source::{OldServer, list};
-
-fn directory_of(redis: &mut Client) -> PathBuf {
-    let Frame::Array(directory) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
-    PathBuf::from(text(&directory[1]))
-}
 
 /// Everything after the last rewrite stands behind the RDB, or in another file.
 #[test]
@@ -81,7 +76,7 @@ fn an_empty_collection_is_skipped() {
 #[test]
 fn an_empty_collection_of_a_running_server_is_skipped() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     old.alter("empty", Some(list(&[])));
     old.set("a", "1");
     let arguments = ["import", "--switch", "--accept-differences", &source, "--servers", &servers];
@@ -119,7 +114,7 @@ fn an_address_can_end_with_a_database() {
 
 /// Writes an authority (`NAME.crt`, `NAME.key`) and a certificate of it for a server (`NAME-server.crt`,
 /// `NAME-server.key`).
-fn certify(directory: &Path, name: &str, hosts: &[&str]) {
+pub(crate) fn certify(directory: &Path, name: &str, hosts: &[&str]) {
     let write = |file: &str, text: String| fs::write(directory.join(format!("{name}{file}")), text).unwrap();
     let mut authority = rcgen::CertificateParams::default();
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -194,7 +189,7 @@ fn the_password_can_be_in_the_environment_or_in_a_file() {
 fn the_password_of_sentinels_can_be_in_the_environment() {
     let (old, cluster, sentinel) = (OldServer::start(), Cluster::start(1), OldServer::start());
     sentinel.requires("guarded");
-    let [source, sentinel] = [&old, &sentinel].map(|server| format!("redis://127.0.0.1:{}", server.port));
+    let [source, sentinel] = [&old, &sentinel].map(OldServer::url);
     let arguments =
         ["import", "--switch", &source, "--sentinel", &sentinel, "--servers", &cluster.addresses()];
     let output = quorate().args(arguments).env("QUORATE_SENTINEL_PASSWORD", "guarded").output().unwrap();
@@ -209,15 +204,14 @@ fn a_redis_that_closes_idle_connections_can_be_switched_off() {
     let (redis, cluster) = (Redis::start_as(settings), Cluster::start(1));
     let source = redis.url();
     redis.client().call(&["SET", "a", "1"]);
-    run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&[&source, "--servers", &cluster.addresses()]);
 }
 
 /// As Ctrl-Z and `fg` do it.
 #[test]
 fn an_import_that_was_stopped_goes_on() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let (source, servers) = (old.url(), cluster.addresses());
     old.set("a", "1");
     let mut import = start_import(&[&source, "--servers", &servers]);
     let pid = import.pid();
@@ -312,8 +306,7 @@ fn a_redis_cluster_with_one_shard_moves() {
     let silently = "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', KEYS[1])";
     (0..50).for_each(|key| drop(theirs.call(&["EVAL", silently, "1", &format!("n{key}")])));
     count(&mut theirs);
-    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&arguments);
     drop(import);
     for key in 0..300 {
         let key = format!("n{key}");
@@ -334,8 +327,7 @@ fn large_values_are_compared_in_parts() {
                 redis.call('SET', 'string', string.rep('x', 3000000))";
     theirs.call(&["EVAL", fill, "0"]);
     let _import = start_import(&arguments);
-    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&arguments);
     // The only `DUMP` asks for the record of the import, which only the cluster has.
     assert!(
         text(&theirs.call(&["INFO", "commandstats"])).contains("cmdstat_dump:calls=1,"),
@@ -366,8 +358,7 @@ fn a_difference_in_a_large_value_is_found() {
                   redis.call('ZADD', 'zset', 7.5, 'm3') redis.call('LSET', 'list', 20000, 'other') \
                   redis.call('XDEL', 'stream', '9-1') redis.call('SETRANGE', 'string', 2000000, 'other')";
     theirs.call(&["EVAL", change, "0"]);
-    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&arguments);
     // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     for key in ["set", "hash", "zset", "list", "stream", "string"] {

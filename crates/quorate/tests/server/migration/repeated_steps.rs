@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use quorate_harness::{
-    Client, Cluster, Outcome, Redis, assert_says, bulk, eventually, free_port, ok, pause, quorate, run, text,
+    Client, Cluster, Outcome, Redis, assert_says, bulk, eventually, free_port, ok, pause, quorate, run,
+    run_merged, text,
 };
 use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,9 +19,7 @@ use crate::support::scripted_source::OldServer;
 
 /// Runs `quorate import`, and returns its exit status and all its output.
 fn import(arguments: &[&str], cluster: &Cluster) -> (i32, String) {
-    let (status, out, err) =
-        run(&[&["import"], arguments, &["--servers", &cluster.addresses()]].concat(), b"");
-    (status, out + &err)
+    run_merged(&[&["import"], arguments, &["--servers", &cluster.addresses()]].concat(), b"")
 }
 
 /// As a supervisor does that does not know of the cutover.
@@ -78,7 +77,7 @@ fn a_switch_after_a_failed_import_copies_everything() {
 #[test]
 fn an_abort_wins_against_a_switch_in_its_pause() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let source = format!("redis://127.0.0.1:{}", old.port);
+    let source = old.url();
     old.set("a", "1");
     let (address, servers) = (source.clone(), cluster.addresses());
     old.hold("CONFIG REWRITE", 0);
@@ -111,12 +110,8 @@ fn a_copy_that_has_slept_through_the_switch_changes_nothing() {
         "for number = 1, {KEYS} do redis.call('set', 'key:' .. number, string.rep('x', 200) .. number) end"
     );
     Client::connect(old.port).call(&["EVAL", &fill, "0"]);
-    let mut command = quorate();
-    let mut sleeper = command
-        .args(["import", &source, "--servers", &cluster.addresses()])
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
+    let arguments = ["import", &source, "--servers", &cluster.addresses()];
+    let mut sleeper = quorate().args(arguments).stdout(Stdio::null()).spawn().unwrap();
     let mut ours = cluster.server(0).client();
     // Without a pause, or the copy could be complete.
     while ours.call(&["DBSIZE"]) == Frame::Integer(0) {}
@@ -161,7 +156,7 @@ fn a_second_old_server_takes_only_its_own_databases() {
 #[test]
 fn an_old_server_that_comes_back_empty_does_not_delete_the_copy() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
-    let source = format!("redis://127.0.0.1:{}", old.port);
+    let source = old.url();
     let names = ["a", "b", "c", "d"];
     names.iter().for_each(|name| old.set(name, "1"));
     drop(start_import(&[&source, "--servers", &cluster.addresses()]));
@@ -220,9 +215,7 @@ fn the_old_server_takes_over_again_without_a_loss() {
     let file = file.to_str().unwrap();
     Client::connect(theirs).call(&["CONFIG", "SET", "masterauth", "before"]);
     let export = |more: &[&str]| {
-        let (status, out, err) =
-            run(&[&["export", "--switch", &source, "--servers", &servers], more].concat(), b"");
-        (status, out + &err)
+        run_merged(&[&["export", "--switch", &source, "--servers", &servers], more].concat(), b"")
     };
     let (status, said) = export(&["--listen", &listen]);
     assert!(status == 1 && said.contains("the cluster has not taken the place of"), "{said}");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_harness::{Cluster, Outcome, Redis, run, text};
 
-use crate::migration::live::{assert_same, fill, start_import, start_writers};
+use crate::migration::live::{assert_same, fill, start_import, start_writers, take_over};
 
 /// What managed services forbid, and their setting for events.
 const SETTINGS: &str = "notify-keyspace-events AE\nrename-command PSYNC \"\"\nrename-command SYNC \"\"\nrename-command REPLCONF \"\"\n\
@@ -39,8 +39,7 @@ fn a_managed_redis_moves_while_it_is_used() {
     theirs.call(&["XADD", "queue", "1-1", "job", "1"]);
     let second = start_import(&arguments);
     theirs.call(&["XREADGROUP", "GROUP", "g", "worker", "STREAMS", "queue", ">"]);
-    run(&[&["import", "--switch"], &arguments[..]].concat(), b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&arguments);
     drop(second);
     stops.store(true, Ordering::Relaxed);
     // The last writes of the applications wait, and must not happen after all.

@@ -13,7 +13,7 @@ use quorate_harness::{
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
-use crate::migration::live::start_import;
+use crate::migration::live::{start_import, take_over};
 use crate::security::client_tls::Certificates;
 use crate::support::programs::{self, IOREDIS, REDIS_PY, node, python, script};
 
@@ -24,12 +24,8 @@ struct Sentinel {
 }
 
 impl Sentinel {
-    fn start(master: u16) -> Self {
-        Self::start_as(master, "")
-    }
-
-    /// With more lines in its file for settings.
-    fn start_as(master: u16, more: &str) -> Self {
+    /// `more` has further lines of its settings.
+    fn start(master: u16, more: &str) -> Self {
         let settings = format!(
             "sentinel monitor main 127.0.0.1 {master} 2\n\
              sentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 5000\n{more}"
@@ -39,12 +35,8 @@ impl Sentinel {
     }
 
     /// Several that know each other.
-    fn start_all(master: u16) -> Vec<Self> {
-        Self::start_all_as(master, "")
-    }
-
-    fn start_all_as(master: u16, more: &str) -> Vec<Self> {
-        let all: Vec<_> = (0..3).map(|_| Self::start_as(master, more)).collect();
+    fn start_all(master: u16, more: &str) -> Vec<Self> {
+        let all: Vec<_> = (0..3).map(|_| Self::start(master, more)).collect();
         for sentinel in &all {
             let mut client = Client::connect(sentinel.port);
             eventually("the other Sentinels", || {
@@ -106,7 +98,7 @@ fn count(sentinel: u16, stops: &AtomicBool) -> i64 {
 fn applications_follow_their_sentinels() {
     let (redis, mut cluster) = (Redis::start_as("repl-diskless-sync-delay 0"), Cluster::start(3));
     let (source, servers) = (redis.url(), cluster.addresses());
-    let sentinels = Sentinel::start_all(redis.port);
+    let sentinels = Sentinel::start_all(redis.port, "");
     let stops = Arc::new(AtomicBool::new(false));
     let counters: Vec<_> = sentinels
         .iter()
@@ -117,8 +109,7 @@ fn applications_follow_their_sentinels() {
         .collect();
     let import = start_import(&[&source, "--servers", &servers]);
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[1].port);
-    let arguments = ["import", "--switch", &source, "--servers", &servers, "--sentinel", &sentinel];
-    run(&arguments, b"").succeeded_with("the cluster has taken over");
+    take_over(&[&source, "--servers", &servers, "--sentinel", &sentinel]);
     drop(import);
 
     let first = cluster.plans[0].port;
@@ -151,7 +142,7 @@ fn applications_follow_their_sentinels() {
 fn a_sentinel_that_is_away_prevents_the_switch() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
     let (source, servers) = (redis.url(), cluster.addresses());
-    let mut sentinels = Sentinel::start_all(redis.port);
+    let mut sentinels = Sentinel::start_all(redis.port, "");
     drop(sentinels.pop());
     let sentinel = format!("redis://127.0.0.1:{}", sentinels[0].port);
     let switch = |sentinel: &str| {
@@ -159,7 +150,7 @@ fn a_sentinel_that_is_away_prevents_the_switch() {
     };
     switch(&sentinel).failed_with("all Sentinels must change together. Start redis://");
     // A Sentinel that watches other servers.
-    let other = Sentinel::start(free_port());
+    let other = Sentinel::start(free_port(), "");
     switch(&format!("redis://127.0.0.1:{}", other.port))
         .failed_with("does not watch the source. Its masters: main");
     assert_eq!(redis.client().call(&["SET", "a", "1"]), ok());
@@ -210,7 +201,7 @@ fn sentinels_find_a_server_that_was_loading_when_they_logged_in_needs_preloading
     protect(&server);
     // With less time, it would soon connect again in any case.
     let settings = "sentinel auth-user main admin\nsentinel auth-pass main secret\nsentinel down-after-milliseconds main 3000\n";
-    let sentinel = Sentinel::start_as(plan.port, settings);
+    let sentinel = Sentinel::start(plan.port, settings);
     sentinel.finds_its_master();
     server.stop();
     eventually("the Sentinel to miss it", || sentinel.flags().contains("s_down"));
@@ -228,7 +219,7 @@ fn sentinels_log_in_to_a_cluster_whose_servers_restart() {
     let (redis, mut cluster) =
         (Redis::start_as("requirepass one\nrepl-diskless-sync-delay 0"), Cluster::start(3));
     protect(cluster.server(0));
-    let sentinels = Sentinel::start_all_as(redis.port, "sentinel auth-pass main one\n");
+    let sentinels = Sentinel::start_all(redis.port, "sentinel auth-pass main one\n");
     let directory = TempDir::new().unwrap();
     let password = directory.path().join("password");
     fs::write(&password, "secret").unwrap();
@@ -237,8 +228,7 @@ fn sentinels_log_in_to_a_cluster_whose_servers_restart() {
     let arguments = [&[&*source, "--servers", &servers], &login[..]].concat();
     let import = start_import(&arguments);
     let one = format!("redis://127.0.0.1:{}", sentinels[0].port);
-    run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&[&["--sentinel", &one], &arguments[..]].concat());
     drop(import);
     let all_see_all = || {
         for sentinel in &sentinels {
@@ -286,7 +276,7 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
     plan.flags = ["--cluster-key", &key, "--require-tls"].map(str::to_owned).to_vec();
     let server = plan.start();
     let source = redis.url();
-    let sentinel = Sentinel::start(redis.port);
+    let sentinel = Sentinel::start(redis.port, "");
     sentinel.finds_its_master();
     let (servers, one) = (plan.address(), format!("redis://127.0.0.1:{}", sentinel.port));
     let switch = |more: &[&str]| {
@@ -319,7 +309,7 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
         )
     };
     let redis = Redis::start_as(&(encrypted(redis_port) + "repl-diskless-sync-delay 0"));
-    let sentinel = Sentinel::start_as(redis.port, &encrypted(sentinel_port));
+    let sentinel = Sentinel::start(redis.port, &encrypted(sentinel_port));
     sentinel.finds_its_master();
     let plan = Plan::alone(directory.path()).with_flags(&["--cluster-key", &key, "--require-tls"]);
     let _server = plan.start();
@@ -327,8 +317,7 @@ fn a_cluster_that_needs_tls_takes_over_from_one_with_tls() {
     let arguments = [&*source, "--servers", &servers, "--ca", &ca, "--source-ca", &ca];
     let import = start_import(&arguments);
     let one = format!("rediss://127.0.0.1:{sentinel_port}");
-    run(&[&["import", "--switch", "--sentinel", &one], &arguments[..]].concat(), b"")
-        .succeeded_with("the cluster has taken over");
+    take_over(&[&["--sentinel", &one], &arguments[..]].concat());
     drop(import);
     assert_eq!(named_by(sentinel.port), Some(plan.port));
 }
@@ -347,7 +336,7 @@ fn clients_see_the_role_that_sentinels_give_to_a_server() {
     let [master, slave] = ["master", "slave"].map(|role| (role.to_owned(), role.to_owned()));
     assert_eq!(roles(), vec![master.clone(); 3]);
     let named = cluster.other(cluster.leader());
-    let sentinel = Sentinel::start(cluster.plans[named].port);
+    let sentinel = Sentinel::start(cluster.plans[named].port, "");
     eventually("the roles", || {
         let expected = (0..3).map(|at| if at == named { master.clone() } else { slave.clone() });
         roles() == expected.collect::<Vec<_>>()

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{Client, Cluster, Outcome, Plan, Server, bulk, eventually, ok, run, succeeds, text};
+use quorate_harness::{
+    Client, Cluster, Outcome, Plan, Server, bulk, eventually, ok, run, run_merged, succeeds, text,
+};
 use quorate_resp::Frame;
 use redis::Commands;
 use tempfile::TempDir;
@@ -43,8 +45,7 @@ fn quorate(cluster: &Cluster, words: &[&str], flags: &[String]) -> (i32, String)
     let servers = ["--servers".to_owned(), cluster.addresses()];
     let all: Vec<&str> =
         words.iter().copied().chain(servers.iter().chain(flags).map(String::as_str)).collect();
-    let (status, out, err) = run(&all, b"");
-    (status, out + &err)
+    run_merged(&all, b"")
 }
 
 /// Runs `redis-cli` with TLS.

@@ -5,8 +5,8 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use quorate_harness::{
-    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, run_suggested, succeeds,
-    suggested, text, wait_for,
+    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, run_merged, run_suggested,
+    succeeds, suggested, text, wait_for, words,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -16,8 +16,7 @@ use crate::support::abilities::outer_address;
 
 #[track_caller]
 fn error(client: &mut Client, command: &str) -> String {
-    let words: Vec<&str> = command.split(' ').collect();
-    let answer = client.call(&words);
+    let answer = client.call(&words(command));
     assert!(matches!(answer, Frame::Error(_)), "{command}: {answer:?}");
     text(&answer)
 }
@@ -25,8 +24,8 @@ fn error(client: &mut Client, command: &str) -> String {
 #[track_caller]
 fn accepts(client: &mut Client, commands: &[&str]) {
     for command in commands {
-        let words: Vec<&str> = command.split(' ').collect();
-        assert!(!matches!(client.call(&words), Frame::Error(_)), "{command}: {:?}", client.call(&words));
+        let answer = client.call(&words(command));
+        assert!(!matches!(answer, Frame::Error(_)), "{command}: {answer:?}");
     }
 }
 
@@ -272,8 +271,7 @@ fn the_owner_needs_no_password() {
         std::fs::write(&file, password).unwrap();
         let file = file.display().to_string();
         let flags = ["--servers", &address, "--timeout", "3s", "--user", "admin", "--password-file", &file];
-        let (status, out, err) = run(&words.split(' ').chain(flags).collect::<Vec<_>>(), b"");
-        (status, out + &err)
+        run_merged(&words.split(' ').chain(flags).collect::<Vec<_>>(), b"")
     };
     assert_eq!(quorate("put k v", &password), (0, "OK\n".to_owned()));
     quorate("get k", "wrong").failed_with("WRONGPASS");
@@ -340,8 +338,7 @@ fn clients_on_other_machines_need_tls_and_a_password_needs_network() {
     let address = outer_address();
     let directory = TempDir::new().unwrap();
     let answer = |flags: &[&str]| {
-        let mut plan = Plan::alone(&directory.path().join(flags.join("")));
-        plan.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        let mut plan = Plan::alone(&directory.path().join(flags.join(""))).with_flags(flags);
         plan.flags.extend(["--listen".to_owned(), format!("0.0.0.0:{}", plan.port)]);
         let mut command = quorate_harness::quorate();
         command

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_harness::{Machines, Outcome, assert_says, quorate, run, succeeds, wait_for};
+use quorate_harness::{Machines, Outcome, assert_says, quorate, run, run_merged, succeeds, wait_for};
 
 use super::answers;
 use crate::backup::archive::{Keeper, history};
@@ -16,8 +16,7 @@ fn every_tool_checks_the_group_of_the_server() {
     // With this address, group 2 answers in the place of group 1.
     let first = format!("127.0.0.1:{}", machines.groups[0][0].port);
     let refuses = |words: &[&str], flags: &[&str], expected: &str| {
-        let (status, out, err) = run(&[words, flags].concat(), b"");
-        let said = out + &err;
+        let (status, said) = run_merged(&[words, flags].concat(), b"");
         assert!(status == 1 && said.contains(expected), "{words:?}: {said}");
     };
     for words in [

@@ -8,7 +8,7 @@ use quorate_resp::Frame;
 
 use super::files::{LIBRARY, refuses};
 use super::{answers, call, items};
-use crate::commands::dumps::{self, VALUES, assert_equal, words};
+use crate::commands::dumps::{assert_equal, write_values};
 use crate::migration::live::start_import;
 use crate::migration::redis_cluster::RedisCluster;
 
@@ -17,9 +17,7 @@ fn a_redis_cluster_that_a_cutover_has_closed_gets_all_groups() {
     let machines = Machines::start(1, 2, &[]);
     let (redis, proxy) = (RedisCluster::start(&[["0", "5000"], ["5001", "16383"]], 0), machines.proxy(&[]));
     let (mut ours, url) = (proxy.client(), redis.url(0));
-    for value in VALUES {
-        assert!(!matches!(dumps::call(&mut ours, &words(value)), Frame::Error(_)), "{value}");
-    }
+    write_values(&mut ours);
     ours.call(&["PEXPIRE", "text", "1000000"]);
     ours.call(&["FUNCTION", "LOAD", LIBRARY]);
     let mut masters: Vec<Client> = redis.ports.iter().copied().map(Client::connect).collect();

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use quorate_harness::{Machines, Redis, assert_says, eventually, ok, run, wait_closely};
+use quorate_harness::{Machines, Over, Redis, assert_says, eventually, ok, run, wait_closely};
 use quorate_resp::Frame;
 
 use super::{answers, call};
@@ -82,9 +82,8 @@ fn a_rehearsal_leaves_nothing_behind_but_a_cluster_in_use_is_not_emptied() {
                 is_over.load(Ordering::Relaxed).then_some(())
             });
         });
-        let result = machines.run(&import);
-        is_over.store(true, Ordering::Relaxed);
-        result
+        let _over = Over(&is_over);
+        machines.run(&import)
     });
     assert!(status == 1 && said.contains("applications are writing to the cluster at"), "{said}");
     answers(&mut proxy.client(), &[("get a", "$1 1"), ("get b", "$1 1")]);

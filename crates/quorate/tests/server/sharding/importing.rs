@@ -7,11 +7,10 @@ use std::thread;
 use quorate_harness::{Client, Cluster, Machines, Outcome, Redis, bulk, eventually, ok, run, succeeds, text};
 use quorate_resp::Frame;
 
+use super::files::LIBRARY;
 use super::{answers, items};
 use crate::migration::files::saved;
 use crate::migration::live::{assert_same, fill, start_import, write};
-
-const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
 
 #[test]
 fn a_file_with_three_times_what_one_process_holds_fits_into_four_groups() {

@@ -8,9 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::Pipeline;
-use quorate_harness::{
-    Client, Machines, SOON, Server, ask_at, bulk, eventually, free_port, ok, text, wait_for,
-};
+use quorate_harness::{Machines, SOON, Server, ask_at, bulk, eventually, free_port, ok, text, wait_for};
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
@@ -24,10 +22,6 @@ const PARALLEL: &str = "--parallel-groups";
 fn has_run(server: &Server, key: &str, value: &str) {
     let mut client = server.client();
     eventually(key, || client.call(&["GET", key]) == bulk(value));
-}
-
-fn next_text(client: &mut Client) -> String {
-    text(&client.receive().unwrap())
 }
 
 #[test]
@@ -130,7 +124,7 @@ fn a_session_is_parallel_only_if_its_client_says_so_and_then_at_every_proxy() {
     client.send_raw(b"incr b\r\nincr a\r\n");
     has_run(&machines.groups[1][0], "a", "1");
     first.signal(Signal::CONT);
-    assert!(next_text(client).starts_with("SESSIONEXPIRED later commands may have run"));
+    assert!(text(&client.receive().unwrap()).starts_with("SESSIONEXPIRED later commands may have run"));
     assert_eq!(client.receive(), Some(Frame::Integer(1)));
     answers(client, &[(&format!("session use {session} 7 6 parallel"), "+OK")]);
     let error = text(&call(client, "incr a"));

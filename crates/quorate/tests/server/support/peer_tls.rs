@@ -12,10 +12,6 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use tempfile::TempDir;
 
-/// A connection to the peer port of a server, or one that a server has opened.
-pub(crate) trait Peer: Read + Write {}
-impl<T: Read + Write> Peer for T {}
-
 /// The certificate of a server and the authorities that it trusts, as `quorate certs issue` writes them.
 struct Files {
     chain: Vec<CertificateDer<'static>>,
@@ -118,7 +114,7 @@ pub(crate) fn exchange(peer_port: u16, node: u64, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Everything until the server closes the connection, in whatever way.
-pub(crate) fn read_all(peer: &mut impl Peer) -> Vec<u8> {
+pub(crate) fn read_all(peer: &mut impl Read) -> Vec<u8> {
     let (mut answer, mut scrap) = (Vec::new(), [0; 4096]);
     while let Ok(count @ 1..) = peer.read(&mut scrap) {
         answer.extend_from_slice(&scrap[..count]);

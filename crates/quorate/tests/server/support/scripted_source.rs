@@ -115,16 +115,17 @@ impl OldServer {
         Self { port, shared }
     }
 
+    /// The address as `quorate import` takes it.
+    pub(crate) fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
+    }
+
     /// An application changes keys of this database; `None` deletes. Replicas get these commands in a
     /// transaction.
     pub(crate) fn change(&self, database: u8, keys: &[(&str, Option<Vec<u8>>)], commands: &[&str]) {
         let mut state = self.shared.lock();
         for (name, payload) in keys {
-            let name = (database, name.as_bytes().to_vec());
-            match payload {
-                Some(payload) => drop(state.keys.insert(name, payload.clone())),
-                None => drop(state.keys.remove(&name)),
-            }
+            state.store(database, name, payload.clone());
         }
         let mut sent = BytesMut::new();
         if state.database != database {
@@ -207,11 +208,7 @@ impl OldServer {
 
     /// Changes a key of database 0, or removes it, without telling replicas.
     pub(crate) fn alter(&self, name: &str, payload: Option<Vec<u8>>) {
-        let (mut state, name) = (self.shared.lock(), (0, name.as_bytes().to_vec()));
-        match payload {
-            Some(payload) => drop(state.keys.insert(name, payload)),
-            None => drop(state.keys.remove(&name)),
-        }
+        self.shared.lock().store(0, name, payload);
     }
 
     /// The position behind the last change.
@@ -247,6 +244,14 @@ impl Shared {
 }
 
 impl State {
+    fn store(&mut self, database: u8, name: &str, payload: Option<Vec<u8>>) {
+        let name = (database, name.as_bytes().to_vec());
+        match payload {
+            Some(payload) => drop(self.keys.insert(name, payload)),
+            None => drop(self.keys.remove(&name)),
+        }
+    }
+
     fn position(&self) -> usize {
         self.first + self.stream.len()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_harness::{Client, Cluster, Outcome, Plan, run, text, wait_for};
+use quorate_harness::{Client, Cluster, Outcome, Plan, eventually, run, text, wait_for};
 use quorate_resp::Frame;
 
 /// The fields of a map, sent as a list.
@@ -12,7 +12,7 @@ pub(super) fn fields(frame: &Frame) -> BTreeMap<String, Frame> {
 }
 
 /// Runs `quorate members`. Returns the exit code, standard output and standard error.
-pub(super) fn members(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
+pub(crate) fn members(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
     run(&[&["members"], words, &["--servers", &cluster.addresses(), "--timeout", "20s"]].concat(), b"")
 }
 
@@ -50,6 +50,12 @@ pub(super) fn rows(report: &BTreeMap<String, Frame>, list: &str) -> Vec<BTreeMap
 
 pub(super) fn is_member(cluster: &Cluster, id: u64) -> bool {
     column(cluster, VOTE).contains_key(&id)
+}
+
+/// Waits until this server has this many keys.
+#[track_caller]
+pub(super) fn holds_all(cluster: &Cluster, at: usize, keys: usize) {
+    eventually("all keys", || cluster.server(at).client().call(&["DBSIZE"]) == Frame::Integer(keys as i64));
 }
 
 /// Starts a new server with `--join`, and waits until the leader knows it. Returns its index.

@@ -144,10 +144,7 @@ fn prepared(case: &Case) -> Cluster {
     let mut cluster = Cluster::start(case.servers);
     let target = case.target as usize - 1;
     if case.servers > target {
-        eventually("another leader", || {
-            let (status, ..) = members(&cluster, &["transfer", "1"]);
-            status == 0
-        });
+        eventually("another leader", || members(&cluster, &["transfer", "1"]).0 == 0);
     }
     match case.command.split(' ').next().unwrap() {
         "ADD" | "REPLACE" => {
@@ -158,10 +155,7 @@ fn prepared(case: &Case) -> Cluster {
             waits(&cluster, case.target);
         }
         "PROMOTE" => {
-            eventually("a learner", || {
-                let (status, ..) = members(&cluster, &["demote", &case.target.to_string()]);
-                status == 0
-            });
+            eventually("a learner", || members(&cluster, &["demote", &case.target.to_string()]).0 == 0);
         }
         _ => {}
     }
@@ -275,8 +269,7 @@ fn place(cluster: &Cluster, id: u64) -> usize {
 }
 
 fn pause_others(cluster: &Cluster, but: &[usize]) {
-    for (at, server) in cluster.servers.iter().enumerate().filter(|(at, _)| !but.contains(at)) {
-        let _ = at;
+    for (_, server) in cluster.servers.iter().enumerate().filter(|(at, _)| !but.contains(at)) {
         server.iter().for_each(|server| server.signal(Signal::STOP));
     }
 }

@@ -8,11 +8,10 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Instant;
 
-use quorate_harness::{Cluster, eventually, ok, quorate, run, succeeds};
-use quorate_resp::{Frame, encode_command};
+use quorate_harness::{Cluster, quorate, run, succeeds};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use super::cases::{VOTE, column, join};
+use super::cases::{VOTE, column, holds_all, join};
 use crate::limits::capacity::Mounted;
 
 /// Keys, unless `QUORATE_TEST_KEYS` says otherwise.
@@ -28,7 +27,8 @@ fn a_dead_server_is_replaced_on_a_terminal() {
     // With a short log, the new server needs a snapshot.
     let mut cluster = Cluster::start_with(3, &["--log-tail", "0"]);
     let leader = cluster.leader();
-    fill(&cluster, leader, keys);
+    let pairs = (0..keys).map(|key| (format!("key:{key}"), "v".repeat(VALUE_BYTES)));
+    cluster.server(leader).client().set_in_pipelines(PIPELINE, pairs);
     succeeds(&["snapshot", "--servers", &cluster.addresses(), "--timeout", "60s"]);
     let dead = cluster.other(leader);
     cluster.take(dead).kill();
@@ -49,26 +49,7 @@ fn a_dead_server_is_replaced_on_a_terminal() {
     assert!(status == 0 && shown.contains(&format!("\n127.0.0.1:{new_client} ")), "{shown}");
     let note = shown.lines().find(|line| line.starts_with(&format!("127.0.0.1:{gone}: ")));
     assert!(note.is_some_and(|note| note.contains("leave this address out of --servers")), "{shown}");
-    eventually("all keys", || {
-        let size = cluster.server(new).client().call(&["DBSIZE"]);
-        size == Frame::Integer(i64::try_from(keys).unwrap())
-    });
-}
-
-fn fill(cluster: &Cluster, at: usize, keys: usize) {
-    let mut client = cluster.server(at).client();
-    let value = "v".repeat(VALUE_BYTES);
-    for first in (0..keys).step_by(PIPELINE) {
-        let last = keys.min(first + PIPELINE);
-        let mut bytes = bytes::BytesMut::new();
-        for key in first..last {
-            encode_command(&mut bytes, &["SET", &format!("key:{key}"), &value]);
-        }
-        client.send_raw(&bytes);
-        for _ in first..last {
-            assert_eq!(client.receive(), Some(ok()));
-        }
-    }
+    holds_all(&cluster, new, keys);
 }
 
 /// Runs the binary on a terminal. Returns its exit code and output.
