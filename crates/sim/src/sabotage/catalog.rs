@@ -5,7 +5,7 @@
 //! - The name, and the [`Simulation`] that must find the bug.
 //! - After `disk`, the bug that the simulated disk imitates. Otherwise the code under test asks for the name.
 //! - After `seed`, a seed that finds the bug; `quorate-sim sabotage NAME` prints one. The tests run these
-//!   rows. They leave a row with `long seed`, or without a seed, to `./check --long bugs`.
+//!   rows. They leave a row without a seed to `./check --long bugs`.
 
 use std::sync::LazyLock;
 
@@ -26,7 +26,7 @@ macro_rules! bugs {
     ($(
         $(#[doc = $about:literal])+
         $name:literal: $simulation:ident $(($with:expr))? $(, disk $disk:expr)?
-        $(, seed $seed:literal)? $(, long seed $long:literal)?;
+        $(, seed $seed:literal)?;
     )*) => {
         use super::{Bug, Sabotage, Seed, Simulation};
 
@@ -35,7 +35,7 @@ macro_rules! bugs {
             about: concat!($($about),+).trim_ascii_start(),
             bug: or_default!(Bug::Named $(, Bug::Disk($disk))?),
             simulation: Simulation::$simulation $(($with))?,
-            seed: or_default!(Seed::Unknown $(, Seed::Tested($seed))? $(, Seed::Long($long))?),
+            seed: or_default!(Seed::Unknown $(, Seed::Tested($seed))?),
         }),*];
     };
 }

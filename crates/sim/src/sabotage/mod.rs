@@ -60,15 +60,13 @@ impl Simulation {
 pub enum Seed {
     /// The tests run this seed.
     Tested(u64),
-    /// Only `quorate-sim sabotage` runs this seed.
-    Long(u64),
     Unknown,
 }
 
 impl Seed {
     pub fn number(self) -> Option<u64> {
         match self {
-            Self::Tested(seed) | Self::Long(seed) => Some(seed),
+            Self::Tested(seed) => Some(seed),
             Self::Unknown => None,
         }
     }
