@@ -156,7 +156,7 @@ impl World {
 
     /// Whether the leader no longer has the log that this server needs.
     fn needs_snapshot(&self, host: HostIndex) -> bool {
-        let leader = self.leading().and_then(|leader| self.hosts[leader].process.as_ref()?.replica.raft());
+        let leader = self.leading().and_then(|leader| self.hosts[leader].raft());
         let progress = leader.and_then(|leader| leader.progress()?.get(&node_id(host)));
         progress.is_some_and(|progress| progress.state() == ProgressState::Snapshot)
     }

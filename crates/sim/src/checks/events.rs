@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
+use quorate_keyspace::{Keyspace, Reply};
 
+use crate::checks::jobs::read;
 use crate::invariants::{Violation, violation};
 
 pub const EVENTS: &str = "events";
@@ -35,14 +36,7 @@ impl Events {
 
     /// Checks at the end of a run that no acknowledged entry is lost, and that no entry is stored twice.
     pub fn check(&self, keyspace: &Keyspace) -> Result<(), Violation> {
-        let limits = Limits {
-            key_bytes_max: u64::MAX,
-            value_bytes_max: u64::MAX,
-            memory_bytes_max: 0,
-            other_bytes: 0,
-        };
-        let read = Command::of(&[b"xrange", EVENTS.as_bytes(), b"-", b"+"]).expect("a valid command");
-        let reply = keyspace.read(&read, &Context::new(limits, keyspace.now_ms(), 0));
+        let reply = read(keyspace, &["xrange", EVENTS, "-", "+"]);
         let Reply::Array(entries) = reply else { return violation("streams", format!("{reply:?}")) };
         let mut found: BTreeMap<String, String> = BTreeMap::new();
         for entry in &entries {

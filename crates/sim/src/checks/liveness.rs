@@ -127,7 +127,7 @@ impl World {
 
     /// The only leader, if it votes and no membership change is in progress.
     fn settled_leader(&self) -> Option<&Node> {
-        let nodes = self.living().filter_map(|(_, host)| host.process.as_ref()?.replica.raft());
+        let nodes = self.living().filter_map(|(_, host)| host.raft());
         let mut leaders = nodes.filter(|node| node.role() == Role::Leader);
         let leader = leaders.next().filter(|_| leaders.next().is_none())?;
         let membership = leader.membership();

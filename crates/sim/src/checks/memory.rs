@@ -74,7 +74,7 @@ impl World {
     /// The term of the leader, and the limit in its last entry. `None` before the leader has applied an entry
     /// of its own term.
     fn latest_memory_limit(&self) -> Option<(Term, u64)> {
-        let leader = self.hosts[self.leading()?].process.as_ref()?.replica.raft()?;
+        let leader = self.hosts[self.leading()?].raft()?;
         let Payload::Data(payload) = &leader.entry(leader.last().index)?.payload else { return None };
         let (_, limit) = batch_head(payload).filter(|(_, limit)| ![0, FULL_DISK].contains(limit))?;
         (leader.term_at(leader.applied()) == Some(leader.term())).then_some((leader.term(), limit))

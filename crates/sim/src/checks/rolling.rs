@@ -58,7 +58,7 @@ impl World {
 
     /// The number of entries that a server applies again when it starts.
     pub(crate) fn log_length(&self, host: HostIndex) -> u64 {
-        let node = self.hosts[host].process.as_ref().and_then(|process| process.replica.raft());
+        let node = self.hosts[host].raft();
         node.map_or(0, |node| node.last().index.distance_from(node.snapshot().index))
     }
 

@@ -11,22 +11,21 @@
 mod reports;
 
 use quorate_keyspace::Reply as Data;
-use quorate_raft::{Index, Position, Term};
+use quorate_raft::{Index, Position};
 use quorate_replica::command::{Operation, Reply};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::transfer::backup::BackupCall;
 use quorate_storage::entry_bytes;
 
+use super::PATIENCE;
+use super::backups::{parse, position};
 use crate::checks::ledger::Chain;
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 use reports::{Reports, check_forgotten};
 
-/// How long the client waits for a reply; longer than a server keeps a request open.
-const PATIENCE: Micros = 12 * SECOND;
 /// The longest pause between two requests.
 const PAUSE_MAX: Micros = 100 * MS;
 /// The most bytes to ask for.
@@ -42,7 +41,6 @@ const ENDED_MAX: Micros = SECOND;
 pub struct Archiver {
     client: ClientIndex,
     prng: Prng,
-    hosts: u64,
     /// The last entry that the archiver has.
     last: Position,
     chain: Chain,
@@ -76,14 +74,13 @@ struct Asked {
 }
 
 impl Archiver {
-    pub fn new(client: ClientIndex, options: &Options, mut prng: Prng) -> Self {
+    pub fn new(client: ClientIndex, mut prng: Prng) -> Self {
         let (last, chain) = (Position::ZERO, Chain::EMPTY);
         let duration_max = DURATIONS_MAX[prng.below(2) as usize];
         let (ends_at, reports) = (prng.between(MS, duration_max), Reports::default());
         Self {
             client,
             prng,
-            hosts: options.hosts(),
             last,
             chain,
             connection: None,
@@ -116,7 +113,7 @@ impl Archiver {
     }
 
     fn ask(&mut self, world: &mut World, question: Question, operation: Operation) {
-        let connection = world.connect(&mut self.connection, self.client, self.hosts, &mut self.prng);
+        let connection = world.connect(&mut self.connection, self.client, &mut self.prng);
         let (at, committed) = (world.now(), world.invariants.committed.index());
         self.asked = world.ask(connection, operation).map(|tag| Asked { question, tag, at, committed });
     }
@@ -168,7 +165,7 @@ impl Archiver {
     }
 
     fn take_piece(&mut self, world: &mut World, asked: Asked, values: &[Data]) -> Result<(), Violation> {
-        let Some((word, last)) = text(values, 0).zip(position(values)) else {
+        let Some((word, last)) = parse::<String>(values, 0).zip(position(values)) else {
             return violation("archive", format!("a piece of the log is {values:?}"));
         };
         if word == "gone" {
@@ -198,7 +195,7 @@ impl Archiver {
             let details = format!("the entries after {} up to {last} are not the committed ones", self.last);
             return violation("archive", details);
         }
-        let digest = text(values, 5).filter(|digest| !digest.is_empty());
+        let digest = parse::<String>(values, 5).filter(|digest| !digest.is_empty());
         if let Some(digest) = digest {
             if last.index < asked.committed {
                 let details = format!(
@@ -222,14 +219,4 @@ impl Archiver {
             (self.connection, self.asked) = (None, None);
         }
     }
-}
-
-fn text(values: &[Data], at: usize) -> Option<String> {
-    let Data::Value(value) = values.get(at)? else { return None };
-    String::from_utf8(value.to_bytes().into_owned()).ok()
-}
-
-fn position(values: &[Data]) -> Option<Position> {
-    let number = |at: usize| text(values, at)?.parse().ok();
-    Some(Position::new(Term(number(2)?), Index(number(1)?)))
 }

@@ -10,15 +10,13 @@ use quorate_replica::transfer::backup::{BackupCall, BackupId};
 use quorate_replica::transfer::snapshot_worker::{self, RestoreError};
 use quorate_storage::{ClusterId, SimDisk, SnapshotError, SnapshotFile};
 
+use super::PATIENCE;
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
 use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
+use crate::world::schedule::{MS, Micros};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// How long the client waits for a reply; longer than a server keeps a request open.
-const PATIENCE: Micros = 12 * SECOND;
 /// The longest pause between two requests. The pause between two backups can be [`PAUSES_BETWEEN_MAX`] times
 /// longer.
 const PAUSE_MAX: Micros = 100 * MS;
@@ -32,7 +30,6 @@ const DEATH: f64 = 0.01;
 pub struct BackupTaker {
     client: ClientIndex,
     prng: Prng,
-    hosts: u64,
     host: HostIndex,
     connection: Option<u64>,
     asked: Option<(u64, Micros)>,
@@ -66,16 +63,8 @@ struct Reading {
 }
 
 impl BackupTaker {
-    pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
-        Self {
-            client,
-            prng,
-            hosts: options.hosts(),
-            host: 0,
-            connection: None,
-            asked: None,
-            stage: Stage::Resting,
-        }
+    pub fn new(client: ClientIndex, prng: Prng) -> Self {
+        Self { client, prng, host: 0, connection: None, asked: None, stage: Stage::Resting }
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
@@ -100,7 +89,7 @@ impl BackupTaker {
             if let Some(connection) = self.connection.take() {
                 world.hang_up(connection);
             }
-            self.host = self.prng.below(self.hosts) as HostIndex;
+            self.host = self.prng.index(world.hosts.len());
         }
         let connection = *self.connection.get_or_insert_with(|| world.dial(self.client, self.host));
         let call = match &self.stage {
@@ -219,15 +208,20 @@ impl Reading {
     }
 }
 
-fn parse<T: std::str::FromStr>(values: &[Data], at: usize) -> Option<T> {
+pub(super) fn parse<T: std::str::FromStr>(values: &[Data], at: usize) -> Option<T> {
     let Data::Value(value) = values.get(at)? else { return None };
     let bytes = value.to_bytes().into_owned();
     String::from_utf8(bytes).ok()?.parse().ok()
+}
+
+/// The position in a reply about a backup or a piece of the log.
+pub(super) fn position(values: &[Data]) -> Option<Position> {
+    Some(Position::new(Term(parse(values, 2)?), Index(parse(values, 1)?)))
 }
 
 /// The details of a backup, once it is ready.
 fn ready(values: &[Data]) -> Option<(Position, u64, ClusterId)> {
     let cluster: String = parse(values, 4)?;
     let cluster = ClusterId::new(u128::from_str_radix(&cluster, 16).ok()?)?;
-    Some((Position::new(Term(parse(values, 2)?), Index(parse(values, 1)?)), parse(values, 3)?, cluster))
+    Some((position(values)?, parse(values, 3)?, cluster))
 }

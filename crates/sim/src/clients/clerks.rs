@@ -152,9 +152,7 @@ impl ClerkClient {
         };
         self.last_call += 1;
         let call = CallId(self.last_call);
-        if world.trace.is_on() {
-            world.line(format_args!("c{} calls {} {action}", self.client, key.escape_ascii()));
-        }
+        world.line(format_args!("c{} calls {} {action}", self.client, key.escape_ascii()));
         let now = world.now();
         let id = world.history.call(now, self.client as u32, 0, key, action);
         self.calls.insert(call, id);
@@ -187,9 +185,7 @@ impl ClerkClient {
                 connection
             }
         };
-        if world.trace.is_on() {
-            world.line(format_args!("c{} → {server} {}", self.client, RequestText(request)));
-        }
+        world.line(format_args!("c{} → {server} {}", self.client, RequestText(request)));
         let (question, operation) = translated(request);
         if let Some(Operation::InSession(_, LoggedWrite::Once { session, seq, command, .. })) = &operation
             && let [call] = command.calls()
@@ -247,9 +243,7 @@ impl ClerkClient {
     fn finish(&mut self, world: &mut World, call: CallId, outcome: Result<client::Reply, client::Failure>) {
         let outcome = outcome_of(outcome);
         let Some(id) = self.calls.remove(&call) else { return };
-        if world.trace.is_on() {
-            world.line(format_args!("c{} ← {outcome}", self.client));
-        }
+        world.line(format_args!("c{} ← {outcome}", self.client));
         let now = world.now();
         world.history.returned(now, id, outcome);
     }

@@ -72,7 +72,7 @@ impl Follower {
         }
         if !unknown.is_empty() {
             let reads = unknown.iter().flat_map(|key| [read(key, "get"), read(key, "dump")]).collect();
-            return (Asked::Keys(unknown), transaction(Vec::new(), reads));
+            return (Asked::Keys(unknown), transaction(reads));
         }
         let count = prng.chance(0.3).then(|| prng.between(1, 9));
         let position = if self.position.is_empty() { "0" } else { &self.position };
@@ -91,7 +91,7 @@ impl Follower {
         let mut commands = vec![changes, call(&["keys", "*"])];
         commands.extend(compared.iter().map(|(key, known)| read(key, known.reader)));
         let compared = compared.into_iter().map(|(key, known)| (key.clone(), known.reader)).collect();
-        (Asked::Changes { compared, count }, transaction(Vec::new(), commands))
+        (Asked::Changes { compared, count }, transaction(commands))
     }
 
     pub(super) fn answered(&mut self, asked: Asked, reply: &Data) -> Result<(), Violation> {

@@ -12,14 +12,12 @@ use quorate_replica::command::{Operation, Reply};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::users::{Caller, Login, UserChange};
 
+use super::PATIENCE;
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
-use crate::world::{ClientIndex, Phase, SimEvent, World};
+use crate::world::schedule::Micros;
+use crate::world::{ClientIndex, Phase, World};
 
-/// How long the administrator waits for a reply; longer than a server keeps a request open.
-const PATIENCE: Micros = 12 * SECOND;
 /// The most requests of the guest that may wait for a reply.
 const IN_FLIGHT_MAX: usize = 8;
 /// How often the guest's key is read after its permissions are gone.
@@ -29,7 +27,6 @@ const READS: u32 = 4;
 pub struct GuestClient {
     client: ClientIndex,
     prng: Prng,
-    hosts: u64,
     /// Each guest is a new user with a key of its own, because a request whose outcome is unknown may still
     /// run.
     guest: u64,
@@ -56,12 +53,10 @@ enum Stage {
 }
 
 impl GuestClient {
-    pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
-        let hosts = options.hosts();
+    pub fn new(client: ClientIndex, prng: Prng) -> Self {
         Self {
             client,
             prng,
-            hosts,
             guest: 0,
             stage: Stage::New,
             administrator: None,
@@ -86,8 +81,7 @@ impl GuestClient {
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
-        let pause = world.workload.think().max(MS);
-        world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
+        world.think(self.client);
         if world.phase == Phase::Draining {
             return;
         }
@@ -109,7 +103,7 @@ impl GuestClient {
         if let Some(connection) = self.administrator.take_if(|_| self.prng.chance(0.3)) {
             world.hang_up(connection);
         }
-        let connection = world.connect(&mut self.administrator, self.client, self.hosts, &mut self.prng);
+        let connection = world.connect(&mut self.administrator, self.client, &mut self.prng);
         let operation = match &self.stage {
             Stage::New => self.set_user(&["on", "nopass", "~*", "+@all"]),
             Stage::Allowed if self.prng.chance(0.8) => return,
@@ -133,7 +127,7 @@ impl GuestClient {
         if self.waiting.len() >= IN_FLIGHT_MAX {
             return;
         }
-        let connection = world.connect(&mut self.connection, self.client, self.hosts, &mut self.prng);
+        let connection = world.connect(&mut self.connection, self.client, &mut self.prng);
         let name = self.name();
         let operation = match self.prng.chance(0.7) {
             true => Operation::Write(LoggedWrite::Plain(command(&["append", &name, "x"]))),

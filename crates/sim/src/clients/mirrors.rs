@@ -2,9 +2,9 @@
 //! and checks that all four collections always have the same size. The workload also removes random members
 //! from a second set, and all servers must choose the same members.
 
-use quorate_keyspace::{Call, Command, Keyspace, Record, Reply as Data, Transaction};
+use quorate_keyspace::{Command, Keyspace, Record, Reply as Data};
 
-use super::transactions::call;
+use super::transactions::{call, transaction};
 use crate::invariants::{Violation, violation};
 use crate::world::prng::Prng;
 
@@ -12,10 +12,6 @@ const MIRRORS: [&str; 4] = ["mirror.list", "mirror.hash", "mirror.set", "mirror.
 const LOTTERY: &str = "lottery";
 /// The number of different elements that each client uses.
 const ELEMENTS: u64 = 40;
-
-fn transaction(commands: Vec<Call>) -> Command {
-    Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }))
-}
 
 /// Returns a random write. Usually it adds an element to all four collections, or removes it from them;
 /// sometimes it changes the second set.

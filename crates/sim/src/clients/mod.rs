@@ -52,9 +52,12 @@ use crate::clients::transactions::TransactionClient;
 use crate::clients::visitors::Visitor;
 use crate::invariants::Violation;
 use crate::run::options::Options;
-use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
+use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
+
+/// How long a client waits for a reply; longer than a server keeps a request open.
+const PATIENCE: Micros = 12 * SECOND;
 
 #[derive(Debug)]
 pub enum Client {
@@ -83,28 +86,28 @@ impl Client {
             clients.push(Self::Pipelined(PipelinedClient::new(clients.len(), options, prng.fork())));
         }
         for _ in 0..options.workload.backups {
-            clients.push(Self::Backups(BackupTaker::new(clients.len(), options, prng.fork())));
+            clients.push(Self::Backups(BackupTaker::new(clients.len(), prng.fork())));
         }
         for _ in 0..options.workload.transactions {
-            clients.push(Self::Transactions(TransactionClient::new(clients.len(), options, prng.fork())));
+            clients.push(Self::Transactions(TransactionClient::new(clients.len(), prng.fork())));
         }
         for _ in 0..options.workload.guests {
-            clients.push(Self::Guests(GuestClient::new(clients.len(), options, prng.fork())));
+            clients.push(Self::Guests(GuestClient::new(clients.len(), prng.fork())));
         }
         for _ in 0..options.workload.visitors {
-            clients.push(Self::Visitor(Box::new(Visitor::new(clients.len(), options, prng.fork()))));
+            clients.push(Self::Visitor(Box::new(Visitor::new(clients.len(), prng.fork()))));
         }
         for _ in 0..options.workload.regulars {
-            clients.push(Self::Regular(Box::new(Regular::new(clients.len(), options, prng.fork()))));
+            clients.push(Self::Regular(Box::new(Regular::new(clients.len(), prng.fork()))));
         }
         for _ in 0..options.workload.relayed {
-            clients.push(Self::Relayed(Box::new(Relayed::new(clients.len(), options, prng.fork()))));
+            clients.push(Self::Relayed(Box::new(Relayed::new(clients.len(), prng.fork()))));
         }
         if options.workload.moves {
-            clients.push(Self::Mover(Mover::new(clients.len(), options, prng.fork())));
+            clients.push(Self::Mover(Mover::new(clients.len(), prng.fork())));
         }
         if options.workload.archives {
-            clients.push(Self::Archiver(Archiver::new(clients.len(), options, prng.fork())));
+            clients.push(Self::Archiver(Archiver::new(clients.len(), prng.fork())));
         }
         if options.faults.ailment.is_some() {
             clients.push(Self::Probe(ProbeClient::new(clients.len())));
@@ -249,9 +252,15 @@ impl Client {
 }
 
 impl World {
-    /// The connection in `slot`. If there is none, `client` first connects to a random one of the `hosts`.
-    fn connect(&mut self, slot: &mut Option<u64>, client: ClientIndex, hosts: u64, prng: &mut Prng) -> u64 {
-        *slot.get_or_insert_with(|| self.dial(client, prng.below(hosts) as HostIndex))
+    /// The connection in `slot`. If there is none, `client` first connects to a random server.
+    fn connect(&mut self, slot: &mut Option<u64>, client: ClientIndex, prng: &mut Prng) -> u64 {
+        *slot.get_or_insert_with(|| self.dial(client, prng.index(self.hosts.len())))
+    }
+
+    /// Wakes `client` again after a random pause.
+    fn think(&mut self, client: ClientIndex) {
+        let pause = self.workload.think().max(MS);
+        self.schedule.after(pause, SimEvent::ClientWakes { client });
     }
 
     pub(crate) fn client_wakes(&mut self, client: ClientIndex) {

@@ -12,16 +12,14 @@ use quorate_replica::machine::migrations::{MigrationStep, RunName};
 
 use quorate_storage::ClusterId;
 
+use super::PATIENCE;
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
-use crate::world::{ClientIndex, Phase, SimEvent, World};
+use crate::world::schedule::Micros;
+use crate::world::{ClientIndex, Phase, World};
 
 /// The database of the import. No other client of the simulator uses it.
 const DATABASE: u8 = 13;
-/// How long the client waits for a reply; longer than a server keeps a request open.
-const PATIENCE: Micros = 12 * SECOND;
 /// Two deadlines in milliseconds since 1970: the deadline that has passed when it arrives, and its extension.
 const PAST: &str = "1";
 const FUTURE: &str = "9999999999999";
@@ -32,7 +30,6 @@ const KEYS: u64 = 5;
 pub struct Mover {
     client: ClientIndex,
     prng: Prng,
-    hosts: u64,
     /// The number of the import.
     number: u64,
     stage: Stage,
@@ -65,11 +62,10 @@ enum Stage {
 }
 
 impl Mover {
-    pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
+    pub fn new(client: ClientIndex, prng: Prng) -> Self {
         Self {
             client,
             prng,
-            hosts: options.hosts(),
             number: 1,
             stage: Stage::Open,
             session: None,
@@ -83,8 +79,7 @@ impl Mover {
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
-        let pause = world.workload.think().max(MS);
-        world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
+        world.think(self.client);
         if world.phase == Phase::Draining {
             return;
         }
@@ -101,7 +96,7 @@ impl Mover {
         if let Some(connection) = self.connection.take_if(|_| self.prng.chance(0.1)) {
             world.hang_up(connection);
         }
-        let connection = world.connect(&mut self.connection, self.client, self.hosts, &mut self.prng);
+        let connection = world.connect(&mut self.connection, self.client, &mut self.prng);
         let now = world.now();
         let operation = self.next();
         self.asked = world.ask(connection, operation).map(|tag| (tag, now));
@@ -149,7 +144,7 @@ impl Mover {
         if self.prng.chance(0.7) || self.intrusions.len() > 4 {
             return;
         }
-        let connection = world.connect(&mut self.intruder, self.client, self.hosts, &mut self.prng);
+        let connection = world.connect(&mut self.intruder, self.client, &mut self.prng);
         let operation = Operation::Write(LoggedWrite::Plain(command(&["set", "intruder", "x"])));
         if let Some(tag) = world.ask(connection, operation) {
             let is_open = matches!(self.stage, Stage::Set | Stage::Expire | Stage::Prolong);

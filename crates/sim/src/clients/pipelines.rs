@@ -8,17 +8,15 @@ use bytes::Bytes;
 use quorate_replica::command::{Operation, Reply};
 use quorate_replica::machine::entry::LoggedWrite;
 
+use super::PATIENCE;
 use crate::checks::history::{Action, OperationId, Outcome};
 use crate::clients::workload::Vocabulary;
 use crate::invariants::Violation;
 use crate::run::options::Options;
 use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
+use crate::world::schedule::{MS, Micros};
 use crate::world::{ClientIndex, SimEvent, World};
-
-/// How long a client waits for a reply; longer than a server keeps a request open.
-const PATIENCE: Micros = 12 * SECOND;
 
 /// The factor by which the pause between two pipelines is longer than the pause between two calls of a Clerk.
 /// A pipeline carries many operations, so it is sent less often.
@@ -31,22 +29,13 @@ pub struct PipelinedClient {
     prng: Prng,
     connection: Option<u64>,
     host: HostIndex,
-    hosts: u64,
     outstanding: VecDeque<(u64, OperationId, Micros)>,
 }
 
 impl PipelinedClient {
     pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
         let depth = options.workload.pipeline_depth as usize;
-        Self {
-            client,
-            depth,
-            prng,
-            connection: None,
-            host: 0,
-            hosts: options.hosts(),
-            outstanding: VecDeque::new(),
-        }
+        Self { client, depth, prng, connection: None, host: 0, outstanding: VecDeque::new() }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -66,13 +55,8 @@ impl PipelinedClient {
         if !world.has_work() {
             return;
         }
-        let connection = match self.connection {
-            Some(connection) => connection,
-            None => {
-                self.host = self.prng.below(self.hosts) as HostIndex;
-                *self.connection.insert(world.dial(self.client, self.host))
-            }
-        };
+        let host = if self.connection.is_some() { self.host } else { self.prng.index(world.hosts.len()) };
+        let connection = self.connect(world, host);
         let room = self.depth.saturating_sub(self.outstanding.len()) as u64;
         for _ in 0..self.prng.between(0, room) {
             if !world.has_work() {
@@ -85,23 +69,22 @@ impl PipelinedClient {
 
     /// Sends an operation at once. Connects to `host` if there is no connection yet.
     pub(crate) fn submit(&mut self, world: &mut World, host: HostIndex, key: Bytes, action: Action) {
-        let connection = match self.connection {
-            Some(connection) => connection,
-            None => {
-                self.host = host;
-                *self.connection.insert(world.dial(self.client, host))
-            }
-        };
+        let connection = self.connect(world, host);
         self.ask(world, connection, key, action);
+    }
+
+    fn connect(&mut self, world: &mut World, host: HostIndex) -> u64 {
+        *self.connection.get_or_insert_with(|| {
+            self.host = host;
+            world.dial(self.client, host)
+        })
     }
 
     fn ask(&mut self, world: &mut World, connection: u64, key: Bytes, action: Action) {
         let operation = operation(&key, &action);
         let now = world.now();
-        if world.trace.is_on() {
-            let (client, host) = (self.client, self.host + 1);
-            world.line(format_args!("c{client} → n{host} {} {action}", key.escape_ascii()));
-        }
+        let (client, host) = (self.client, self.host + 1);
+        world.line(format_args!("c{client} → n{host} {} {action}", key.escape_ascii()));
         let id = world.history.call(now, self.client as u32, connection, key, action);
         if let Some(tag) = world.ask(connection, operation) {
             self.outstanding.push_back((tag, id, now));
@@ -124,9 +107,7 @@ impl PipelinedClient {
             return Err(Violation { invariant: "answers in order", details });
         };
         let outcome = Outcome::of(reply);
-        if world.trace.is_on() {
-            world.line(format_args!("c{} ← #{expected} {outcome}", self.client));
-        }
+        world.line(format_args!("c{} ← #{expected} {outcome}", self.client));
         let now = world.now();
         world.history.returned(now, id, outcome);
         Ok(())

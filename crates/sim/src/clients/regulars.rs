@@ -5,20 +5,18 @@
 use bytes::{Bytes, BytesMut};
 use quorate_client::conversation::{Conversation, Received};
 use quorate_raft::sabotage::is_on;
-use quorate_resp::{
-    CommandDecoder, CommandLimits, Frame, Incoming, ReplyDecoder, ReplyLimits, encode_command,
-};
+use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
 use super::extensions::{Extensions, Step};
+use super::relayed_connection::split;
 use super::transactions::SUMS;
 use super::visitors::number;
 use crate::checks::jobs::{GROUP, LISTS, STREAM};
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
 use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
-use crate::world::{ClientIndex, Phase, SimEvent, World};
+use crate::world::schedule::{Micros, SECOND};
+use crate::world::{ClientIndex, Phase, World};
 
 /// How long the client waits for all outstanding replies; longer than a blocking read waits.
 const PATIENCE: Micros = 5 * SECOND;
@@ -30,9 +28,8 @@ const WAIT_MS_MAX: u64 = 1_500;
 pub struct Regular {
     client: ClientIndex,
     prng: Prng,
-    hosts: u64,
     /// The server of the latest connection.
-    host: u64,
+    host: HostIndex,
     connection: Option<u64>,
     decoder: ReplyDecoder,
     input: BytesMut,
@@ -86,11 +83,10 @@ pub(super) fn words(words: &[&str]) -> Vec<String> {
 }
 
 impl Regular {
-    pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
+    pub fn new(client: ClientIndex, prng: Prng) -> Self {
         Self {
             client,
             prng,
-            hosts: options.hosts(),
             host: 0,
             connection: None,
             decoder: ReplyDecoder::new(ReplyLimits::default()),
@@ -107,8 +103,7 @@ impl Regular {
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
-        let pause = world.workload.think().max(MS);
-        world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
+        world.think(self.client);
         let is_waiting = self.conversation.patience().is_some();
         match self.connection {
             Some(_) if is_waiting && world.now() > self.sent_at + self.patience => self.hang_up(world),
@@ -122,11 +117,11 @@ impl Regular {
                 // At the end of a run, the last commands must finish in time. The client then tries the
                 // servers in turn, as a real client does, so that each removed server delays it only once.
                 self.host = if world.phase == Phase::Draining {
-                    (self.host + 1) % self.hosts
+                    (self.host + 1) % world.hosts.len()
                 } else {
-                    self.prng.below(self.hosts)
+                    self.prng.index(world.hosts.len())
                 };
-                self.connection = Some(world.dial(self.client, self.host as HostIndex));
+                self.connection = Some(world.dial(self.client, self.host));
                 let mut output = BytesMut::new();
                 self.conversation.connected(&mut output);
                 self.say(world, output);
@@ -146,7 +141,7 @@ impl Regular {
         }
         let (counted, own) = SUMS[0];
         let own = format!("{own}{}", self.client);
-        let list = LISTS[self.prng.below(LISTS.len() as u64) as usize];
+        let list = LISTS[self.prng.index(LISTS.len())];
         match self.prng.below(8) {
             6..=7 if !self.has_group => {
                 (Goal::Group, vec![words(&["xgroup", "create", STREAM, GROUP, "0", "mkstream"])])
@@ -207,21 +202,15 @@ impl Regular {
         // way.
         let is_patient = world.phase == Phase::Draining || self.prng.chance(0.7);
         self.patience = if is_patient { PATIENCE } else { self.prng.below(SECOND) };
-        let mut decoder = CommandDecoder::new(CommandLimits::default());
-        while let Ok(Some(Incoming::Command(command))) = decoder.decode(&mut output) {
-            let mut words: Vec<_> =
-                command.arguments().iter().map(|word| String::from_utf8_lossy(word)).collect();
+        for mut words in split(&mut output) {
             // Deliberate bugs of a client.
             if words.len() > 4 && words[1] == "USE" && is_on("repeats-renumbered") {
-                words[3] = (number(words[4].as_bytes()) + 1).to_string().into();
+                words[3] = (number(words[4].as_bytes()) + 1).to_string();
             }
             if words.last().is_some_and(|word| word == "WATCHED") && is_on("watched-keys-forgotten") {
                 words.pop();
             }
-            if world.trace.is_on() {
-                world.line(format_args!("c{} says {}", self.client, words.join(" ")));
-            }
-            world.say(connection, &words.iter().map(|word| &**word).collect::<Vec<_>>());
+            world.say(self.client, connection, &words.iter().map(|word| &**word).collect::<Vec<_>>());
         }
     }
 
@@ -245,9 +234,7 @@ impl Regular {
     }
 
     fn received(&mut self, world: &mut World, frame: Frame) -> Result<(), Violation> {
-        if world.trace.is_on() {
-            world.line(format_args!("c{} reads {frame:?}", self.client));
-        }
+        world.line(format_args!("c{} reads {frame:?}", self.client));
         let mut output = BytesMut::new();
         let received = self.conversation.received(frame, &mut output);
         self.say(world, output);

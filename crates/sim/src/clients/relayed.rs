@@ -17,11 +17,10 @@ use super::relayed_connection::RelayedConnection;
 use super::transactions::SUMS;
 use super::visitors::number;
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
+use crate::world::schedule::{Micros, SECOND};
 use crate::world::subscribers::NEWS;
-use crate::world::{ClientIndex, Phase, SimEvent, World};
+use crate::world::{ClientIndex, Phase, World};
 
 /// The application's counters are `KEYS` keys in each of `DATABASES` databases.
 const DATABASES: u64 = 2;
@@ -31,7 +30,6 @@ const KEYS: u64 = 2;
 #[derive(Debug)]
 pub struct Relayed {
     client: ClientIndex,
-    hosts: u64,
     prng: Prng,
     line: RelayedConnection,
     /// A second connection, which adds the entries that the first connection waits for.
@@ -88,13 +86,11 @@ struct Counter {
 }
 
 impl Relayed {
-    pub fn new(client: ClientIndex, options: &Options, mut prng: Prng) -> Self {
-        let hosts = options.hosts();
+    pub fn new(client: ClientIndex, mut prng: Prng) -> Self {
         Self {
             client,
-            hosts,
-            line: RelayedConnection::new(client, hosts, prng.fork()),
-            other: RelayedConnection::new(client, hosts, prng.fork()),
+            line: RelayedConnection::new(client, prng.fork()),
+            other: RelayedConnection::new(client, prng.fork()),
             role: match prng.below(5) {
                 0 => Role::Listens(Messages::None),
                 1 => Role::Keeps(None),
@@ -118,15 +114,14 @@ impl Relayed {
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
-        let pause = world.workload.think().max(MS);
-        world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
+        world.think(self.client);
         let is_waiting = !self.expected.is_empty();
         let answers = self.line.tend(world, is_waiting);
         self.check_later(world, answers);
         self.other.tend(world, true);
         if self.line.relay().is_over() && matches!(self.role, Role::Listens(_)) {
             // The application was disconnected, because it has missed messages.
-            self.line = RelayedConnection::new(self.client, self.hosts, self.prng.fork());
+            self.line = RelayedConnection::new(self.client, self.prng.fork());
             self.expected.clear();
             if is_on("missed-messages-forgiven") {
                 self.say(world, &["subscribe", NEWS]);

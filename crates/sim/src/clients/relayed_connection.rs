@@ -24,7 +24,6 @@ const PATIENCE: Micros = 5 * SECOND;
 #[derive(Debug)]
 pub(super) struct RelayedConnection {
     client: ClientIndex,
-    hosts: u64,
     prng: Prng,
     relay: Relay,
     connection: Option<u64>,
@@ -47,10 +46,9 @@ struct Bugs {
 }
 
 impl RelayedConnection {
-    pub(super) fn new(client: ClientIndex, hosts: u64, mut prng: Prng) -> Self {
+    pub(super) fn new(client: ClientIndex, mut prng: Prng) -> Self {
         Self {
             client,
-            hosts,
             relay: Relay::new(prng.between(2, 20)),
             prng,
             connection: None,
@@ -119,9 +117,9 @@ impl RelayedConnection {
     fn choose_server(&mut self, world: &World) -> HostIndex {
         let members: Vec<HostIndex> = world.living_members().map(|(host, _)| host).collect();
         if world.phase == Phase::Draining && !members.is_empty() {
-            members[self.prng.below(members.len() as u64) as usize]
+            members[self.prng.index(members.len())]
         } else {
-            self.prng.below(self.hosts) as HostIndex
+            self.prng.index(world.hosts.len())
         }
     }
 
@@ -211,9 +209,7 @@ impl RelayedConnection {
                     break;
                 }
             };
-            if world.trace.is_on() {
-                world.line(format_args!("c{} reads {frame:?}", self.client));
-            }
+            world.line(format_args!("c{} reads {frame:?}", self.client));
             if let Frame::Error(text) = &frame
                 && is_on("temporary-errors-passed-on")
             {
@@ -250,10 +246,7 @@ impl RelayedConnection {
         self.patience = if is_patient { PATIENCE } else { self.prng.below(SECOND) };
         for mut words in split(&mut out.server) {
             self.bugs.spoil(&mut words);
-            if world.trace.is_on() {
-                world.line(format_args!("c{} says {}", self.client, words.join(" ")));
-            }
-            world.say(connection, &words.iter().map(|word| &**word).collect::<Vec<_>>());
+            world.say(self.client, connection, &words.iter().map(|word| &**word).collect::<Vec<_>>());
         }
         answers
     }
@@ -291,7 +284,7 @@ fn something() -> Vec<String> {
     ["exists", "nothing"].map(str::to_owned).to_vec()
 }
 
-fn split(bytes: &mut BytesMut) -> Vec<Vec<String>> {
+pub(super) fn split(bytes: &mut BytesMut) -> Vec<Vec<String>> {
     let mut decoder = CommandDecoder::new(CommandLimits::default());
     let mut commands = Vec::new();
     while let Ok(Some(Incoming::Command(command))) = decoder.decode(bytes) {

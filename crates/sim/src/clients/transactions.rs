@@ -20,17 +20,14 @@ use quorate_keyspace::{Call, Command, Keyspace, Reply as Data, Transaction, Watc
 use quorate_replica::command::{Operation, Reply};
 use quorate_replica::machine::entry::LoggedWrite;
 
+use super::PATIENCE;
 use super::followers::{Asked, Follower};
 use super::mirrors;
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
-use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
-use crate::world::{ClientIndex, Phase, SimEvent, World};
+use crate::world::schedule::Micros;
+use crate::world::{ClientIndex, Phase, World};
 
-/// How long the client waits for a reply; longer than a server keeps a request open.
-const PATIENCE: Micros = 12 * SECOND;
 /// The longest TTL of a lease or a cached value, in milliseconds.
 const TTL_MS_MAX: u64 = 1_500;
 /// The number of keys in the cache. Its values fill the memory, so that keys must be evicted.
@@ -55,8 +52,6 @@ const SCRIPT: &str = "
 pub struct TransactionClient {
     client: ClientIndex,
     prng: Prng,
-    hosts: u64,
-    host: HostIndex,
     connection: Option<u64>,
     /// Requests without a reply: tag, what was asked, and when.
     asked: VecDeque<(u64, Question, Micros)>,
@@ -86,18 +81,15 @@ pub(super) fn call(words: &[&str]) -> Call {
     Command::of(&words).expect("a valid command").calls()[0].clone()
 }
 
-pub(super) fn transaction(watched: Vec<WatchedKey>, commands: Vec<Call>) -> Command {
-    Command::Transaction(Box::new(Transaction { watched, commands }))
+pub(crate) fn transaction(commands: Vec<Call>) -> Command {
+    Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }))
 }
 
 impl TransactionClient {
-    pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
-        let hosts = options.hosts();
+    pub fn new(client: ClientIndex, prng: Prng) -> Self {
         Self {
             client,
             prng,
-            hosts,
-            host: 0,
             connection: None,
             asked: VecDeque::new(),
             watched: None,
@@ -107,8 +99,7 @@ impl TransactionClient {
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
-        let pause = world.workload.think().max(MS);
-        world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
+        world.think(self.client);
         if let (Some(connection), Some((.., at))) = (self.connection, self.asked.front()) {
             if world.now() > at + PATIENCE {
                 world.hang_up(connection);
@@ -123,8 +114,7 @@ impl TransactionClient {
             if let Some(connection) = self.connection.take() {
                 world.hang_up(connection);
             }
-            self.host = self.prng.below(self.hosts) as HostIndex;
-            self.connection = Some(world.dial(self.client, self.host));
+            world.connect(&mut self.connection, self.client, &mut self.prng);
         }
         self.begin(world);
     }
@@ -167,7 +157,7 @@ impl TransactionClient {
                     [(*common).to_owned()].into_iter().chain(own)
                 });
                 let reads = reads.map(|key| call(&["get", &key])).collect();
-                self.ask(world, Question::Sums, Operation::Read(transaction(Vec::new(), reads)));
+                self.ask(world, Question::Sums, Operation::Read(transaction(reads)));
             }
             5 | 6 => self.read(world, Question::Lease, &["get", LEASE]),
             7 => {
@@ -186,7 +176,7 @@ impl TransactionClient {
                     call(&["hset", &key, &field, "-"]),
                     call(&["hpexpire", &key, &ttl_ms, "fields", "1", &field]),
                 ];
-                self.write(world, transaction(Vec::new(), commands));
+                self.write(world, transaction(commands));
             }
             _ => {
                 let key = format!("cache.{}", self.prng.below(CACHE_KEYS));
@@ -200,10 +190,7 @@ impl TransactionClient {
     /// Increments the first shared counter and the client's own counter.
     fn count(&self) -> Command {
         let (common, own) = SUMS[0];
-        transaction(
-            Vec::new(),
-            vec![call(&["incr", common]), call(&["incr", &format!("{own}{}", self.client)])],
-        )
+        transaction(vec![call(&["incr", common]), call(&["incr", &format!("{own}{}", self.client)])])
     }
 
     fn write(&mut self, world: &mut World, command: Command) {
@@ -250,7 +237,8 @@ impl TransactionClient {
                 let (common, own) = SUMS[1];
                 let commands =
                     vec![call(&["set", common, &next]), call(&["incr", &format!("{own}{}", self.client)])];
-                self.write(world, transaction(vec![watched], commands));
+                let transaction = Transaction { watched: vec![watched], commands };
+                self.write(world, Command::Transaction(Box::new(transaction)));
             }
             (Question::Sums, Data::Array(counters)) => {
                 let counters: Vec<i64> = counters.iter().map(number).collect();

@@ -14,12 +14,10 @@ use super::transactions::SUMS;
 use crate::checks::events::EVENTS;
 use crate::checks::jobs::LISTS;
 use crate::invariants::{Violation, violation};
-use crate::run::options::Options;
-use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
-use crate::world::schedule::{MS, Micros, SECOND};
+use crate::world::schedule::{Micros, SECOND};
 use crate::world::subscribers::NEWS;
-use crate::world::{ClientIndex, Phase, SimEvent, World};
+use crate::world::{ClientIndex, Phase, World};
 
 /// How long the client waits for a reply; longer than a server keeps a request open, and than a blocking read
 /// waits.
@@ -34,7 +32,6 @@ const WAIT_MS_MAX: u64 = 2_000;
 pub struct Visitor {
     client: ClientIndex,
     prng: Prng,
-    hosts: u64,
     connection: Option<u64>,
     decoder: ReplyDecoder,
     input: BytesMut,
@@ -81,11 +78,10 @@ pub(super) fn number(text: &[u8]) -> i64 {
 }
 
 impl Visitor {
-    pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
+    pub fn new(client: ClientIndex, prng: Prng) -> Self {
         Self {
             client,
             prng,
-            hosts: options.hosts(),
             connection: None,
             decoder: ReplyDecoder::new(ReplyLimits::default()),
             input: BytesMut::new(),
@@ -100,8 +96,7 @@ impl Visitor {
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
-        let pause = world.workload.think().max(MS);
-        world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
+        world.think(self.client);
         if let (Some(connection), Some((_, at))) = (self.connection, self.asked.front()) {
             if world.now() > at + PATIENCE {
                 world.hang_up(connection);
@@ -123,8 +118,7 @@ impl Visitor {
             Some(_) if self.cache.is_some() => self.use_cache(world),
             Some(_) => self.begin(world),
             None => {
-                let host = self.prng.below(self.hosts) as HostIndex;
-                self.connection = Some(world.dial(self.client, host));
+                world.connect(&mut self.connection, self.client, &mut self.prng);
                 match self.prng.below(10) {
                     0..3 => self.say(world, Question::Subscribe, &["subscribe", NEWS]),
                     way @ 3..5 => {
@@ -176,7 +170,7 @@ impl Visitor {
                 let jobs: Vec<String> =
                     (1..=count).map(|job| format!("{}.{}", self.client, self.jobs + job)).collect();
                 self.jobs += count;
-                let list = LISTS[self.prng.below(LISTS.len() as u64) as usize];
+                let list = LISTS[self.prng.index(LISTS.len())];
                 let words: Vec<&str> =
                     ["rpush", list].into_iter().chain(jobs.iter().map(String::as_str)).collect();
                 self.say(world, Question::Push(jobs.clone()), &words);
@@ -196,11 +190,8 @@ impl Visitor {
 
     fn say(&mut self, world: &mut World, question: Question, words: &[&str]) {
         let Some(connection) = self.connection else { return };
-        if world.trace.is_on() {
-            world.line(format_args!("c{} says {}", self.client, words.join(" ")));
-        }
         self.asked.push_back((question, world.now()));
-        world.say(connection, words);
+        world.say(self.client, connection, words);
     }
 
     pub(crate) fn reads(
@@ -223,9 +214,7 @@ impl Visitor {
     }
 
     fn received(&mut self, world: &mut World, frame: &Frame) -> Result<(), Violation> {
-        if world.trace.is_on() {
-            world.line(format_args!("c{} reads {frame:?}", self.client));
-        }
+        world.line(format_args!("c{} reads {frame:?}", self.client));
         if let (Frame::Array(parts), true) = (frame, self.messages != Messages::None) {
             return self.messages.heard(world, self.client, &parts[2]);
         }

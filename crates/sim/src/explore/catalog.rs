@@ -51,28 +51,25 @@ pub(super) struct Step {
 /// Items of one kind, each stored once.
 struct Table<T> {
     things: Vec<(T, Names)>,
+    /// The name of each renamed item, by its words.
+    names: BTreeMap<Vec<u64>, u32>,
     /// The number of each item, by its name under the first renaming.
     numbers: BTreeMap<u32, u32>,
 }
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { things: Vec::new(), numbers: BTreeMap::new() }
+        Self { things: Vec::new(), names: BTreeMap::new(), numbers: BTreeMap::new() }
     }
 }
 
 impl<T> Table<T> {
     /// Stores an item and returns its number.
-    fn keep(
-        &mut self,
-        names: &mut BTreeMap<Vec<u64>, u32>,
-        thing: T,
-        words: impl Fn(&T, &dyn Fn(NodeId) -> NodeId) -> Vec<u64>,
-    ) -> u32 {
+    fn keep(&mut self, thing: T, words: impl Fn(&T, &dyn Fn(NodeId) -> NodeId) -> Vec<u64>) -> u32 {
         let mut name = |renaming: Renaming| {
             let words = words(&thing, &|id| node_id(renaming[place_of(id)]));
-            let next = names.len() as u32;
-            *names.entry(words).or_insert(next)
+            let next = self.names.len() as u32;
+            *self.names.entry(words).or_insert(next)
         };
         let own = name(RENAMINGS[0]);
         if let Some(&number) = self.numbers.get(&own) {
@@ -91,12 +88,10 @@ impl<T> Table<T> {
 }
 
 /// All items that the search has found, and the cached results of steps.
+#[derive(Default)]
 pub(super) struct Catalog {
     sabotage: Option<Sabotage>,
     grants: bool,
-    local_names: BTreeMap<Vec<u64>, u32>,
-    packet_names: BTreeMap<Vec<u64>, u32>,
-    history_names: BTreeMap<Vec<u64>, u32>,
     locals: Table<Local>,
     packets: Table<Packet>,
     histories: Table<History>,
@@ -105,29 +100,19 @@ pub(super) struct Catalog {
 
 impl Catalog {
     pub(super) fn new(sabotage: Option<Sabotage>, grants: bool) -> Self {
-        Self {
-            sabotage,
-            grants,
-            local_names: BTreeMap::new(),
-            packet_names: BTreeMap::new(),
-            history_names: BTreeMap::new(),
-            locals: Table::default(),
-            packets: Table::default(),
-            histories: Table::default(),
-            steps: BTreeMap::new(),
-        }
+        Self { sabotage, grants, ..Self::default() }
     }
 
     pub(super) fn keep_local(&mut self, local: Local) -> u32 {
-        self.locals.keep(&mut self.local_names, local, |local, rename| local.words(rename))
+        self.locals.keep(local, |local, rename| local.words(rename))
     }
 
     fn keep_packet(&mut self, packet: Packet) -> u32 {
-        self.packets.keep(&mut self.packet_names, packet, |packet, rename| packet.words(rename))
+        self.packets.keep(packet, |packet, rename| packet.words(rename))
     }
 
     pub(super) fn keep_history(&mut self, history: History) -> u32 {
-        self.histories.keep(&mut self.history_names, history, |history, rename| history.words(rename))
+        self.histories.keep(history, |history, rename| history.words(rename))
     }
 
     pub(super) fn local(&self, number: u32) -> &Local {

@@ -110,26 +110,16 @@ impl Search<'_> {
             *local = self.catalog.keep_local(Local::new(start, node_id(place)));
         }
         let history = self.catalog.keep_history(History::default());
-        let Bounds {
-            crashes,
-            proposals,
-            heartbeats,
-            duplicates,
-            reads,
-            follower_reads,
-            replaced_reads,
-            compactions,
-            ..
-        } = *self.bounds;
+        let bounds = self.bounds;
         let left = Left {
-            crashes,
-            proposals,
-            heartbeats,
-            duplicates,
-            reads,
-            follower_reads,
-            replaced_reads,
-            compactions,
+            crashes: bounds.crashes,
+            proposals: bounds.proposals,
+            heartbeats: bounds.heartbeats,
+            duplicates: bounds.duplicates,
+            reads: bounds.reads,
+            follower_reads: bounds.follower_reads,
+            replaced_reads: bounds.replaced_reads,
+            compactions: bounds.compactions,
         };
         let mut world = World { locals, is_split: false, history, left, flying: Vec::new() };
         if start != Start::Empty {
@@ -297,7 +287,7 @@ impl Search<'_> {
     /// all renamings. The hash has 128 bits, so among 10^9 states, the probability of a collision is below
     /// 10^-20.
     fn name(&self, world: &World) -> u128 {
-        let mut names = renamings(self.bounds).iter().enumerate().map(|(way, renaming)| {
+        let names = renamings(self.bounds).iter().enumerate().map(|(way, renaming)| {
             let mut locals = [0; NODES_MAX];
             for (&place, &local) in renaming.iter().zip(self.locals(world)) {
                 locals[place] = self.catalog.local_names(local)[way];
@@ -305,33 +295,22 @@ impl Search<'_> {
             let mut flying: Vec<u32> =
                 world.flying.iter().map(|&packet| self.catalog.packet_names(packet)[way]).collect();
             flying.sort_unstable();
-            let Left {
-                crashes,
-                proposals,
-                heartbeats,
-                duplicates,
-                reads,
-                follower_reads,
-                replaced_reads,
-                compactions,
-            } = world.left;
             let left = [
-                crashes,
-                proposals,
-                heartbeats,
-                duplicates,
-                reads,
-                follower_reads,
-                replaced_reads,
-                compactions,
+                world.left.crashes,
+                world.left.proposals,
+                world.left.heartbeats,
+                world.left.duplicates,
+                world.left.reads,
+                world.left.follower_reads,
+                world.left.replaced_reads,
+                world.left.compactions,
             ]
             .map(u32::from);
             let history = self.catalog.history_names(world.history)[way];
             let words = locals.into_iter().chain([history]).chain(left).chain(flying);
             words.fold(0x6A09_E667_F3BC_C908_B2FB_1366_EA95_7D3E, mix)
         });
-        let first = names.next().unwrap_or_default();
-        names.fold(first, u128::min)
+        names.min().unwrap_or_default()
     }
 
     /// The events that led here, each with the state of its node afterwards.

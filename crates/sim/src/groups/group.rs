@@ -5,9 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_frontend::{Page, Part};
 use quorate_keyspace::levels::{LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
-use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction, commands};
+use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, commands};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Protocol;
+
+use crate::clients::transactions::transaction;
 
 const LIMITS: Limits =
     Limits { key_bytes_max: 100, value_bytes_max: 1_000, memory_bytes_max: 0, other_bytes: 0 };
@@ -93,8 +95,7 @@ impl Group {
             "discard" => connection.transaction = None,
             "exec" => {
                 let commands = connection.transaction.take().unwrap_or_default();
-                return self
-                    .write(&Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands })));
+                return self.write(&transaction(commands));
             }
             kind @ ("subscribe" | "unsubscribe") => {
                 connection.listens = kind == "subscribe";

@@ -13,11 +13,10 @@ use quorate_keyspace::Reply as Data;
 use quorate_replica::command::Reply;
 use quorate_replica::machine::migrations::MigrationStep;
 
-use crate::migrations::cluster::Cluster;
+use crate::migrations::cluster::{BEGIN_MS, Cluster};
 use crate::world::prng::Prng;
 use actor::Actor;
 
-const BEGIN_MS: u64 = 1_800_000_000_000;
 const FAULTY_EVENTS: u64 = 1_500;
 const LAST_EVENTS_MAX: u64 = 10_000;
 const EVENT_MS: u64 = 100;
@@ -52,7 +51,7 @@ pub(crate) fn run(seed: u64) -> Result<u64, String> {
     let (mut actors, mut confirmed) = (Vec::<(Actor, u64)>::new(), Vec::new());
     for event in 1..LAST_EVENTS_MAX {
         clusters.now_ms += EVENT_MS;
-        let (is_faulty, at) = (event < FAULTY_EVENTS, prng.below(actors.len().max(1) as u64) as usize);
+        let (is_faulty, at) = (event < FAULTY_EVENTS, prng.index(actors.len().max(1)));
         let is_open = clusters.groups.each_ref().map(Cluster::has_taken_over);
         // Faults are more frequent during the cutover, when the most can go wrong.
         let is_delicate =

@@ -26,11 +26,11 @@ mod uplink;
 mod workload;
 
 use quorate_client::relay::SESSION_TTL_MS;
-use quorate_keyspace::{Call, Command, Context, Limits, Placement, Reply, commands};
-use quorate_replica::{Event, Machine};
+use quorate_keyspace::Placement;
+use quorate_replica::Event;
 use quorate_storage::Incarnation;
 
-use super::text;
+use crate::migrations::cluster::numbers_in;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use application::Application;
@@ -258,21 +258,6 @@ impl Scenario {
         }
         Ok(())
     }
-}
-
-/// The numbers in a list.
-fn numbers_in(machine: &Machine, database: u8, key: &str) -> Vec<u64> {
-    let read = Call::new(database, commands::by_name(b"lrange").expect("a command"), &[key, "0", "-1"]);
-    let limits = Limits { key_bytes_max: 100, value_bytes_max: 100, memory_bytes_max: 0, other_bytes: 0 };
-    // A group that does not have this key answers with an error.
-    let Reply::Array(items) = machine.keyspace().read(&Command::Single(read), &Context::new(limits, 0, 0))
-    else {
-        return Vec::new();
-    };
-    let number = |item: &Reply| {
-        if let Reply::Value(value) = item { text(&value.to_bytes()).parse().ok() } else { None }
-    };
-    items.iter().filter_map(number).collect()
 }
 
 /// The other servers of the same group.

@@ -18,10 +18,10 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, ToGroups};
 
 use super::commands_in;
+use crate::migrations::cluster::BEGIN_MS;
 use crate::world::prng::Prng;
 use group_connection::{Group, GroupConnection, Ran};
 
-const BEGIN_MS: u64 = 1_800_000_000_000;
 /// The number of events with faults. Together they last several times the TTL of a session.
 const FAULTY_EVENTS: u64 = 5_000;
 const EVENT_MS_MAX: u64 = 800;
@@ -170,7 +170,7 @@ impl Scenario {
                 self.application.act(&mut self.prng, self.events, !self.gives_up && !self.sees_crashes);
             }
             180..220 if !self.orphans.is_empty() => {
-                let at = self.prng.below(self.orphans.len() as u64) as usize;
+                let at = self.prng.index(self.orphans.len());
                 let (group, orphan) = &mut self.orphans[at];
                 let (group, ran) = (*group, self.groups[*group].run_next(orphan, self.now_ms));
                 self.orphans.retain(|(_, orphan)| !orphan.commands.is_empty());

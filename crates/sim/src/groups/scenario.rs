@@ -83,10 +83,7 @@ impl Scenario {
 
     fn step(&mut self, is_faulty: bool) -> Result<(), String> {
         self.events += 1;
-        let (at, group) = (
-            self.prng.below(APPLICATIONS as u64) as usize,
-            self.prng.below(self.groups.len() as u64) as usize,
-        );
+        let (at, group) = (self.prng.index(APPLICATIONS), self.prng.index(self.groups.len()));
         match self.prng.below(1_000) {
             0..2 if is_faulty => self.kill(group)?,
             2..12 => self.groups[group].is_up = true,

@@ -50,7 +50,7 @@ impl World {
             _ => Goal::Balance,
         };
         if self.commands.len() >= COMMANDS_MAX {
-            self.commands.swap_remove(self.prng.below(COMMANDS_MAX as u64) as usize);
+            self.commands.swap_remove(self.prng.index(COMMANDS_MAX));
         }
         self.start(goal);
         Ok(())
@@ -97,7 +97,7 @@ impl World {
         if self.commands.is_empty() {
             return Ok(());
         }
-        let mut command = self.commands.swap_remove(self.prng.below(self.commands.len() as u64) as usize);
+        let mut command = self.commands.swap_remove(self.prng.index(self.commands.len()));
         if is_rough && command.planned.is_some() && command.sleeps_until < self.now && self.prng.chance(0.15)
         {
             command.sleeps_until = self.now + self.prng.below(SLEEP_EVENTS_MAX);

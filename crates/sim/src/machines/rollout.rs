@@ -52,7 +52,7 @@ pub(super) fn run(seed: u64) -> Result<(), String> {
     let mut restarted = 0;
     machines[0].fill(Server::Stopping);
     for _ in 0..EVENTS {
-        let (at, group) = (prng.below(MACHINES as u64) as usize, prng.below(groups as u64) as usize);
+        let (at, group) = (prng.index(MACHINES), prng.index(groups));
         let servers = &mut machines[at];
         let stopping = servers.iter().filter(|server| **server == Server::Stopping).count();
         if stopping > 0 && proxy_may_stop(stopping) {

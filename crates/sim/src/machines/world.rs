@@ -302,7 +302,7 @@ impl World {
                 .extend(Some((to, self.machines[&id].map.clone())).filter(|_| !self.machines[&id].is_down));
             return;
         }
-        let (to, map) = self.gossip.swap_remove(self.prng.below(self.gossip.len() as u64) as usize);
+        let (to, map) = self.gossip.swap_remove(self.prng.index(self.gossip.len()));
         self.machines
             .get_mut(&to)
             .filter(|machine| !machine.is_down)

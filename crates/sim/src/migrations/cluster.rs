@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_cutover::{Migration, Phase};
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::view::{Context, Limits};
-use quorate_keyspace::{Call, Command, Reply as Data, Transaction, commands};
+use quorate_keyspace::{Call, Command, Reply as Data, commands};
 use quorate_raft::{Entry, Index, NodeId, Payload, Position, Term};
 use quorate_replica::Machine;
 use quorate_replica::command::{Reply, Seq, SessionKey};
@@ -14,6 +14,10 @@ use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWri
 use quorate_replica::machine::migrations::{MigrationStep, RECORD};
 use quorate_storage::ClusterId;
 
+use crate::clients::transactions::transaction;
+
+/// The time at which a simulation with a [`Cluster`] begins.
+pub(crate) const BEGIN_MS: u64 = 1_800_000_000_000;
 /// The key of the list with all numbers.
 const NUMBERS: &str = "numbers";
 
@@ -52,6 +56,33 @@ fn call(words: &[&str]) -> Call {
 pub(super) fn call_in(database: u8, words: &[&str]) -> Call {
     let spec = commands::by_name(words[0].as_bytes()).expect("a command");
     Call::new(database, spec, &words[1..])
+}
+
+fn read(machine: &Machine, call: Call) -> Data {
+    let StateLimits { key_bytes_max, value_bytes_max, .. } = StateLimits::default();
+    let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
+    machine.keyspace().read(&Command::Single(call), &Context::new(limits, 0, 0))
+}
+
+fn text_of(reply: &Data) -> Option<String> {
+    let Data::Value(value) = reply else { return None };
+    Some(String::from_utf8_lossy(&value.to_bytes()).into_owned())
+}
+
+fn texts_of(reply: &Data) -> Vec<String> {
+    let Data::Array(items) = reply else { return Vec::new() };
+    items.iter().filter_map(text_of).collect()
+}
+
+/// The numbers in a list; none if the key belongs to another group.
+pub(crate) fn numbers_in(machine: &Machine, database: u8, key: &str) -> Vec<u64> {
+    let list = read(machine, call_in(database, &["lrange", key, "0", "-1"]));
+    texts_of(&list).iter().filter_map(|text| text.parse().ok()).collect()
+}
+
+fn progress_in(text: &str) -> Option<(u64, usize)> {
+    let (history, position) = text.split_once(' ')?;
+    Some((history.parse().ok()?, position.parse().ok()?))
 }
 
 impl Cluster {
@@ -125,52 +156,25 @@ impl Cluster {
         self.machine.now_ms()
     }
 
-    fn read(&self, call: Call) -> Data {
-        let limits = StateLimits::default();
-        let (key_bytes_max, value_bytes_max) = (limits.key_bytes_max, limits.value_bytes_max);
-        let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
-        self.machine.keyspace().read(&Command::Single(call), &Context::new(limits, 0, 0))
-    }
-
     pub(crate) fn numbers(&self) -> Vec<u64> {
         self.list(0, NUMBERS)
     }
 
     /// The numbers in the list with this key.
     pub(super) fn list(&self, database: u8, key: &str) -> Vec<u64> {
-        let Data::Array(numbers) = self.read(call_in(database, &["lrange", key, "0", "-1"])) else {
-            return Vec::new();
-        };
-        let number = |reply: &Data| {
-            let Data::Value(value) = reply else { return None };
-            String::from_utf8_lossy(&value.to_bytes()).parse().ok()
-        };
-        numbers.iter().filter_map(number).collect()
+        numbers_in(&self.machine, database, key)
     }
 
     /// The import's stored progress: the source's replication id (its *history*), and the position in that
     /// history.
     pub(crate) fn record(&self) -> Option<(u64, usize)> {
-        let Data::Value(value) = self.read(call(&["get", RECORD])) else { return None };
-        let text = String::from_utf8_lossy(&value.to_bytes()).into_owned();
-        let (history, position) = text.split_once(' ')?;
-        Some((history.parse().ok()?, position.parse().ok()?))
+        progress_in(&text_of(&read(&self.machine, call(&["get", RECORD])))?)
     }
 
     /// The stored progress for each master of a Redis Cluster, by the name of its position.
     pub(super) fn records(&self) -> BTreeMap<String, (u64, usize)> {
-        let texts = |command| {
-            let Data::Array(items) = self.read(call(&[command, RECORD])) else { return Vec::new() };
-            let text = |item: &Data| {
-                let Data::Value(value) = item else { return None };
-                Some(String::from_utf8_lossy(&value.to_bytes()).into_owned())
-            };
-            items.iter().filter_map(text).collect()
-        };
-        let parse = |(name, text): (String, String)| {
-            let (history, position) = text.split_once(' ')?;
-            Some((name, (history.parse().ok()?, position.parse().ok()?)))
-        };
+        let texts = |command| texts_of(&read(&self.machine, call(&[command, RECORD])));
+        let parse = |(name, text): (String, String)| Some((name, progress_in(&text)?));
         texts("hkeys").into_iter().zip(texts("hvals")).filter_map(parse).collect()
     }
 
@@ -207,7 +211,7 @@ impl Cluster {
         (session, seq): (SessionKey, u64),
         commands: Vec<Call>,
     ) -> bool {
-        let command = Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }));
+        let command = transaction(commands);
         let (seq, acknowledged) = (Seq(seq), Seq(seq - 1));
         let write = LoggedWrite::Once { session, seq, acknowledged, is_counted: true, command };
         let Reply::Data(Data::Array(replies)) = self.write(now_ms, &write) else { return false };

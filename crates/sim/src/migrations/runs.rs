@@ -202,7 +202,7 @@ impl Actor {
         Ok(())
     }
 
-    fn read_end(&mut self, sides: &mut Sides<'_>) {
+    pub(super) fn read_end(&mut self, sides: &mut Sides<'_>) {
         self.end = sides.old.master().log.len();
     }
 
@@ -265,13 +265,6 @@ impl Actor {
         self.write(sides, (false, &numbers), Some(record))?;
         self.stream = record;
         Ok(())
-    }
-
-    /// Updates the run's own state after a reply of the source.
-    pub(super) fn note(&mut self, act: Act, sides: &mut Sides<'_>) {
-        if act == Act::ReadEnd {
-            self.read_end(sides);
-        }
     }
 }
 

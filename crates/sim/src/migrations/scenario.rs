@@ -1,18 +1,16 @@
 //! A *scenario* is one seed of a simulated migration: the order of events, the faults and the checks.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_cutover::{Act, Answer, Command, Ending, Phase};
 
 use super::applications::Applications;
-use super::cluster::Cluster;
+use super::cluster::{BEGIN_MS, Cluster};
 use super::runs::{Actor, Failure, Sent, Sides};
 use super::source::{ConnectionId, Pair};
 use super::{Summary, Violation};
 use crate::world::prng::Prng;
 
-const BEGIN_MS: u64 = 1_800_000_000_000;
 /// How long faults and commands keep coming.
 const LASTS_MS: u64 = 300_000;
 /// After the faults end, the operator runs one command at a time. Within this time limit, one side must
@@ -40,8 +38,8 @@ enum Event {
 pub(super) struct Scenario {
     prng: Prng,
     now_ms: u64,
-    queue: BinaryHeap<Reverse<(u64, u64)>>,
-    events: BTreeMap<u64, Event>,
+    /// The coming events, by their time and their serial number.
+    events: BTreeMap<(u64, u64), Event>,
     numbers: u64,
     cluster: Cluster,
     old: Pair,
@@ -67,7 +65,6 @@ impl Scenario {
         let mut scenario = Self {
             prng,
             now_ms: BEGIN_MS,
-            queue: BinaryHeap::new(),
             events: BTreeMap::new(),
             numbers: 0,
             cluster: Cluster::new(BEGIN_MS),
@@ -91,8 +88,7 @@ impl Scenario {
 
     fn after(&mut self, delay_ms: u64, event: Event) {
         self.numbers += 1;
-        self.queue.push(Reverse((self.now_ms + delay_ms, self.numbers)));
-        self.events.insert(self.numbers, event);
+        self.events.insert((self.now_ms + delay_ms, self.numbers), event);
     }
 
     fn note(&mut self, text: &str) {
@@ -111,8 +107,7 @@ impl Scenario {
     }
 
     pub(super) fn run(mut self) -> Result<Summary, Violation> {
-        while let Some(Reverse((at_ms, number))) = self.queue.pop() {
-            let Some(event) = self.events.remove(&number) else { continue };
+        while let Some(((at_ms, number), event)) = self.events.pop_first() {
             self.now_ms = at_ms;
             self.happen(event);
             let is_open = self.old.servers.iter().any(|server| server.accepts(at_ms));
@@ -361,7 +356,9 @@ impl Scenario {
         let (now_ms, can_refuse) = (*now_ms, *can_refuse);
         let mut sides = Sides { cluster, old, now_ms, can_refuse, next_connection, mirrors };
         let result = self.actors[actor].perform(&sent, &mut sides);
-        self.actors[actor].note(act, &mut sides);
+        if act == Act::ReadEnd {
+            self.actors[actor].read_end(&mut sides);
+        }
         // If a superseded run reads the end, the current run may be past its last check of the source. A
         // restart at that time is one of the two cases in which the guide says that both sides accept writes.
         let own = self.actors[actor].run.number();

@@ -13,13 +13,12 @@ use std::collections::{BTreeSet, VecDeque};
 
 use quorate_cutover::{Command, Phase};
 
-use super::cluster::Cluster;
+use super::cluster::{BEGIN_MS, Cluster};
 use super::{Summary, Violation};
 use crate::world::prng::Prng;
 use importer::{Importer, key_of};
 use nodes::{NODES, Nodes, SLOTS};
 
-const BEGIN_MS: u64 = 1_800_000_000_000;
 const EVENT_MS: u64 = 100;
 /// The most events with faults. The faults begin again after the cutover, for [`LATER_EVENTS`].
 const FAULTY_EVENTS: u64 = 2_500;
@@ -86,7 +85,7 @@ impl Scenario {
         let now_ms = BEGIN_MS + self.event * EVENT_MS;
         // Faults are more frequent during the cutover, when the most can go wrong.
         let is_delicate = self.cluster.state().is_some_and(|it| it.phase == Phase::Switching);
-        let place = self.prng.below(self.importers.len().max(1) as u64) as usize;
+        let place = self.prng.index(self.importers.len().max(1));
         let text = match self.prng.below(if is_delicate { 100 } else { 200 }) {
             0..3 if is_faulty => self.old.fault(&mut self.prng),
             3 if is_faulty && !self.importers.is_empty() => {
@@ -100,7 +99,7 @@ impl Scenario {
             5 if is_faulty => self.start(now_ms, true),
             6..16 => self.old.recover(&mut self.prng),
             16..36 => self.old.write(self.prng.below(SLOTS.into()) as u8, self.event),
-            36..46 => self.old.replicate(self.prng.below(NODES as u64) as usize),
+            36..46 => self.old.replicate(self.prng.index(NODES)),
             _ if self.importers.is_empty() => self.start(now_ms, is_faulty),
             _ if !is_faulty && self.importers[place].0.command == Command::Import => {
                 self.importers.remove(place);

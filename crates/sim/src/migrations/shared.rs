@@ -18,12 +18,11 @@ use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::migrations::MigrationStep;
 use quorate_replica::machine::users::UserChange;
 
-use super::cluster::{Cluster, call_in};
+use super::cluster::{BEGIN_MS, Cluster, call_in};
 use super::{Summary, Violation};
 use crate::world::prng::Prng;
 use actor::Actor;
 
-const BEGIN_MS: u64 = 1_800_000_000_000;
 const EVENTS: u64 = 2_500;
 const EVENT_MS: u64 = 100;
 const DATABASES: u8 = 3;

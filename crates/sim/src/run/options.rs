@@ -34,7 +34,7 @@ pub struct Options {
 }
 
 /// Messages between servers.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkOptions {
     #[serde(with = "duration")]
@@ -57,7 +57,7 @@ pub struct NetworkOptions {
     pub corruption: f64,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HostOptions {
     #[serde(with = "duration")]

@@ -7,7 +7,6 @@ use quorate_replica::cluster::checks::CHECK_INTERVAL_MS;
 use quorate_replica::replica::LOG_MEMORY_BYTES;
 
 use crate::report::trace::Trace;
-use crate::run::flags::Flags;
 use crate::run::options::{
     FaultOptions, HostOptions, NO_SNAPSHOTS, NetworkOptions, Options, WorkloadOptions,
 };
@@ -47,9 +46,6 @@ pub fn setting() -> Options {
             sync_slow: 300 * MS,
             wake_min: 5,
             wake_max: 150,
-            read_unit: 0,
-            script_lasts: 0,
-            leader_tick_delay: 0,
             clock_offset_ms: 500,
             clock_drift_ppm: 10_000,
             crash_at_effect: 0.000_02,
@@ -57,13 +53,13 @@ pub fn setting() -> Options {
             segment_bytes: 8 << 10,
             log_bytes_max: NO_SNAPSHOTS,
             history_bytes_max: 12_000,
-            log_tail_bytes: 0,
             log_memory_bytes: LOG_MEMORY_BYTES,
             snapshot_chunk_bytes: 1 << 10,
             check_interval_ms: CHECK_INTERVAL_MS,
             snapshot_chunks_per_second: 100,
             prepares_segments: true,
             gateway_ttl_ms: 60_000,
+            ..HostOptions::default()
         },
         faults: faults(),
         workload: WorkloadOptions {
@@ -88,30 +84,16 @@ fn faults() -> FaultOptions {
         power_crash: Some(6 * SECOND),
         all_crash: Some(15 * SECOND),
         leader_crash: Some(8 * SECOND),
-        leave: None,
         pause: Some(6 * SECOND),
         partition: Some(5 * SECOND),
-        odd_cuts: 0.0,
         link_reset: Some(3 * SECOND),
         clock_jump: Some(5 * SECOND),
         clock_jump_ms: 2_000,
-        slow_node: None,
-        full_disk: None,
-        rot: None,
         slow_disk: Some(8 * SECOND),
         lasts_min: 150 * MS,
         lasts_max: 2_500 * MS,
         crash_again: 0.1,
-        sync_failure: None,
-        wipe: None,
-        put_back: None,
-        lost: 0,
-        change: None,
-        transfer: None,
-        clients_first: 0.0,
-        ailment: None,
-        flags: Flags::default(),
-        disk_bug: None,
+        ..FaultOptions::default()
     }
 }
 

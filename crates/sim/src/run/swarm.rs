@@ -67,7 +67,7 @@ impl Options {
             let ailments = &mut Prng::new(prng.clone().draw() ^ DEGRADATIONS);
             // No server is degraded under a memory limit, because full memory would also refuse writes.
             if ailments.chance(0.3) && options.faults.flags.memory_bytes_max.is_none() {
-                let choice = ailments.below(Degradation::ALL.len() as u64) as usize;
+                let choice = ailments.index(Degradation::ALL.len());
                 options.faults.ailment = Some(Degradation::ALL[choice]);
             }
             options.run_out_of_memory(&mut Prng::new(prng.clone().draw() ^ MEMORY));
@@ -169,9 +169,6 @@ impl HostOptions {
             sync_slow: prng.between(10, 600) * MS,
             wake_min: 5,
             wake_max: prng.between(10, 300),
-            read_unit: 0,
-            script_lasts: 0,
-            leader_tick_delay: 0,
             clock_offset_ms: if prng.chance(0.3) { 10_000_000 } else { 500 },
             clock_drift_ppm: prng.between(0, 20_000),
             crash_at_effect: intensity(prng, 0.4, 0.000_02, 0.000_2),
@@ -186,6 +183,7 @@ impl HostOptions {
             snapshot_chunks_per_second: 100,
             prepares_segments: prng.chance(0.5),
             gateway_ttl_ms: if prng.chance(0.3) { 2_000 } else { 60_000 },
+            ..Self::default()
         }
     }
 }
@@ -227,7 +225,6 @@ impl FaultOptions {
             power_crash: often(prng, 6 * SECOND, SECOND),
             all_crash: often(prng, 15 * SECOND, 4 * SECOND),
             leader_crash: often(prng, 8 * SECOND, 2 * SECOND),
-            leave: None,
             pause: often(prng, 6 * SECOND, SECOND),
             partition: often(prng, 5 * SECOND, SECOND),
             odd_cuts: sometimes(prng, 0.8, 0.5),
@@ -243,14 +240,10 @@ impl FaultOptions {
             crash_again: intensity(prng, 0.6, 0.1, 0.5),
             sync_failure: seldom(prng, 8 * SECOND, SECOND),
             wipe: seldom(prng, 12 * SECOND, 3 * SECOND),
-            put_back: None,
             lost: if prng.chance(0.85) { 0 } else { prng.between(0, nodes / 2) },
             clients_first: sometimes(prng, 0.7, 0.5),
-            change: None,
-            transfer: None,
-            ailment: None,
             flags: Flags::swarm(prng),
-            disk_bug: None,
+            ..Self::default()
         }
     }
 }

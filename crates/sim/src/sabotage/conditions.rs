@@ -36,6 +36,13 @@ fn quiet(options: &mut Options) {
     options.workload.think_max = 100 * MS;
 }
 
+/// No transactions, guests, relays or Redis clients.
+pub(super) fn plain_clients(options: &mut Options) {
+    let workload = &mut options.workload;
+    (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
+        (0, 0, 0, 0, 0);
+}
+
 /// Clusters in which two servers are no majority.
 pub(super) fn large(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
@@ -494,11 +501,7 @@ pub(super) fn rotten_snapshots(options: &mut Options, prng: &mut Prng) {
     options.workload.think_max = 40 * MS;
     // Otherwise the log would go on growing, and new snapshots would replace the damaged ones.
     options.workload.operations_max = Some(200);
-    options.workload.transactions = 0;
-    options.workload.guests = 0;
-    options.workload.visitors = 0;
-    options.workload.regulars = 0;
-    options.workload.relayed = 0;
+    plain_clients(options);
 }
 
 /// Frequent state checks, on servers that are far behind or busy with many entries per step.

@@ -1,6 +1,6 @@
 //! The conditions for bugs with writes that crash servers or take long.
 
-use super::conditions::light;
+use super::conditions::{light, plain_clients};
 use crate::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
 use crate::world::poison::Poison;
 use crate::world::prng::Prng;
@@ -18,9 +18,7 @@ pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
         ..FaultOptions::default()
     };
     // The other workloads would report an error reply as a bug.
-    let workload = &mut options.workload;
-    (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
-        (0, 0, 0, 0, 0);
+    plain_clients(options);
     let from = prng.between(20, 200);
     options.faults.flags.poison =
         Some(Poison { from, to: from + 100, every: 50, blocks: false, spares_from: 3, old_program_on: None });
@@ -62,14 +60,11 @@ pub(super) fn long_scripts(options: &mut Options, _: &mut Prng) {
     options.nodes = 3;
     options.faults_last = 10 * SECOND;
     options.host.script_lasts = 100 * MS;
+    plain_clients(options);
     // Together, these scripts outlast the longest time for which a busy server sends keepalives.
     options.workload.transactions = 60;
     options.workload.clerks = 1;
     options.workload.pipelined_clients = 0;
-    options.workload.visitors = 0;
-    options.workload.regulars = 0;
-    options.workload.relayed = 0;
-    options.workload.guests = 0;
 }
 
 /// Some writes crash every server. Later, new servers join, and get the log from the leader's disk.

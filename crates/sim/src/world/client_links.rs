@@ -43,7 +43,7 @@ impl Sent {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Connection {
     pub client: ClientIndex,
     pub host: HostIndex,
@@ -113,19 +113,7 @@ impl World {
     pub(crate) fn dial(&mut self, client: ClientIndex, host: HostIndex) -> u64 {
         self.client_links.last += 1;
         let number = self.client_links.last;
-        let connection = Connection {
-            client,
-            host,
-            life: None,
-            client_open: true,
-            server_open: false,
-            waiting: Vec::new(),
-            is_established: false,
-            is_broken: false,
-            asked: 0,
-            latest_up: 0,
-            latest_down: 0,
-        };
+        let connection = Connection { client, host, client_open: true, ..Connection::default() };
         self.client_links.connections.insert(number, connection);
         let delay = self.way();
         self.schedule.after(delay, SimEvent::Dialled { connection: number });
@@ -179,7 +167,10 @@ impl World {
     }
 
     /// Sends a command as a Redis client does.
-    pub(crate) fn say(&mut self, number: u64, words: &[&str]) {
+    pub(crate) fn say(&mut self, client: ClientIndex, number: u64, words: &[&str]) {
+        if self.trace.is_on() {
+            self.line(format_args!("c{client} says {}", words.join(" ")));
+        }
         let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         if self.client_links.get(number).is_some_and(|connection| connection.client_open) {
             self.send_when_established(Sent::Words(ConnectionId(number), words));

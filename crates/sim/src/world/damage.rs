@@ -52,9 +52,9 @@ impl World {
         }
     }
 
-    /// Stops a process and schedules its restart, because the content of the disk is unknown after a failed
-    /// sync.
-    pub(crate) fn stop_after_failed_sync(&mut self, host: HostIndex) -> Result<(), Violation> {
+    /// Stops a process and schedules its restart. That is necessary after a failed sync, because the content
+    /// of the disk is then unknown, and if the disk has too little space for a start.
+    pub(crate) fn stop_for_disk(&mut self, host: HostIndex) -> Result<(), Violation> {
         self.crash(host, false);
         let down = if self.phase == Phase::Faulty { self.down_for() } else { 10 * MS };
         self.schedule.after(down, SimEvent::Start { host });
@@ -108,7 +108,7 @@ impl World {
     /// At the end of the fault phase, crashes the servers that never return.
     pub(crate) fn lose_for_good(&mut self) {
         for _ in 0..self.options.faults.lost {
-            let host = self.random.faults.below(self.hosts.len() as u64) as HostIndex;
+            let host = self.random.faults.index(self.hosts.len());
             if self.may_be_lost(host) {
                 self.crash(host, true);
                 // The other servers notice that this server no longer answers.
@@ -146,11 +146,6 @@ impl World {
         }
     }
 
-    /// A process without enough disk space to start stops, and is started again later.
-    pub(crate) fn stop_without_room(&mut self, host: HostIndex) -> Result<(), Violation> {
-        self.stop_after_failed_sync(host)
-    }
-
     /// Flips one bit in data that is known to be synced: in the log, a complete snapshot or the identity.
     /// (Damage to the very last write of a log looks like a torn write; the storage documentation states this
     /// limit.)
@@ -184,7 +179,7 @@ impl World {
         if prefers_snapshots && files.iter().any(|(name, _)| is_complete(name)) {
             files.retain(|(name, _)| is_complete(name));
         }
-        let (name, size) = &files[self.random.faults.below(files.len() as u64) as usize];
+        let (name, size) = &files[self.random.faults.index(files.len())];
         let (offset, bit) = (self.random.faults.below(*size), self.random.faults.below(8) as u8);
         disk.flip_bit(name, offset, bit);
         self.hosts[host].is_rotten = true;

@@ -214,12 +214,10 @@ impl World {
         if self.hosts[host].disk.is_crashed() {
             return self.crash_at_effect(host);
         }
-        if self.hosts[host].sync_fails {
-            return self.stop_after_failed_sync(host);
-        }
         // A running process continues on a full disk; a starting process may need space.
-        if self.hosts[host].is_full && self.hosts[host].process.is_none() {
-            return self.stop_without_room(host);
+        let Host { sync_fails, is_full, process, .. } = &self.hosts[host];
+        if *sync_fails || *is_full && process.is_none() {
+            return self.stop_for_disk(host);
         }
         Err(Violation { invariant: "disk", details: format!("n{}: {error}", host + 1) })
     }

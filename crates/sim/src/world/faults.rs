@@ -65,63 +65,42 @@ pub enum Fault {
 }
 
 impl World {
-    fn every(&self, fault: Fault) -> Option<Micros> {
+    /// The mean time between two faults of each kind. The missing kinds have no rate, because other faults
+    /// schedule them.
+    fn rates(&self) -> [(Fault, Option<Micros>); 20] {
         let faults = &self.options.faults;
-        match fault {
-            Fault::ProcessCrash => faults.process_crash,
-            Fault::PowerCrash => faults.power_crash,
-            Fault::AllCrash => faults.all_crash,
-            Fault::LeaderCrash => faults.leader_crash,
-            Fault::Leave => faults.leave,
-            Fault::Pause => faults.pause,
-            Fault::Partition => faults.partition,
-            Fault::LinkReset => faults.link_reset,
-            Fault::ClockJump => faults.clock_jump,
-            Fault::SlowDisk => faults.slow_disk,
-            Fault::SlowNode => faults.slow_node,
-            Fault::FullDisk => faults.full_disk,
-            Fault::Rot => faults.rot,
-            Fault::ConnectionCut => self.options.workload.connection_cut,
-            Fault::ClientDeath => self.options.workload.death,
-            Fault::SyncFailure => faults.sync_failure,
-            Fault::Wipe => faults.wipe,
-            Fault::PutBack => faults.put_back,
-            Fault::Change => faults.change,
-            Fault::Transfer => faults.transfer,
-            // These faults have no rate, because other faults schedule them.
-            Fault::CrashAgain { .. } | Fault::Flap { .. } | Fault::FreeDisk { .. } => None,
-        }
+        [
+            (Fault::ProcessCrash, faults.process_crash),
+            (Fault::PowerCrash, faults.power_crash),
+            (Fault::AllCrash, faults.all_crash),
+            (Fault::LeaderCrash, faults.leader_crash),
+            (Fault::Leave, faults.leave),
+            (Fault::Pause, faults.pause),
+            (Fault::Partition, faults.partition),
+            (Fault::LinkReset, faults.link_reset),
+            (Fault::ClockJump, faults.clock_jump),
+            (Fault::SlowDisk, faults.slow_disk),
+            (Fault::SlowNode, faults.slow_node),
+            (Fault::FullDisk, faults.full_disk),
+            (Fault::Rot, faults.rot),
+            (Fault::ConnectionCut, self.options.workload.connection_cut),
+            (Fault::ClientDeath, self.options.workload.death),
+            (Fault::SyncFailure, faults.sync_failure),
+            (Fault::Wipe, faults.wipe),
+            (Fault::PutBack, faults.put_back),
+            (Fault::Change, faults.change),
+            (Fault::Transfer, faults.transfer),
+        ]
     }
 
     pub(crate) fn schedule_faults(&mut self) {
-        for fault in [
-            Fault::ProcessCrash,
-            Fault::PowerCrash,
-            Fault::AllCrash,
-            Fault::LeaderCrash,
-            Fault::Leave,
-            Fault::Pause,
-            Fault::Partition,
-            Fault::LinkReset,
-            Fault::ClockJump,
-            Fault::SlowDisk,
-            Fault::SlowNode,
-            Fault::FullDisk,
-            Fault::Rot,
-            Fault::ConnectionCut,
-            Fault::ClientDeath,
-            Fault::SyncFailure,
-            Fault::Wipe,
-            Fault::PutBack,
-            Fault::Change,
-            Fault::Transfer,
-        ] {
+        for (fault, _) in self.rates() {
             self.schedule_fault(fault);
         }
     }
 
     fn schedule_fault(&mut self, fault: Fault) {
-        if let Some(every) = self.every(fault) {
+        if let Some((_, Some(every))) = self.rates().into_iter().find(|(kind, _)| *kind == fault) {
             let delay = self.random.faults.between(every / 4, every * 7 / 4);
             self.schedule.after(delay, SimEvent::Fault(fault));
         }
@@ -133,7 +112,7 @@ impl World {
         }
         self.schedule_fault(fault);
         self.counts.faults += 1;
-        let host = self.random.faults.below(self.hosts.len() as u64) as HostIndex;
+        let host = self.random.faults.index(self.hosts.len());
         match fault {
             Fault::ProcessCrash => self.crash_for_a_while(host, false),
             Fault::PowerCrash => self.crash_for_a_while(host, true),
@@ -251,7 +230,7 @@ impl World {
     /// The leader of the highest term.
     pub(crate) fn leading(&self) -> Option<HostIndex> {
         let leads = |host: HostIndex| {
-            let node = self.hosts[host].process.as_ref()?.replica.raft()?;
+            let node = self.hosts[host].raft()?;
             (node.role() == Role::Leader).then(|| (node.term(), host))
         };
         (0..self.hosts.len()).filter_map(leads).max().map(|(_, leader)| leader)
@@ -387,7 +366,7 @@ impl World {
     }
 
     fn reset_link(&mut self, host: HostIndex) {
-        let peer = self.random.faults.below(self.hosts.len() as u64) as HostIndex;
+        let peer = self.random.faults.index(self.hosts.len());
         if peer != host {
             self.network.reset(host, peer);
             self.link_down(host, peer);
@@ -398,7 +377,7 @@ impl World {
     }
 
     fn kill_client(&mut self) {
-        let client = self.random.faults.below(self.clients.len() as u64) as usize;
+        let client = self.random.faults.index(self.clients.len());
         self.mark(None, format!("c{client} dies and is replaced"));
         for connection in self.client_links.of_client(client) {
             self.hang_up(connection);
@@ -407,7 +386,7 @@ impl World {
     }
 
     fn cut_connection(&mut self) {
-        let client = self.random.faults.below(self.clients.len() as u64) as usize;
+        let client = self.random.faults.index(self.clients.len());
         for connection in self.client_links.of_client(client) {
             self.mark(None, format!("connection {connection} of c{client} breaks"));
             self.break_connection(connection);

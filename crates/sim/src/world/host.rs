@@ -195,6 +195,11 @@ pub struct Host {
 const OLD_PROTOCOL: u16 = VERSION_WITH_HELD_WRITES;
 
 impl Host {
+    /// The Raft node of the running process, if there is one.
+    pub fn raft(&self) -> Option<&quorate_raft::Node> {
+        self.process.as_ref()?.replica.raft()
+    }
+
     /// Whether the other servers may have to manage without this server.
     pub fn is_hit(&self) -> bool {
         self.is_lost || self.is_rotten

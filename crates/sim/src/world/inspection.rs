@@ -145,12 +145,10 @@ impl World {
         }
         Ok(())
     }
-}
 
-impl World {
     /// The highest term of any running server.
     pub fn highest_term(&self) -> u64 {
-        let nodes = self.hosts.iter().filter_map(|host| host.process.as_ref()?.replica.raft());
+        let nodes = self.hosts.iter().filter_map(Host::raft);
         nodes.map(|node| node.term().0).max().unwrap_or_default()
     }
 }

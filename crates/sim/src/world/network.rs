@@ -97,7 +97,7 @@ impl Network {
             return None;
         }
         let mut corrupted = BytesMut::from(bytes.as_ref());
-        let at = self.prng.below(corrupted.len() as u64) as usize;
+        let at = self.prng.index(corrupted.len());
         corrupted[at] ^= 1 << self.prng.below(8);
         Some(corrupted.freeze())
     }

@@ -87,9 +87,8 @@ impl World {
     /// One of the servers that consider themselves leader.
     fn one_who_leads(&mut self) -> Option<HostIndex> {
         let leads = |host: &HostIndex| {
-            let node = self.hosts[*host].process.as_ref().and_then(|process| process.replica.raft());
-            node.is_some_and(|node| node.role() == Role::Leader)
-                && self.hosts[*host].asleep_until <= self.now()
+            let host = &self.hosts[*host];
+            host.raft().is_some_and(|node| node.role() == Role::Leader) && host.asleep_until <= self.now()
         };
         let leaders: Vec<HostIndex> = (0..self.hosts.len()).filter(leads).collect();
         self.random.operator.pick(&leaders).copied()
@@ -98,8 +97,7 @@ impl World {
     /// Asks a leader to change the members.
     pub(crate) fn operator_changes(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.one_who_leads() else { return Ok(()) };
-        let process = self.hosts[leader].process.as_ref();
-        let Some(node) = process.and_then(|process| process.replica.raft()) else { return Ok(()) };
+        let Some(node) = self.hosts[leader].raft() else { return Ok(()) };
         let membership = node.membership().settled();
         let sound =
             (0..self.hosts.len()).filter(|host| !self.hosts[*host].is_gone && !self.hosts[*host].is_rotten);
@@ -134,7 +132,7 @@ impl World {
     /// Asks a leader to transfer leadership.
     pub(crate) fn operator_transfers(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.one_who_leads() else { return Ok(()) };
-        let to = self.random.operator.below(self.hosts.len() as u64) as HostIndex;
+        let to = self.random.operator.index(self.hosts.len());
         let to = self.random.operator.chance(0.6).then_some(node_id(to));
         let whom = to.map_or_else(|| "another server".to_owned(), |to| to.to_string());
         self.mark(Some(leader), format!("n{} is asked to let {whom} lead", leader + 1));

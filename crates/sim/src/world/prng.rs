@@ -40,6 +40,11 @@ impl Prng {
         ((u128::from(self.draw()) * u128::from(bound)) >> 64) as u64
     }
 
+    /// An index into `length` items, which must not be 0.
+    pub fn index(&mut self, length: usize) -> usize {
+        self.below(length as u64) as usize
+    }
+
     /// A number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low).saturating_add(1))
@@ -52,7 +57,7 @@ impl Prng {
 
     /// A random item; `None` if there are none.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
-        if items.is_empty() { None } else { items.get(self.below(items.len() as u64) as usize) }
+        if items.is_empty() { None } else { items.get(self.index(items.len())) }
     }
 
     pub fn shuffle<T>(&mut self, items: &mut [T]) {

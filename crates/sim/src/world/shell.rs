@@ -383,7 +383,7 @@ impl World {
         self.take_jobs(host, snapshot_jobs);
         long_reads.into_iter().for_each(|read| self.give(host, Event::Read(read.run())));
         let crash = self.crash_here().then(|| self.random.disks.below(PARTS as u64 + 1) as usize);
-        let first = self.random.hosts.below(PARTS as u64) as usize;
+        let first = self.random.hosts.index(PARTS);
         let mut parts = (Some(send), Some(persist), Some((heard, published, answers, changed)));
         for turn in 0..PARTS {
             if crash == Some(turn) {

@@ -94,7 +94,7 @@ impl World {
         if members.is_empty() || process.is_some_and(|(host, life)| self.hosts[host].alive(life).is_some()) {
             return;
         }
-        let host = members[self.random.links.below(members.len() as u64) as usize];
+        let host = members[self.random.links.index(members.len())];
         let bytes = (self.random.links.between(OCCUPIES.0, OCCUPIES.1) * bytes_per_second / SECOND) as usize;
         // The key does not exist, so the state and its snapshots stay small.
         let command = Command::of(&[b"set", b"large", &vec![b'x'; bytes], b"xx"]).expect("a valid command");

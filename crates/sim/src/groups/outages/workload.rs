@@ -71,6 +71,7 @@ enum Sequel {
     Subscriber(Vec<&'static str>),
 }
 
+#[derive(Default)]
 pub(super) struct Workload {
     pub(super) database: u8,
     groups: u8,
@@ -98,17 +99,7 @@ impl Workload {
         let by_group: BTreeMap<u8, String> =
             keys.map(|key| (Home::of(database, key.as_bytes()).group(groups), key)).collect();
         let lists = by_group.into_iter().map(|(group, key)| (key, group)).collect();
-        Self {
-            database,
-            groups,
-            lists,
-            writes: Vec::new(),
-            sequel: None,
-            has_package,
-            is_worker,
-            is_parallel,
-            has_stored: false,
-        }
+        Self { database, groups, lists, has_package, is_worker, is_parallel, ..Self::default() }
     }
 
     /// Whether the next commands depend on earlier commands.
@@ -135,8 +126,7 @@ impl Workload {
 
     /// The commands that the application sends next, all at once.
     pub(super) fn next(&mut self, prng: &mut Prng) -> Vec<Request> {
-        let any_list = |prng: &mut Prng, lists: usize| prng.below(lists as u64) as usize;
-        let list = any_list(prng, self.lists.len());
+        let list = prng.index(self.lists.len());
         let key = self.lists[list].0.clone();
         if let Some(sequel) = self.sequel.take() {
             return self.go_on(sequel, list, prng);
@@ -159,7 +149,7 @@ impl Workload {
             }
             6..9 => self.transaction(list, "EXEC".to_owned()),
             9..12 => {
-                (0..3).map(|_| self.write(any_list(prng, self.lists.len()), "", Expected::Written)).collect()
+                (0..3).map(|_| self.write(prng.index(self.lists.len()), "", Expected::Written)).collect()
             }
             12 => {
                 let script = format!("return(redis.sha1hex(ARGV[1]))--{}", prng.draw());
@@ -169,7 +159,7 @@ impl Workload {
             13 => vec![self.request_for_all("FUNCTION FLUSH", Expected::Status("OK"))],
             14..18 if self.is_parallel => self.store_and_remove(prng),
             18..21 if self.is_parallel => {
-                (0..12).map(|_| self.write(any_list(prng, self.lists.len()), "", Expected::Written)).collect()
+                (0..12).map(|_| self.write(prng.index(self.lists.len()), "", Expected::Written)).collect()
             }
             _ => vec![self.write(list, "", Expected::Written)],
         }
@@ -248,7 +238,7 @@ impl Workload {
                 )]
             }
             Sequel::Subscriber(mut commands) => {
-                let next = commands.split_off(prng.below(commands.len() as u64) as usize);
+                let next = commands.split_off(prng.index(commands.len()));
                 self.sequel = (!commands.is_empty()).then_some(Sequel::Subscriber(commands));
                 next.iter().rev().map(|command| self.request_for_all(command, Expected::Subscriber)).collect()
             }

@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_client::relay::UNSENT;
-use quorate_keyspace::{Command, Reply as Data, Transaction};
+use quorate_keyspace::{Command, Reply as Data};
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::entry::LoggedWrite;
 
+use crate::clients::transactions::transaction;
 use crate::migrations::cluster::{Cluster, push};
 
 const OK: &str = "+OK\r\n";
@@ -132,10 +133,8 @@ impl Group {
             }
             ["exec"] => {
                 written = connection.transaction.take().and_then(|queued| queued.first().copied());
-                let transaction =
-                    Transaction { watched: Vec::new(), commands: written.map(push).into_iter().collect() };
-                let command =
-                    Some(Command::Transaction(Box::new(transaction))).filter(|_| !connection.has_lost_watch);
+                let command = Some(transaction(written.map(push).into_iter().collect()))
+                    .filter(|_| !connection.has_lost_watch);
                 reply = self.write(connection, command, now_ms);
                 (connection.watches, connection.has_lost_watch) = (false, false);
             }

@@ -202,7 +202,6 @@ impl Cluster {
         for write in survivors {
             place.store(write);
         }
-        place.queued.clear();
         place.applied.clear();
         place.digest = 0;
         let unsynced = place.snapshots.unsynced();
@@ -229,12 +228,15 @@ impl Cluster {
 
     /// Starts and connects all servers.
     pub(crate) fn restore_all(&mut self) -> Result<(), Violation> {
-        for server in 0..self.count() {
-            if !self.is_up(server) {
-                self.start(server)?;
-            }
-            self.connect(server);
+        (0..self.count()).try_for_each(|server| self.restore(server))
+    }
+
+    /// Starts a server if it is down, and connects it.
+    pub(crate) fn restore(&mut self, server: usize) -> Result<(), Violation> {
+        if !self.is_up(server) {
+            self.start(server)?;
         }
+        self.connect(server);
         Ok(())
     }
 
@@ -268,8 +270,7 @@ impl Cluster {
 
     pub(crate) fn run_for(&mut self, time: Micros) -> Result<(), Violation> {
         let until = self.now() + time;
-        while let Some(at) = self.schedule.next_at().filter(|at| *at <= until) {
-            debug_assert!(at <= until);
+        while self.schedule.next_at().is_some_and(|at| at <= until) {
             let event = self.schedule.next().expect("there is one");
             self.dispatch(event)?;
         }

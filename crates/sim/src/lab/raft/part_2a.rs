@@ -59,7 +59,7 @@ pub(crate) fn many_elections(seed: u64) -> Verdict {
     let mut cluster = Cluster::new(SERVERS, seed)?;
     cluster.one_leader()?;
     for _ in 1..10 {
-        let cut: [usize; 3] = std::array::from_fn(|_| cluster.prng.below(SERVERS as u64) as usize);
+        let cut: [usize; 3] = std::array::from_fn(|_| cluster.prng.index(SERVERS));
         cut.iter().for_each(|server| cluster.disconnect(*server));
         cluster.one_leader()?;
         cut.iter().for_each(|server| cluster.connect(*server));

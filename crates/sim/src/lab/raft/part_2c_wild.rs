@@ -39,7 +39,7 @@ pub(crate) fn figure_8_unreliable(seed: u64) -> Verdict {
             reached -= 1;
         }
         if reached < 3 {
-            let server = cluster.prng.below(SERVERS as u64) as usize;
+            let server = cluster.prng.index(SERVERS);
             if !cluster.network.is_connected(server) {
                 cluster.connect(server);
                 reached += 1;
@@ -123,17 +123,14 @@ fn work(cluster: &mut Cluster, clients: &mut [Client], time: Micros, is_over: bo
 }
 
 fn disturb(cluster: &mut Cluster) -> Result<(), Violation> {
-    let any = |cluster: &mut Cluster| cluster.prng.below(SERVERS as u64) as usize;
+    let any = |cluster: &mut Cluster| cluster.prng.index(SERVERS);
     if cluster.prng.chance(0.2) {
         let server = any(cluster);
         cluster.disconnect(server);
     }
     if cluster.prng.chance(0.5) {
         let server = any(cluster);
-        if !cluster.is_up(server) {
-            cluster.start(server)?;
-        }
-        cluster.connect(server);
+        cluster.restore(server)?;
     }
     if cluster.prng.chance(0.2) {
         let server = any(cluster);

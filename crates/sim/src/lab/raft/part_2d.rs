@@ -43,7 +43,7 @@ fn rounds(seed: u64, victims: Victim, is_unreliable: bool) -> Verdict {
                 cluster.one(SERVERS - 1, true)?;
             }
         }
-        for _ in 0..EVERY / 2 + cluster.prng.below(EVERY as u64) as usize {
+        for _ in 0..EVERY / 2 + cluster.prng.index(EVERY) {
             let command = cluster.command(8);
             // As in the MIT course, the server need not be the leader.
             cluster.propose(sender, &command)?;
@@ -96,10 +96,7 @@ fn comes_back(cluster: &mut Cluster, victim: usize) -> Result<(), Violation> {
     let gone: Index = others.map(|server| cluster.gone_up_to(server)).min().unwrap_or_default();
     let needs_one = cluster.last_on_disk(victim) < gone;
     let before = cluster.installed(victim);
-    if !cluster.is_up(victim) {
-        cluster.start(victim)?;
-    }
-    cluster.connect(victim);
+    cluster.restore(victim)?;
     cluster.one(SERVERS, true)?;
     demand(!needs_one || cluster.installed(victim) > before, || {
         format!(
@@ -144,7 +141,7 @@ pub(crate) fn all_crash(seed: u64) -> Verdict {
     let mut cluster = Cluster::of_snapshots(SERVERS, EVERY, seed)?;
     cluster.one(SERVERS, true)?;
     for _ in 0..5 {
-        for _ in 0..EVERY / 2 + cluster.prng.below(EVERY as u64) as usize {
+        for _ in 0..EVERY / 2 + cluster.prng.index(EVERY) {
             cluster.one(SERVERS, true)?;
         }
         let before = cluster.one(SERVERS, true)?;

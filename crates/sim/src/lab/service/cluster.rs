@@ -97,37 +97,28 @@ fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
         network: NetworkOptions {
             delay_min: WAY,
             delay_max,
-            tail: 0.0,
             delay_cap: delay_max,
             loss: lost,
-            duplication: 0.0,
             reorder: if is_unreliable { 1.0 } else { 0.0 },
-            corruption: 0.0,
+            ..NetworkOptions::default()
         },
         host: HostOptions {
             sync_min: SYNC,
             sync_max: SYNC,
-            slow_sync: 0.0,
             sync_slow: SYNC,
             wake_min: WAKE,
             wake_max: WAKE,
-            read_unit: 0,
-            script_lasts: 0,
-            leader_tick_delay: 0,
             clock_offset_ms: 500,
-            clock_drift_ppm: 0,
-            crash_at_effect: 0.0,
             crash_is_power: 0.5,
             segment_bytes,
             log_bytes_max,
-            history_bytes_max: 0,
-            log_tail_bytes: 0,
             log_memory_bytes: LOG_MEMORY_BYTES,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES_MAX,
             check_interval_ms: CHECK_INTERVAL_MS,
             snapshot_chunks_per_second: 100,
             prepares_segments: true,
             gateway_ttl_ms: 60_000,
+            ..HostOptions::default()
         },
         faults: FaultOptions::default(),
         workload: workload(delay_max, lost),
@@ -336,7 +327,7 @@ impl Service {
     }
 
     pub fn raft(&self, host: HostIndex) -> Option<&Node> {
-        self.world.hosts[host].process.as_ref()?.replica.raft()
+        self.world.hosts[host].raft()
     }
 
     // --- the end ---
@@ -363,25 +354,12 @@ impl Service {
 }
 
 fn is_done(client: &Client) -> bool {
-    match client {
-        Client::Clerk(clerk) => clerk.is_idle() && !clerk.has_script(),
-        Client::Pipelined(plain) => plain.is_idle(),
-        Client::Backups(_)
-        | Client::Transactions(_)
-        | Client::Guests(_)
-        | Client::Mover(_)
-        | Client::Archiver(_)
-        | Client::Visitor(_)
-        | Client::Regular(_)
-        | Client::Relayed(_)
-        | Client::Probe(_) => true,
-        Client::Acting => false,
-    }
+    client.is_idle() && !matches!(client, Client::Clerk(clerk) if clerk.has_script())
 }
 
 fn ready_leader(world: &World) -> Option<HostIndex> {
     let leads = |host: usize| {
-        let node = world.hosts[host].process.as_ref()?.replica.raft()?;
+        let node = world.hosts[host].raft()?;
         (node.role() == Role::Leader && node.is_leader_ready()).then(|| (node.term(), host))
     };
     (0..world.hosts.len()).filter_map(leads).max().map(|(_, host)| host)

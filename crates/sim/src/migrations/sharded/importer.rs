@@ -231,7 +231,7 @@ impl Importer {
 
     /// Applies some writes of a random master, because the streams have no common order.
     fn transfer(&mut self, old: &Nodes, new: (&mut Cluster, u64), prng: &mut Prng) -> Result<(), String> {
-        let place = prng.below(self.shards.len().max(1) as u64) as usize;
+        let place = prng.index(self.shards.len().max(1));
         let shard = self.shards.get_mut(place).ok_or("no master answers")?;
         let node = &old.all[shard.node];
         if !node.answers() || !node.is_master || node.history != shard.history {

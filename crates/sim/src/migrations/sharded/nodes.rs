@@ -85,6 +85,7 @@ struct Moving {
     has_key_moved: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Nodes {
     pub(super) all: Vec<Node>,
     moving: Option<Moving>,
@@ -108,16 +109,7 @@ impl Nodes {
             let (history, is_master) = ((place % SHARDS) as u64, place < SHARDS);
             Node { history, is_master, slots, has_followed: !is_master, ..Node::default() }
         };
-        let (all, last_number) = ((0..NODES).map(node).collect(), NODES as u64);
-        Self {
-            all,
-            moving: None,
-            unassigned: None,
-            last_number,
-            has_lost_shard: false,
-            confirmed: BTreeSet::new(),
-            flushed: BTreeSet::new(),
-        }
+        Self { all: (0..NODES).map(node).collect(), last_number: NODES as u64, ..Self::default() }
     }
 
     pub(super) fn next_number(&mut self) -> u64 {
@@ -200,7 +192,7 @@ impl Nodes {
     }
 
     pub(super) fn fault(&mut self, prng: &mut Prng) -> Option<String> {
-        let node = prng.below(NODES as u64) as usize;
+        let node = prng.index(NODES);
         let slot = prng.between(SHARDS as u64, u64::from(SLOTS) - 1) as u8;
         let is_busy = self.moving.is_some() || self.unassigned.is_some();
         match prng.below(20) {
@@ -314,7 +306,7 @@ impl Nodes {
 
     /// Takes one step towards a healthy cluster.
     pub(super) fn recover(&mut self, prng: &mut Prng) -> Option<String> {
-        let node = prng.below(NODES as u64) as usize;
+        let node = prng.index(NODES);
         if self.all[node].is_stale {
             self.demote(node);
             return Some(format!("node {node} becomes a replica"));
