@@ -56,7 +56,7 @@ def an_idle_connection_breaks(cluster):
 
 def pipelines(cluster):
     db = Redis(cluster.addresses)
-    for transaction in (True, False):
+    for _ in range(2):
         cluster.break_at("INCRBY", "cut")
         pipeline = db.pipeline(transaction=False)
         for _ in range(5000):
