@@ -197,7 +197,7 @@ fn execute(command: Command) -> anyhow::Result<bool> {
         Command::Sabotage { name, from, trace: true, .. } => {
             let name = name.unwrap_or_default();
             let sabotage = cli::show::sabotage(&name).map_err(|why| anyhow!("{name}: {why}"))?;
-            let seed = from.or(sabotage.seed.number()).unwrap_or(1);
+            let seed = from.or(sabotage.seed).unwrap_or(1);
             let case = Case { sabotage: Some(sabotage), ..Case::of_seed(seed) };
             // Here a violation is the expected result.
             return Ok(!show(&mut out, &case, &OutputArgs { trace: true, ..OutputArgs::default() })?);

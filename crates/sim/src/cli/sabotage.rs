@@ -21,8 +21,7 @@ impl Search {
     /// Prints the seed that finds the bug.
     fn find(self, out: &mut impl Write, sabotage: &Sabotage) -> io::Result<Option<Found>> {
         let (name, simulation) = (sabotage.name, sabotage.simulation.subcommand());
-        let (from, recorded) =
-            (self.from.unwrap_or(1), sabotage.seed.number().filter(|_| self.from.is_none()));
+        let (from, recorded) = (self.from.unwrap_or(1), sabotage.seed.filter(|_| self.from.is_none()));
         let found = sabotage.hunt(recorded.into_iter().chain(from..from.saturating_add(self.seeds)));
         match &found {
             Some(Found { seed, by, void }) => {

@@ -9,7 +9,7 @@
 
 use std::sync::LazyLock;
 
-use super::{Bug, Sabotage, Seed, Simulation};
+use super::{Bug, Sabotage, Simulation};
 
 /// The optional value if there is one, and otherwise the default.
 macro_rules! or_default {
@@ -28,14 +28,14 @@ macro_rules! bugs {
         $name:literal: $simulation:ident $(($with:expr))? $(, disk $disk:expr)?
         $(, seed $seed:literal)?;
     )*) => {
-        use super::{Bug, Sabotage, Seed, Simulation};
+        use super::{Bug, Sabotage, Simulation};
 
         pub(super) const BUGS: &[Sabotage] = &[$(Sabotage {
             name: $name,
             about: concat!($($about),+).trim_ascii_start(),
             bug: or_default!(Bug::Named $(, Bug::Disk($disk))?),
             simulation: Simulation::$simulation $(($with))?,
-            seed: or_default!(Seed::Unknown $(, Seed::Tested($seed))?),
+            seed: or_default!(None $(, Some($seed))?),
         }),*];
     };
 }

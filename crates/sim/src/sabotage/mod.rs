@@ -55,23 +55,6 @@ impl Simulation {
     }
 }
 
-/// The recorded seed, which has found a bug before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seed {
-    /// The tests run this seed.
-    Tested(u64),
-    Unknown,
-}
-
-impl Seed {
-    pub fn number(self) -> Option<u64> {
-        match self {
-            Self::Tested(seed) => Some(seed),
-            Self::Unknown => None,
-        }
-    }
-}
-
 /// A deliberate bug.
 #[derive(Clone, Copy)]
 pub struct Sabotage {
@@ -80,7 +63,8 @@ pub struct Sabotage {
     pub about: &'static str,
     pub bug: Bug,
     pub simulation: Simulation,
-    pub seed: Seed,
+    /// A seed that finds the bug, and that the tests run.
+    pub seed: Option<u64>,
 }
 
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use quorate_sim::sabotage::{Bug, SABOTAGES, SEEDS, Sabotage, Seed, Simulation};
+use quorate_sim::sabotage::{Bug, SABOTAGES, SEEDS, Sabotage, Simulation};
 
 use crate::support::numbered;
 
@@ -32,7 +32,7 @@ fn is_found(sabotage: &Sabotage, recorded: u64) -> bool {
 /// Finds the bugs of the simulation with this subcommand. They are divided into `parts`, counted from 1.
 fn find(subcommand: &str, part: usize, parts: usize) {
     let own = SABOTAGES.iter().filter(|sabotage| sabotage.simulation.subcommand() == subcommand);
-    let tested = own.filter_map(|it| if let Seed::Tested(seed) = it.seed { Some((it, seed)) } else { None });
+    let tested = own.filter_map(|it| Some((it, it.seed?)));
     let bugs: Vec<_> = tested.skip(part - 1).step_by(parts).collect();
     assert!(!bugs.is_empty(), "this test looks for no bug");
     let missed: Vec<&str> =
@@ -102,9 +102,7 @@ fn the_code_knows_every_bug_by_name() {
         include_str!("../../src/clients/relayed.rs"),
         include_str!("../../src/world/long_write.rs"),
     );
-    let named = SABOTAGES
-        .iter()
-        .filter(|sabotage| sabotage.bug == Bug::Named && !matches!(sabotage.seed, Seed::Tested(_)));
+    let named = SABOTAGES.iter().filter(|sabotage| sabotage.bug == Bug::Named && sabotage.seed.is_none());
     let unknown: Vec<&str> = named
         .map(|sabotage| sabotage.name)
         .filter(|name| !code.contains(&format!("is_on(\"{name}\")")))
