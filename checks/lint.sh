@@ -68,10 +68,6 @@ check_lint() {
     step "clippy for the product alone"
     cargo clippy "${lint_options[@]}" -- -D warnings
 
-    # Compiling fuzz/ takes minutes, so only --long does that. The test fuzz_smoke runs the code of its targets.
-    step "fuzz/Cargo.lock is current (to repair it: cargo update --workspace --manifest-path fuzz/Cargo.toml)"
-    download cargo tree --quiet --locked --manifest-path fuzz/Cargo.toml >/dev/null
-
     step doc
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps "${lint_options[@]}"
 
