@@ -87,7 +87,7 @@ part_scripts() {
 
 part_costs() {
     step "what commands cost at most"
-    cargo test --profile expensive --locked -p quorate-keyspace --test expensive
+    cargo test --release --locked -p quorate-keyspace --test expensive
 }
 
 part_bugs() {

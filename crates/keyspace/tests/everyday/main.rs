@@ -1,7 +1,7 @@
 //! The largest commands in real use. Redis needs a fraction of a second for each of them, and so must every
 //! server.
 //!
-//! Each is a quarter larger than what must work. `cargo test --profile expensive -p quorate-keyspace --test
+//! Each is a quarter larger than what must work. `cargo test --release -p quorate-keyspace --test
 //! everyday -- --nocapture --test-threads 1` shows how much time they take.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
