@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # ./check: the tests of Quorate and its client libraries. .config/nextest.toml says which tests run at the same time.
 
-# A test with servers takes three of these slots. With more, servers answer too late for the tests that limit a time.
-slots=$((15 * $(nproc) / 2))
+# This many tests keep all cores busy. With more, servers answer too late for the tests that limit a time.
+tests_at_once=$((5 * $(nproc) / 2))
 
 # The tests whose names end in these words are skipped.
 lacking=()
@@ -47,7 +47,7 @@ build_tests() {
 run_tests() {
     local filter="($1)" ending
     for ending in "${lacking[@]}"; do filter+=" - test(/$ending\$/)"; done
-    cargo nextest run --workspace --locked --profile check --test-threads "$slots" -E "$filter" "${@:2}"
+    cargo nextest run --workspace --locked --test-threads "$tests_at_once" -E "$filter" "${@:2}"
 }
 
 check_tests() {
