@@ -273,8 +273,8 @@ impl Transfers {
         if let Some(unused) = self.fetching.take_if(|fetching| fetching.last.index <= commit) {
             out.actions.snapshot_jobs.push(SnapshotJob::Abandon { last: unused.last });
         }
-        if self.served_ms.take_if(|served| now_ms.saturating_sub(*served) >= CLOSE_AFTER_MS).is_some() {
-            out.actions.snapshot_jobs.push(SnapshotJob::Close);
+        if self.served_ms.is_some_and(|served| now_ms.saturating_sub(served) >= CLOSE_AFTER_MS) {
+            self.close_served(out);
         }
         self.pace.tick(data_bytes);
         self.read_pieces(out);
@@ -341,6 +341,13 @@ impl Transfers {
         self.history.installed += 1;
         self.history.failure.clear();
         self.history.time_ms = time_ms;
+    }
+
+    /// Closes the snapshots that are open for other servers. That frees the space of a replaced snapshot.
+    pub(crate) fn close_served(&mut self, out: &mut Outbox) {
+        if self.served_ms.take().is_some() {
+            out.actions.snapshot_jobs.push(SnapshotJob::Close);
+        }
     }
 
     /// Another server requests a piece of a snapshot.

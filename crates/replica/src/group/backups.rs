@@ -188,13 +188,9 @@ impl Group {
         }
     }
 
-    /// Ends the backups that read a replaced snapshot, if the next snapshot needs that space. Otherwise the
-    /// log would grow until the disk is full, and writes would be refused.
-    pub(super) fn end_backups_in_the_way(&mut self, out: &mut Outbox) {
+    /// Ends the backups that read a replaced snapshot, because the next snapshot needs that space.
+    pub(super) fn end_replaced_backups(&mut self, out: &mut Outbox) {
         let newest = self.node.snapshot();
-        if self.log_disk_bytes() + self.backups.replaced_bytes(newest) <= self.log_room_bytes() {
-            return;
-        }
         for (number, backup) in &mut self.backups.open {
             if backup.replaced_file(newest).is_some() {
                 let why = "the next snapshot has needed its space on the server's disk. Repeat the backup; if \

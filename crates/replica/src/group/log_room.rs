@@ -3,6 +3,7 @@
 
 use super::Group;
 use crate::config::Config;
+use crate::event::Outbox;
 
 /// At least this fraction (1/n) of the data is expected in new entries while a snapshot is written.
 const MEANWHILE_PART: u64 = 4;
@@ -46,6 +47,19 @@ impl Group {
         let capacity = free_bytes.saturating_add(self.log_disk_bytes() + replaced_bytes);
         let is_steady = self.transfers.taking().is_none() && self.uptime_ms >= self.room.settled_ms;
         self.room.capacity = if is_steady { capacity } else { capacity.max(self.room.capacity) };
+    }
+
+    /// Closes replaced snapshots if the next snapshot needs their space. Otherwise that snapshot would fail,
+    /// and the log would grow until writes are refused.
+    pub(super) fn make_room_for_snapshot(&mut self, out: &mut Outbox) {
+        let (log_bytes, room_bytes) = (self.log_disk_bytes(), self.log_room_bytes());
+        // A snapshot stays open for some time after its transfer.
+        if log_bytes + self.data_bytes() > room_bytes && !self.catch_ups.has_transfer() {
+            self.transfers.close_served(out);
+        }
+        if log_bytes + self.backups.replaced_bytes(self.node.snapshot()) > room_bytes {
+            self.end_replaced_backups(out);
+        }
     }
 
     /// The size of all entries on disk.

@@ -14,7 +14,7 @@ impl Group {
     pub(super) fn take_snapshot(&mut self, out: &mut Outbox) {
         let position = self.machine.applied_position();
         if position.index > self.node.snapshot().index {
-            self.end_backups_in_the_way(out);
+            self.make_room_for_snapshot(out);
             self.transfers.take(self.machine.snapshot(), out);
         } else {
             self.transfers.nothing_to_take();

@@ -160,6 +160,26 @@ fn a_failed_snapshot_for_a_lagging_follower_is_tried_again_later() {
 }
 
 #[test]
+fn a_snapshot_that_was_sent_is_closed_early_only_if_the_next_one_needs_its_space() {
+    let mut cluster = forgetful();
+    let (away, leader) = cluster.follower_and_leader();
+    let position = taken_for_laggard(&mut cluster, away, leader);
+    cluster.step(leader, Event::Snapshot(SnapshotNews::NotTaken { position, why: String::new() }));
+    run_keeping(&mut cluster, 500);
+    assert!(raft(&cluster, away).snapshot().index > Index::ZERO);
+    for (free_bytes, is_closed) in [(1 << 40, false), (1, true)] {
+        run_keeping(&mut cluster, 200);
+        write_bytes(&mut cluster, leader, 1);
+        cluster.step(leader, Event::DiskSpace(DiskSpace { free_bytes, held_bytes: 0, is_held: false }));
+        cluster.step(leader, Event::TakeSnapshot);
+        cluster.run(1);
+        let jobs = &cluster.servers[&leader].jobs;
+        assert!(matches!(jobs.back(), Some(SnapshotJob::Take(_))), "{jobs:?}");
+        assert_eq!(matches!(jobs.front(), Some(SnapshotJob::Close)), is_closed, "{jobs:?}");
+    }
+}
+
+#[test]
 fn a_snapshot_that_found_the_disk_full_is_taken_as_soon_as_there_is_space() {
     let mut cluster = forgetful();
     let (away, leader) = cluster.follower_and_leader();
