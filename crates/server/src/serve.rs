@@ -64,9 +64,7 @@ pub fn serve(config: ServeConfig) -> ExitCode {
     exit_on_panic();
     config.log_warnings();
     let notes = config.notes.clone();
-    let ran = run(config);
-    wait_for_restart();
-    let code = match ran {
+    let code = match run(config) {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(Ended::Halted(reason))) => {
             error!("this server stops: {reason}");
@@ -81,6 +79,7 @@ pub fn serve(config: ServeConfig) -> ExitCode {
             ExitCode::from(EXIT_DISK_FAILED)
         }
         Err(reason) => {
+            wait_for_restart();
             error!("this server does not start: {}", notes.locate(&format!("{reason:#}")));
             ExitCode::from(EXIT_REFUSED)
         }
