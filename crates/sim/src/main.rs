@@ -4,13 +4,13 @@
 mod cli;
 
 use std::io::{self, Write as _};
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::anyhow;
 use clap::{Parser, Subcommand};
+use cli::parallel;
 use cli::report::print_report;
 use cli::sabotage::Search;
 use cli::scenarios::{self, SeedArgs};
@@ -64,7 +64,7 @@ enum Command {
         #[arg(long)]
         count: u64,
         /// How many seeds to run in parallel.
-        #[arg(long, default_value_t = 2)]
+        #[arg(long, default_value_t = parallel::JOBS)]
         jobs: u64,
         /// Continue after a violation.
         #[arg(long)]
@@ -92,7 +92,7 @@ enum Command {
         /// Print the names of the bugs, each with the simulation that finds it.
         #[arg(long)]
         list: bool,
-        /// Find every bug of every simulation, one after the other.
+        /// Find every bug of every simulation, two at a time.
         #[arg(long, conflicts_with = "name")]
         all: bool,
         /// The first seed [default: the recorded seed of the bug, and then 1]
@@ -275,11 +275,7 @@ impl Totals {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "seeds run in parallel, and their speed is reported"
-)]
+#[expect(clippy::disallowed_types, reason = "the speed of the seeds is reported")]
 fn run_seeds(
     out: &mut impl io::Write,
     first: &Case,
@@ -289,35 +285,23 @@ fn run_seeds(
 ) -> io::Result<bool> {
     let from = first.seed;
     let began = std::time::Instant::now();
-    let next = AtomicU64::new(from);
-    let stop = AtomicBool::new(false);
-    let totals = Mutex::new(Totals::default());
-    let worker = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= from.saturating_add(count) || stop.load(Ordering::Relaxed) {
-                return Ok(());
+    let mut totals = Totals::default();
+    let cases = (from..from.saturating_add(count)).map(|seed| Case { seed, ..first.clone() });
+    let run = |case: Case| (case.run(Trace::default()), case);
+    parallel::run(cases, jobs, run, |(report, case)| {
+        let report = report.map_err(io::Error::other)?;
+        totals.add(&report);
+        if report.violation.is_some() {
+            print_report(&mut io::stderr(), Some(&case), &report)?;
+            if !keep_going {
+                return Ok(ControlFlow::Break(()));
             }
-            let case = Case { seed, ..first.clone() };
-            let report = case.run(Trace::default()).map_err(io::Error::other)?;
-            let mut totals = totals.lock().expect("no worker panics while it counts");
-            totals.add(&report);
-            let mut out = io::stderr().lock();
-            if report.violation.is_some() {
-                stop.store(!keep_going, Ordering::Relaxed);
-                print_report(&mut out, Some(&case), &report)?;
-            } else if totals.seeds % 100 == 0 {
-                let rate = totals.seeds as f64 / began.elapsed().as_secs_f64();
-                writeln!(out, "{} of {count} seeds, {rate:.1} per second", totals.seeds)?;
-            }
+        } else if totals.seeds % 100 == 0 {
+            let rate = totals.seeds as f64 / began.elapsed().as_secs_f64();
+            writeln!(io::stderr(), "{} of {count} seeds, {rate:.1} per second", totals.seeds)?;
         }
-    };
-    let done: io::Result<()> = std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(worker)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("a run reports its panics"))
-    });
-    done?;
-    let totals = totals.into_inner().expect("no worker panics while it counts");
+        Ok(ControlFlow::Continue(()))
+    })?;
     let seconds = began.elapsed().as_secs_f64();
     writeln!(
         out,

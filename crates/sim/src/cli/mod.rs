@@ -2,6 +2,7 @@
 //! threads, which a simulated run must not do, so they are not part of the library.
 
 pub(crate) mod determinism;
+pub(crate) mod parallel;
 pub(crate) mod report;
 pub(crate) mod sabotage;
 pub(crate) mod scenarios;

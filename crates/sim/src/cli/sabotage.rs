@@ -1,8 +1,11 @@
 //! `quorate-sim sabotage`: lists the deliberate bugs, and searches for them.
 
 use std::io::{self, Write};
+use std::ops::ControlFlow;
 
 use quorate_sim::sabotage::{Found, SABOTAGES, Sabotage, Simulation};
+
+use super::parallel;
 
 pub(crate) fn list(out: &mut impl Write) -> io::Result<bool> {
     SABOTAGES.iter().try_for_each(|sabotage| writeln!(out, "{sabotage}"))?;
@@ -18,15 +21,21 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    /// Prints the seed that finds the bug.
-    fn find(self, out: &mut impl Write, sabotage: &Sabotage) -> io::Result<Option<Found>> {
-        let (name, simulation) = (sabotage.name, sabotage.simulation.subcommand());
-        let (from, recorded) = (self.from.unwrap_or(1), sabotage.seed.filter(|_| self.from.is_none()));
-        let found = sabotage.hunt(recorded.into_iter().chain(from..from.saturating_add(self.seeds)));
-        match &found {
+    fn first(self) -> u64 {
+        self.from.unwrap_or(1)
+    }
+
+    fn find(self, sabotage: &Sabotage) -> Option<Found> {
+        let recorded = sabotage.seed.filter(|_| self.from.is_none());
+        sabotage.hunt(recorded.into_iter().chain(self.first()..self.first().saturating_add(self.seeds)))
+    }
+
+    fn print(self, out: &mut impl Write, sabotage: &Sabotage, found: Option<&Found>) -> io::Result<()> {
+        let (name, simulation, from) = (sabotage.name, sabotage.simulation.subcommand(), self.first());
+        match found {
             Some(Found { seed, by, void }) => {
                 writeln!(out, "{name} ({simulation}): found by seed {seed}: {by}")?;
-                if self.from.is_none() && recorded != Some(*seed) {
+                if self.from.is_none() && sabotage.seed != Some(*seed) {
                     writeln!(out, "  record seed {seed} in the catalogue")?;
                 }
                 for (seed, violation) in void {
@@ -37,8 +46,7 @@ impl Search {
                 writeln!(out, "{name} ({simulation}): NOT FOUND within {} seeds from {from}", self.seeds)?;
             }
         }
-        out.flush()?;
-        Ok(found)
+        out.flush()
     }
 
     /// Looks for the bug with this name. Returns false if it was not found.
@@ -48,7 +56,9 @@ impl Search {
             return Ok(false);
         }
         for sabotage in SABOTAGES.iter().filter(|sabotage| sabotage.name == name) {
-            let Some(Found { seed, .. }) = self.find(out, sabotage)? else { return Ok(false) };
+            let found = self.find(sabotage);
+            self.print(out, sabotage, found.as_ref())?;
+            let Some(Found { seed, .. }) = found else { return Ok(false) };
             if let Simulation::Clusters(_) = sabotage.simulation {
                 writeln!(out, "  replay: quorate-sim sabotage {name} --from {seed} --trace")?;
                 writeln!(out, "  shrink: quorate-sim shrink --seed {seed} --sabotage {name}")?;
@@ -62,9 +72,11 @@ impl Search {
     pub(crate) fn all(self, out: &mut impl Write, subcommand: Option<&str>) -> io::Result<bool> {
         let is_wanted = |it: &&Sabotage| subcommand.is_none_or(|name| name == it.simulation.subcommand());
         let mut are_found = true;
-        for sabotage in SABOTAGES.iter().filter(is_wanted) {
-            are_found &= self.find(out, sabotage)?.is_some();
-        }
+        let search = |sabotage| (sabotage, self.find(sabotage));
+        parallel::run(SABOTAGES.iter().filter(is_wanted), parallel::JOBS, search, |(sabotage, found)| {
+            are_found &= found.is_some();
+            self.print(out, sabotage, found.as_ref()).map(|()| ControlFlow::Continue(()))
+        })?;
         Ok(are_found)
     }
 }
