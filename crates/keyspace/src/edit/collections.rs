@@ -180,23 +180,44 @@ impl Edit<'_> {
     /// Both functions must have equal results and costs, and the block must not become empty.
     pub(crate) fn change_opened<R>(
         &mut self,
-        Opened { key, kind }: Opened<'_>,
+        opened: Opened<'_>,
         in_block: impl FnOnce(Packed<'_>, u64) -> Option<(Vec<u8>, R)>,
         edit: impl FnOnce(&mut Collection) -> R,
     ) -> Result<R, CommandError> {
+        let (mut in_block, mut edit) = (Some(in_block), Some(edit));
+        let (mut of_block, mut of_collection) = (None, None);
+        self.change_block_or_collection(
+            opened,
+            &mut |packed, seed| {
+                let (block, result) = in_block.take()?(packed, seed)?;
+                of_block = Some(result);
+                Some(block)
+            },
+            &mut |collection| of_collection = edit.take().map(|edit| edit(collection)),
+        )?;
+        Ok(of_block.or(of_collection).expect("the key was changed"))
+    }
+
+    /// The work of [`Edit::change_opened`]. It is not generic, because a copy for each of the callers would
+    /// be a fifth of this crate's machine code.
+    fn change_block_or_collection(
+        &mut self,
+        Opened { key, kind }: Opened<'_>,
+        in_block: &mut dyn FnMut(Packed<'_>, u64) -> Option<Vec<u8>>,
+        edit: &mut dyn FnMut(&mut Collection),
+    ) -> Result<(), CommandError> {
         let (seed, now_ms) = (self.view().state()?.seed(), self.view().state()?.now_ms());
-        let (mut result, mut is_empty) = (None, false);
+        let mut is_empty = false;
         self.change_for(0, key, |slot, version| {
             let old = slot.get();
             let meta = Meta { version, deadline_ms: old.map_or(0, |old| old.meta.deadline_ms) };
             let packed = old.and_then(Record::packed);
-            if let Some((block, done)) = packed.and_then(|packed| in_block(packed, seed)) {
-                result = Some(done);
+            if let Some(block) = packed.and_then(|packed| in_block(packed, seed)) {
                 return slot.put(Some(kind), Held::Borrowed(&block), meta);
             }
-            let edit = |collection: &mut Collection| {
+            let mut edit = |collection: &mut Collection| {
                 collection.remove_due(now_ms, usize::MAX);
-                result = Some(edit(collection));
+                edit(collection);
                 is_empty = collection.is_empty();
             };
             if old.is_some() && packed.is_none() {
@@ -211,7 +232,7 @@ impl Edit<'_> {
         if is_empty && self.view().get(key.bytes)?.is_some() {
             self.remove(key.bytes)?;
         }
-        Ok(result.expect("the key was changed"))
+        Ok(())
     }
 
     /// Replaces a key by a collection with these items, or removes it if there are none.
