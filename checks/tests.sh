@@ -53,12 +53,13 @@ run_tests() {
 check_tests() {
     build_tests
 
-    step "instructions of SET and GET"
-    scripts/instructions
-
-    step "order, limits, TLS and shutdown with socket threads"
+    step "instructions of SET and GET; order, limits, TLS and shutdown with socket threads"
+    # The count mostly waits, and does not depend on other load.
+    scripts/instructions &
+    local counting=$!
     QUORATE_SOCKET_THREADS=2 run_tests \
         'binary(server) & test(/(bad_input|basics|client_tls|leaving|capacity|long_writes|subscribers|users|blocking)::/) - test(disk)'
+    wait "$counting"
 
     # The summary of the runner comes last, and has the time of this step.
     print_times
