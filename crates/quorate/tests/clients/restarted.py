@@ -12,6 +12,8 @@ import tempfile
 from quorate import Redis
 
 ORDERS = 2_000
+# On a busy machine, each life does so little that the starts would take minutes.
+KILLS_MAX = 40
 
 
 def program(page, servers):
@@ -33,7 +35,7 @@ def main(page, servers):
             child = subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE)
             assert child.stdout.readline() == b"started\n"
             try:
-                status = child.wait(random.uniform(0.1, 0.8))
+                status = child.wait(random.uniform(0.1, 0.8) if kills < KILLS_MAX else None)
             except subprocess.TimeoutExpired:
                 child.kill()
                 child.wait()

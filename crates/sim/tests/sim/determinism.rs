@@ -3,9 +3,11 @@
 use quorate_sim::report::trace::Trace;
 use quorate_sim::run::run;
 
+use crate::support::first_of;
+
 #[test]
 fn the_same_seed_gives_the_same_trace_byte_for_byte() {
-    for seed in 1..=3 {
+    for seed in first_of(1, 1..=3).into_iter().chain([6, 7]) {
         let (first, second) = (run(seed, Trace::kept()), run(seed, Trace::kept()));
         assert!(first.trace.lines().count() > 1_000, "seed {seed}: almost nothing happened");
         // Not `assert_eq`, which would print megabytes.

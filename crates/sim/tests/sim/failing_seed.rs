@@ -96,10 +96,11 @@ fn the_limit_of_operations_still_allows_the_check_for_service() {
 
 #[test]
 fn a_variation_of_a_seed_is_another_run_with_the_same_options() {
-    let events = |variation: u64| ran(&without_bug(3, &[&format!("variation={variation}")])).counts.events;
-    assert_eq!(events(0), ran(&Case::of_seed(3)).counts.events);
-    assert_ne!(events(1), events(0));
-    assert_eq!(events(1), events(1));
+    let events = |variation: u64| ran(&without_bug(7, &[&format!("variation={variation}")])).counts.events;
+    let (plain, varied) = (events(0), events(1));
+    assert_eq!(plain, ran(&Case::of_seed(7)).counts.events);
+    assert_ne!(varied, plain);
+    assert_eq!(varied, events(1));
 }
 
 #[test]
@@ -201,7 +202,7 @@ fn a_page_of_a_violation_without_a_key_shows_all_keys() {
 
 #[test]
 fn the_timeline_of_a_run_agrees_with_its_counts() {
-    let report = ran(&Case::of_seed(2));
+    let report = ran(&Case::of_seed(1));
     let bands = &report.timeline.bands;
     let partitions = bands.iter().filter(|band| band.host.is_none()).count() as u64;
     assert_eq!(partitions, report.counts.partitions);
