@@ -218,6 +218,9 @@ pub(super) fn lost_servers(options: &mut Options, prng: &mut Prng) {
     options.host.sync_min = prng.between(20, 60) * MS;
     options.host.sync_max = prng.between(60, 150) * MS;
     options.network.delay_max = prng.between(5, 60) * MS;
+    // With a short TTL, the servers write keepalives faster than these disks sync. An entry would always be
+    // in flight, and the final comparison of the servers could never begin.
+    options.host.gateway_ttl_ms = 60_000;
 }
 
 /// Small segments, and power losses during any disk operation.
@@ -349,12 +352,19 @@ pub(super) fn different_flags(options: &mut Options, prng: &mut Prng) {
     options.faults.flags.limits_differ = true;
 }
 
+/// Sets a memory limit. No server is degraded then, because the check of that fault expects every write to
+/// be accepted.
+fn limit_memory(options: &mut Options, bytes_max: u64) {
+    options.faults.flags.memory_bytes_max = Some(bytes_max);
+    options.faults.ailment = None;
+}
+
 /// Little memory, and a different limit on each server.
 pub(super) fn short_memory(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.workload.pipelined_clients = 2;
     options.workload.padding_max = 200;
-    options.faults.flags.memory_bytes_max = Some(prng.between(3_000, 8_000));
+    limit_memory(options, prng.between(3_000, 8_000));
 }
 
 /// Conditions with so little memory that keys are evicted all the time.
@@ -362,7 +372,7 @@ pub(super) fn evictions(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
     options.workload.transactions = 4;
     options.workload.think_max = 20 * MS;
-    options.faults.flags.memory_bytes_max = Some(prng.between(3_000, 8_000));
+    limit_memory(options, prng.between(3_000, 8_000));
     options.faults.flags.evicts = true;
 }
 
@@ -382,12 +392,11 @@ pub(super) fn full_disks(options: &mut Options, prng: &mut Prng) {
 pub(super) fn full_logs(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.workload.pipelined_clients = 3;
-    options.faults.ailment = None;
     options.faults.leader_crash = None;
     options.faults.partition = Some(prng.between(500, 1_500) * MS);
     options.faults.full_disk = Some(prng.between(200, 800) * MS);
     options.faults.lasts_max = prng.between(1_000, 3_000) * MS;
-    options.faults.flags.memory_bytes_max = Some(4_000);
+    limit_memory(options, 4_000);
     options.host.segment_bytes = 4 << 10;
     options.host.log_bytes_max = prng.between(1_000, 4_000);
     options.host.log_tail_bytes = 0;
@@ -413,7 +422,6 @@ pub(super) fn refusals(options: &mut Options, prng: &mut Prng) {
     options.workload.connection_cut = Some(prng.between(100, 500) * MS);
     options.faults.partition = Some(prng.between(500, 1_500) * MS);
     options.faults.lasts_max = SECOND;
-    options.faults.ailment = None;
 }
 
 /// Servers take snapshots often and keep no entries behind them. So a server that was away briefly needs a

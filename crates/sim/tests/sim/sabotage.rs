@@ -77,6 +77,14 @@ fn a_leader_whose_ticks_are_late_stays_leader() {
     pass_under_the_conditions_of("heartbeat-behind-late-ticks", 1..=5);
 }
 
+/// The conditions of these bugs once drew options with which correct code could not pass.
+#[test]
+fn conditions_ask_nothing_impossible() {
+    pass_under_the_conditions_of("silent-pre-vote", [53]);
+    pass_under_the_conditions_of("own-victims", [2]);
+    pass_under_the_conditions_of("refused-left-out", [25]);
+}
+
 /// `run --sabotage` selects a bug of the main simulation by its name.
 #[test]
 fn names_are_unique() {
