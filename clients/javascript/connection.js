@@ -23,7 +23,6 @@ class NoAnswer extends Error {
   }
 }
 
-
 /**
  * The open connections. When the process exits, their sessions are closed. The operating system still sends
  * what is written during the exit.

@@ -11,10 +11,15 @@ const MIXING_MS = 1_000;
  * commands are in flight. The replies to reads can be large.
  */
 const KEPT_READS_MAX = 32;
+/**
+ * A read that cannot be stored needs a retry. So a caller that retries for fewer milliseconds than this gets
+ * no stored reads.
+ */
+const RETRY_MS_MIN = 1_000;
 
 /** Whether the server accepts `SESSION USE … STORED`. */
 const Storing = {
-  /** The relay has not asked on this connection, so it must wait for the answer. */
+  /** No server has answered that on this connection, so the relay must wait for the answer. */
   UNKNOWN: "unknown",
   ACCEPTED: "accepted",
   /** A server has refused `STORED` or a read. The relay asks again in its next session. */
@@ -44,6 +49,8 @@ class ReadOrder {
     this.stores = false;
     /** The next reply answers a `SESSION USE` for which the relay has not waited. */
     this.skipsReply = false;
+    /** The caller retries for less than `RETRY_MS_MIN`. */
+    this.isImpatient = false;
     /** The greatest effect among the commands since `MULTI`; undefined outside of a transaction. */
     this.queued = undefined;
     /**
@@ -115,15 +122,34 @@ class ReadOrder {
     return this.stores && !relay.sendsTransaction && endsStoring(command) && (command.role === Role.LISTEN || relay.isCounted);
   }
 
-  /**
-   * Whether reads are to be stored from the next command on. A retry keeps the mode of its first attempt. In a
-   * saved session, another process must be able to count in the same way.
-   */
+  /** Whether reads are to be stored from the next command on. A retry keeps the mode of its first attempt. */
   isWanted(relay) {
     const command = relay.commands.at(relay.sent);
     if (!command) return false;
     const isMixing = command.number > 0 ? this.stores : relay.nowMs < this.mixesUntilMs && !relay.hasOldSession;
-    return isMixing && this.storing !== Storing.REFUSED && !endsStoring(command) && !relay.isSaved && !relay.caches;
+    return isMixing && this.isAllowed(relay) && !endsStoring(command);
+  }
+
+  /** In a saved session, another process must be able to count in the same way. */
+  isAllowed(relay) {
+    return this.storing !== Storing.REFUSED && !this.isImpatient && !relay.isSaved && !relay.caches;
+  }
+
+  /**
+   * Whether the relay must find out whether the server accepts `STORED`, although it needs no stored reads
+   * yet. The relay waits for `SESSION USE` now in any case, and a later pipeline then need not wait.
+   */
+  mustTry(relay) {
+    return this.storing === Storing.UNKNOWN && this.isAllowed(relay) && !this.isWanted(relay);
+  }
+
+  /**
+   * Records the answer to that trial. Other errors than `ERR` concern the session, and the next reply repeats
+   * them.
+   */
+  tried(error) {
+    if (!error) this.storing = Storing.ACCEPTED;
+    else if (error.startsWith("ERR")) this.storing = Storing.REFUSED;
   }
 
   /** Whether another `SESSION USE` must precede this command. Nothing is in flight. */
@@ -134,4 +160,4 @@ class ReadOrder {
   }
 }
 
-module.exports = { ReadOrder, Storing };
+module.exports = { RETRY_MS_MIN, ReadOrder, Storing };

@@ -91,6 +91,10 @@ function handle(relay, reply, error) {
       return onSessionOpen(relay, reply, error);
     case ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
       return NEEDS_ALL_GROUPS;
+    case ConnectionState.AWAITING_STORING:
+      relay.reads.tried(error);
+      relay.state = ConnectionState.AWAITING_SESSION_USE;
+      return undefined;
     case ConnectionState.AWAITING_SESSION_USE:
       // Only another proxy can tell which parts of the unanswered commands have run.
       if (relay.isParallel && !relay.reads.stores && error.startsWith(UNKNOWN_WORD)) return error;

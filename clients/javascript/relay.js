@@ -5,7 +5,7 @@ const { Effect, effectOf } = require("./effect.js");
 const { Slice, texts } = require("./frames.js");
 const { Listener, pass, sendSubscriptions } = require("./listening.js");
 const { Queue } = require("./queue.js");
-const { ReadOrder } = require("./read_order.js");
+const { RETRY_MS_MIN, ReadOrder } = require("./read_order.js");
 const { receive } = require("./received.js");
 const { OK, QUEUED, ABORTED, FORGET, UNKNOWN, UNSENT, isTemporary, line } = require("./reply.js");
 const { Role, REFUSALS, changesSettings, nameOf, roleOf, selectsNoDatabase, settingName } = require("./request.js");
@@ -176,8 +176,9 @@ class Relay {
     return [...this.settings.values()].filter(({ isLogin }) => isLogin).map(({ frame }) => frame);
   }
 
-  /** Makes sessions live long enough for a caller that retries a command for this many milliseconds. */
+  /** Tells the relay for how many milliseconds its caller retries a command. Sessions live long enough for that. */
   retryFor(retryMs) {
+    this.reads.isImpatient = retryMs < RETRY_MS_MIN;
     const ttl = Math.max(retryMs + SESSION_RESERVE_MS, 2 * (retryMs + RETRY_RESERVE_MS));
     this.ttl = Math.ceil(Math.min(ttl, SESSION_TTL_MAX_MS));
   }

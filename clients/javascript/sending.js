@@ -131,8 +131,12 @@ function askForSession(relay) {
     relay.sessionSinceMs = relay.nowMs;
     return;
   }
-  useSession(relay);
   relay.state = ConnectionState.AWAITING_SESSION_USE;
+  if (relay.reads.mustTry(relay)) {
+    relay.toServer.push(sessionUse(relay, true));
+    relay.state = ConnectionState.AWAITING_STORING;
+  }
+  useSession(relay);
 }
 
 /** Sends `SESSION USE`, and the next command right behind it. */
@@ -149,11 +153,15 @@ function renew(relay) {
 /** Sends `SESSION USE` for the next command. */
 function useSession(relay) {
   relay.reads.stores = relay.reads.isWanted(relay);
+  relay.toServer.push(sessionUse(relay, relay.reads.stores));
+}
+
+function sessionUse(relay, storesReads) {
   const first = relay.commands.at(relay.sent)?.number || relay.latest + 1;
   const options = relay.watch === Watch.LOST ? ["WATCHED"] : [];
-  if (relay.reads.stores) options.push("STORED");
+  if (storesReads) options.push("STORED");
   if (relay.isParallel) options.push("PARALLEL");
-  relay.toServer.push(encode(["SESSION", "USE", relay.session, first, Math.max(relay.latest, relay.latestElsewhere), ...options]));
+  return encode(["SESSION", "USE", relay.session, first, Math.max(relay.latest, relay.latestElsewhere), ...options]);
 }
 
 function askForLastEntry(relay) {

@@ -266,8 +266,9 @@ mod tests {
         let batches = batches.iter().map(|lines| conversation.add(commands(lines)).unwrap()).collect();
         conversation.connected(&mut out);
         conversation.send(&mut out);
-        for answer in [Frame::bulk("s"), Frame::simple("OK")] {
-            assert_eq!(conversation.received(answer, &mut out), Received::Nothing);
+        assert_eq!(conversation.received(Frame::bulk("s"), &mut out), Received::Nothing);
+        while !conversation.relay.has_sent_all() {
+            assert_eq!(conversation.received(Frame::simple("OK"), &mut out), Received::Nothing);
         }
         (conversation, batches)
     }

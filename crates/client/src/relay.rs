@@ -48,7 +48,9 @@
 //!   ├─ finds an old session ─ SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │
 //!   │                                                  ▼ reply                              │
 //!   ├─ finds no session ───── SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
-//!   ├─ needs counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
+//!   ├─ needs counting (1) ─── … STORED, then USE ──► AwaitingStoring                        │
+//!   │                      │                           ▼ reply                              │
+//!   │                      └─ SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
 //!   ├─ is XREAD BLOCK … $ ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤
 //!   ├─ was stopped (2) ────── one or two probes ───► AwaitingOutcome ────── last reply ─────┤
 //!   └─ subscribes ─────────── the subscriptions ───► AwaitingMessages ───── refused ────────┤
@@ -59,7 +61,8 @@
 //!
 //! 1. The server does not yet count the commands on this connection. `SESSION USE` is also repeated after an
 //!    idle period, to let the server forget its stored replies, and to begin or end the storing of reads.
-//!    Only in the last case may the next command follow at once.
+//!    Only in the last case may the next command follow at once. That requires that the server has accepted
+//!    `STORED` before, so the relay tries the option when it begins to use a session on a connection.
 //! 2. Two servers have crashed during the command, so it is not sent to a third.
 //!
 //! # Files
@@ -322,6 +325,7 @@ impl Relay {
             | ConnectionState::AwaitingSetup(_)
             | ConnectionState::AwaitingSessionClose
             | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
             | ConnectionState::AwaitingLastEntry
             | ConnectionState::AwaitingOutcome(_)
@@ -364,6 +368,7 @@ impl Relay {
             | ConnectionState::AwaitingSetup(_)
             | ConnectionState::AwaitingSessionClose
             | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
             | ConnectionState::AwaitingLastEntry
             | ConnectionState::AwaitingOutcome(_) => true,

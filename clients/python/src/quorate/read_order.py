@@ -24,6 +24,9 @@ MIXING_MS = 1_000
 # While reads are stored, the relay lets the server forget the replies after this many commands,
 # unless commands are in flight. The replies to reads can be large.
 KEPT_READS_MAX = 32
+# A read that cannot be stored needs a retry. So a caller that retries for fewer seconds than this
+# gets no stored reads.
+RETRY_MIN = 1.0
 # The storing of reads ends before these commands. A subscriber's commands have no numbers, a login
 # ends the session, and a client that caches must not get an old reply.
 _ENDS_STORING = (Role.LISTEN, Role.SETTING, Role.LOGIN)
@@ -100,7 +103,7 @@ def must_stop_storing(relay: RelayState, command: Command) -> bool:
 
 def wants_storing(relay: RelayState) -> bool:
     """Whether reads are to be stored from the next command on. A retry keeps the mode of its first
-    attempt. In a saved session, another process must be able to count in the same way.
+    attempt.
     """
     if relay.sent == len(relay.commands):
         return False
@@ -109,13 +112,22 @@ def wants_storing(relay: RelayState) -> bool:
         is_wanted = relay.stores_reads
     else:
         is_wanted = relay.now_ms < relay.mixes_until_ms and not relay.has_old_session
-    return (
-        is_wanted
-        and relay.storing is not Storing.REFUSED
-        and command.role not in _ENDS_STORING
-        and not relay.caches
-        and not relay.is_saved
+    return is_wanted and _may_store(relay) and command.role not in _ENDS_STORING
+
+
+def _may_store(relay: RelayState) -> bool:
+    """In a saved session, another process must be able to count in the same way."""
+    return not (
+        relay.storing is Storing.REFUSED or relay.is_impatient or relay.caches or relay.is_saved
     )
+
+
+def must_try_storing(relay: RelayState) -> bool:
+    """Whether the relay must find out whether the server accepts `STORED`, although it needs no
+    stored reads yet. The relay waits for `SESSION USE` now in any case, and a later pipeline then
+    need not wait.
+    """
+    return relay.storing is Storing.UNKNOWN and _may_store(relay) and not wants_storing(relay)
 
 
 def must_renew(relay: RelayState, command: Command) -> bool:

@@ -61,6 +61,8 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
         _on_session_open(relay, reply, error)
     elif relay.state is ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
         return NEEDS_ALL_GROUPS
+    elif relay.state is ConnectionState.AWAITING_STORING:
+        _on_trial_of_storing(relay, error)
     elif relay.state is ConnectionState.AWAITING_SESSION_USE:
         reason = _on_session_use(relay, reply, error)
     elif relay.state is ConnectionState.AWAITING_LAST_ENTRY:
@@ -138,6 +140,15 @@ def _on_session_open(relay: RelayState, reply: bytes, error: bytes | None) -> No
         relay.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE
     else:
         relay.session, relay.latest, relay.storing = session, 0, Storing.UNKNOWN
+
+
+def _on_trial_of_storing(relay: RelayState, error: bytes | None) -> None:
+    """Other errors than `ERR` concern the session, and the next reply repeats them."""
+    relay.state = ConnectionState.AWAITING_SESSION_USE
+    if error is None:
+        relay.storing = Storing.ACCEPTED
+    elif error.startswith(b"ERR"):
+        relay.storing = Storing.REFUSED
 
 
 def _on_session_use(relay: RelayState, reply: bytes, error: bytes | None) -> bytes | None:

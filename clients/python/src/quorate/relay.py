@@ -25,7 +25,7 @@ from .crashes import count_crash, stop
 from .effect import NEVER_STORED, Effect
 from .frames import is_special, leading_reads, split_commands, texts
 from .listening import pass_on, subscriptions
-from .read_order import preview
+from .read_order import RETRY_MIN, preview
 from .received import divide, may_have_run, receive
 from .reply import FORGET, NoReply
 from .request import REFUSALS, Command, Role, role_of
@@ -50,7 +50,10 @@ class Relay(RelayState):
     """The relay of one client. The caller takes its output from `to_server` and `to_client`."""
 
     def retry_for(self, seconds: float) -> None:
-        """Makes sessions live long enough for a caller that retries a command for this time."""
+        """Tells the relay how long its caller retries a command. Sessions live long enough for
+        that.
+        """
+        self.is_impatient = seconds < RETRY_MIN
         ttl = max(seconds + SESSION_RESERVE, 2 * (seconds + RETRY_RESERVE))
         self.ttl_ms = int(1000 * min(ttl, SESSION_TTL_MAX))
 

@@ -7,7 +7,14 @@ from collections import deque
 from .crashes import STOPPED, ask_for_outcome, refuse
 from .frames import encoded, leading_reads
 from .listening import send_subscriptions
-from .read_order import must_renew, must_stop_storing, note_sent, waits_for_reads, wants_storing
+from .read_order import (
+    must_renew,
+    must_stop_storing,
+    must_try_storing,
+    note_sent,
+    waits_for_reads,
+    wants_storing,
+)
 from .request import FOR_RELAY, Command, Role, Settings
 from .state import ConnectionState, RelayState, Storing, Watch
 
@@ -167,25 +174,31 @@ def _ask_for_session(relay: RelayState) -> None:
         ttl = SAVED_TTL_MS if relay.is_saved else relay.ttl_ms
         relay.to_server.append(encoded(b"SESSION", b"OPEN", b"TTL", b"%d" % ttl))
         relay.state, relay.session_since_ms = ConnectionState.AWAITING_SESSION_OPEN, relay.now_ms
-    else:
-        _use_session(relay)
-        relay.state = ConnectionState.AWAITING_SESSION_USE
+        return
+    relay.state = ConnectionState.AWAITING_SESSION_USE
+    if must_try_storing(relay):
+        relay.to_server.append(_session_use(relay, stores_reads=True))
+        relay.state = ConnectionState.AWAITING_STORING
+    _use_session(relay)
 
 
 def _use_session(relay: RelayState) -> None:
     """Sends `SESSION USE` for the next command."""
     relay.stores_reads = wants_storing(relay)
+    relay.to_server.append(_session_use(relay, relay.stores_reads))
+
+
+def _session_use(relay: RelayState, stores_reads: bool) -> bytes:
     number = relay.commands[relay.sent].number if relay.sent < len(relay.commands) else 0
     first = number or relay.latest + 1
     latest = max(relay.latest, relay.latest_elsewhere)
     options = [b"WATCHED"] if relay.watch is Watch.LOST else []
-    if relay.stores_reads:
+    if stores_reads:
         options.append(b"STORED")
     if relay.is_parallel:
         options.append(b"PARALLEL")
-    relay.to_server.append(
-        encoded(b"SESSION", b"USE", relay.session or b"", b"%d" % first, b"%d" % latest, *options)
-    )
+    session = relay.session or b""
+    return encoded(b"SESSION", b"USE", session, b"%d" % first, b"%d" % latest, *options)
 
 
 def forget_session(relay: RelayState) -> None:

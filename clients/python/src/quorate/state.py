@@ -37,6 +37,9 @@ class ConnectionState(Enum):
     # because that group is down. A session that the application saves for a restart needs all
     # groups, so the relay then leaves the server.
     AWAITING_PARTIAL_SESSION_CLOSE = auto()
+    # The reply to a `SESSION USE … STORED` that only finds out whether the server accepts `STORED`.
+    # The `SESSION USE` that counts is already sent.
+    AWAITING_STORING = auto()
     # The reply to `SESSION USE`.
     AWAITING_SESSION_USE = auto()
     # The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`.
@@ -89,7 +92,7 @@ class ReplyMode(Enum):
 class Storing(Enum):
     """Whether the server accepts `SESSION USE … STORED`."""
 
-    # The relay has not asked on this connection, so it must wait for the answer.
+    # No server has answered that on this connection, so the relay must wait for the answer.
     UNKNOWN = auto()
     ACCEPTED = auto()
     # A server has refused `STORED` or a read. The relay asks again in its next session.
@@ -122,6 +125,8 @@ class RelayState:
         self.to_server: list[bytes] = []
         self.to_client: list[Answer] = []
         self.ttl_ms = SESSION_TTL_MS
+        # The caller retries too briefly for stored reads.
+        self.is_impatient = False
         self.state = ConnectionState.DISCONNECTED
         # In `AWAITING_SETUP`: how many replies are missing.
         self.setup_replies_missing = 0

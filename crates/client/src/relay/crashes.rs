@@ -55,6 +55,7 @@ impl Relay {
             | ConnectionState::AwaitingSetup(_)
             | ConnectionState::AwaitingSessionClose
             | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
             | ConnectionState::AwaitingLastEntry
             | ConnectionState::AwaitingOutcome(_)

@@ -18,13 +18,16 @@ const MIXING_MS: u64 = 1_000;
 /// While reads are stored, the relay lets the server forget the replies after this many commands, unless
 /// commands are in flight. The replies to reads can be large.
 const KEPT_READS_MAX: u64 = 32;
+/// A read that cannot be stored needs a retry. So a caller that retries for fewer milliseconds than this gets
+/// no stored reads.
+pub(super) const RETRY_MS_MIN: u64 = 1_000;
 /// A server's error for a read that it cannot store. No later command has run.
 const NOT_STORED: &[u8] = b"TRYAGAIN the reply cannot be stored";
 
 /// Whether the server accepts `STORED`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Storing {
-    /// The relay has not asked on this connection, so it must wait for the answer.
+    /// No server has answered that on this connection, so the relay must wait for the answer.
     #[default]
     Unknown,
     Accepted,
@@ -41,6 +44,8 @@ pub(super) struct ReadOrder {
     pub(super) stores: bool,
     /// The next reply answers a `SESSION USE` for which the relay has not waited.
     pub(super) skips_reply: bool,
+    /// The caller retries for less than [`RETRY_MS_MIN`].
+    pub(super) is_impatient: bool,
     queued: QueuedEffect,
     /// The client counts as mixing until this time.
     mixes_until_ms: u64,
@@ -100,10 +105,17 @@ impl Relay {
         } else {
             self.now_ms < self.reads.mixes_until_ms && !self.has_old_session()
         };
-        is_wanted
-            && self.reads.storing != Storing::Refused
-            && !matches!(command.request.role, Role::Listen | Role::Setting { .. })
-            && !self.caches()
+        is_wanted && self.may_store() && !matches!(command.request.role, Role::Listen | Role::Setting { .. })
+    }
+
+    fn may_store(&self) -> bool {
+        self.reads.storing != Storing::Refused && !self.reads.is_impatient && !self.caches()
+    }
+
+    /// Whether the relay must find out whether the server accepts `STORED`, although it needs no stored reads
+    /// yet. The relay waits for `SESSION USE` now in any case, and a later pipeline then need not wait.
+    pub(super) fn must_try_storing(&self) -> bool {
+        self.reads.storing == Storing::Unknown && self.may_store() && !self.wants_storing()
     }
 
     /// Whether another `SESSION USE` must precede the next command. Nothing is in flight.
@@ -161,6 +173,16 @@ impl ReadOrder {
         };
         self.has_read = self.has_read && !is_first || effect == Effect::Read;
         self.has_unstored = self.has_unstored && !is_first || is_unstored;
+    }
+
+    /// Records the answer to a trial of `STORED`. Other errors than `ERR` concern the session, and the next
+    /// reply repeats them.
+    pub(super) fn tried(&mut self, error: Option<&[u8]>) {
+        match error {
+            None => self.storing = Storing::Accepted,
+            Some(error) if error.starts_with(b"ERR") => self.storing = Storing::Refused,
+            Some(_) => {}
+        }
     }
 
     /// Looks at an error after which the relay retries.

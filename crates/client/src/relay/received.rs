@@ -70,6 +70,10 @@ impl Relay {
             // If the session could not be closed, it expires.
             ConnectionState::AwaitingSessionClose => self.state = ConnectionState::AwaitingSessionOpen,
             ConnectionState::AwaitingSessionOpen => self.on_session_open(reply, out),
+            ConnectionState::AwaitingStoring => {
+                self.reads.tried(reply.error());
+                self.state = ConnectionState::AwaitingSessionUse;
+            }
             ConnectionState::AwaitingSessionUse => self.on_session_use(reply, out)?,
             ConnectionState::AwaitingLastEntry => {
                 self.commands[self.sent].request.start_after(&reply);

@@ -106,18 +106,26 @@ impl Relay {
     }
 
     pub(super) fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
-        if self.session.is_some() {
-            self.use_session(out);
-            self.state = ConnectionState::AwaitingSessionUse;
-        } else {
+        if self.session.is_none() {
             encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &self.ttl_ms.to_string()]);
             (self.state, self.session_since_ms) = (ConnectionState::AwaitingSessionOpen, self.now_ms);
+            return;
         }
+        self.state = ConnectionState::AwaitingSessionUse;
+        if self.must_try_storing() {
+            self.encode_session_use(true, out);
+            self.state = ConnectionState::AwaitingStoring;
+        }
+        self.use_session(out);
     }
 
     /// Sends `SESSION USE` for the next command.
     pub(super) fn use_session<R>(&mut self, out: &mut Output<R>) {
         self.reads.stores = self.wants_storing();
+        self.encode_session_use(self.reads.stores, out);
+    }
+
+    fn encode_session_use<R>(&self, stores_reads: bool, out: &mut Output<R>) {
         let session = self.session.as_deref().unwrap_or_default();
         let numbered =
             self.commands.get(self.sent).map(|command| command.number).filter(|number| *number > 0);
@@ -127,7 +135,7 @@ impl Relay {
         if self.watch == Watch::Lost {
             words.push(b"WATCHED");
         }
-        if self.reads.stores {
+        if stores_reads {
             words.push(b"STORED");
         }
         if self.is_parallel() {

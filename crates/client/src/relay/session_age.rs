@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use quorate_resp::encode_command;
 
+use super::read_order::RETRY_MS_MIN;
 use super::state::{ConnectionState, Watch};
 use super::{Output, Relay, SESSION_TTL_MS};
 
@@ -18,10 +19,12 @@ const RETRY_RESERVE_MS: u64 = 30_000;
 const TTL_MS_MAX: u64 = 86_400_000;
 
 impl Relay {
-    /// Makes sessions live long enough for a caller that retries a command for this many milliseconds.
+    /// Tells the relay for how many milliseconds its caller retries a command. Sessions live long enough for
+    /// that.
     pub fn retry_for(&mut self, retry_ms: u64) {
         let ttl_ms = retry_ms.saturating_add(RETRY_RESERVE_MS).saturating_mul(2);
         self.ttl_ms = ttl_ms.clamp(SESSION_TTL_MS, TTL_MS_MAX);
+        self.reads.is_impatient = retry_ms < RETRY_MS_MIN;
     }
 
     /// Tells the relay the time of a monotonic clock, before each command of the client. A relay that is

@@ -14,6 +14,9 @@ pub(super) enum ConnectionState {
     AwaitingSessionClose,
     /// The reply to `SESSION OPEN`.
     AwaitingSessionOpen,
+    /// The reply to a `SESSION USE … STORED` that only finds out whether the server accepts `STORED`. The
+    /// `SESSION USE` that counts is already sent.
+    AwaitingStoring,
     /// The reply to `SESSION USE`.
     AwaitingSessionUse,
     /// The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`.

@@ -66,7 +66,7 @@ fn the_relay_knows_each_command_that_a_retry_would_run_again() {
         let sent =
             record.lines().filter(|line| line.starts_with("client")).map(|line| line.split('\t').nth(2));
         let sent = sent.flatten().nth(1).expect("three pipelines");
-        let is_stored = record.contains("^STORED^");
+        let is_stored = sent.contains("^STORED^");
         if is_stored {
             let command = Data::Single(Call::new(0, spec, &[b"a"]));
             assert!(command.is_storable_read(), "{} is not stored", spec.name);

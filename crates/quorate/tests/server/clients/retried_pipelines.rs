@@ -15,14 +15,14 @@ struct Application<'a> {
 }
 
 impl<'a> Application<'a> {
-    /// The application has sent a mixed pipeline before, so its connection and session exist.
+    /// The application has written these keys before, so its connections and its session exist.
     fn new(server: &'a Server, keys: &[&str]) -> Self {
         let (relay, out) = (Relay::default(), Output::default());
         let mut new = Self { server, relay, out, connection: None, connections: 0 };
         new.send(&["SET other 1"]);
         new.answers();
         for key in keys {
-            new.send(&[&format!("EXISTS {key}"), &format!("PERSIST {key}")]);
+            new.send(&[&format!("PERSIST {key}")]);
             new.answers();
         }
         new

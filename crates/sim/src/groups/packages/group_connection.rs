@@ -105,7 +105,7 @@ impl Group {
             ["session", "use", id, first, _, ref rest @ ..] => {
                 connection.numbering =
                     Some((self.sessions[number(id) as usize], number(first) - 1, number(first) - 1));
-                connection.has_lost_watch |= !rest.is_empty();
+                connection.has_lost_watch |= rest.contains(&"WATCHED");
             }
             ["session", "at", next] => {
                 connection.numbering.iter_mut().for_each(|(_, _, own)| *own = number(next) - 1);
