@@ -54,6 +54,8 @@ struct Settings {
     retry_for: Micros,
     /// `--parallel-groups` of the proxies.
     is_parallel: bool,
+    /// The last group refuses `SESSION USE … STORED`, as it does until its upgrade is finished.
+    has_older_group: bool,
 }
 
 impl Settings {
@@ -100,11 +102,16 @@ impl Scenario {
             wait: prng.between(4, 12) * SECOND,
             retry_for: prng.between(5, 10) * SECOND,
             is_parallel,
+            has_older_group: prng.chance(0.15),
         };
         let placements = (1..=settings.groups).filter_map(|group| Placement::new(group, settings.groups));
         let servers = placements.flat_map(|placement| [placement; GROUP_SIZE]).enumerate();
         let servers = servers
-            .map(|(place, placement)| Server::new(place, placement, Incarnation(prng.draw())))
+            .map(|(place, placement)| {
+                let is_older =
+                    settings.has_older_group && place / GROUP_SIZE + 1 == usize::from(settings.groups);
+                Server::new(place, placement, Incarnation(prng.draw()), is_older)
+            })
             .collect();
         let mut network = Network::new(prng, is_traced);
         network.note(format_args!("{settings:?}"));

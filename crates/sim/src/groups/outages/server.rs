@@ -40,6 +40,8 @@ pub(super) fn servers_of(group: u8) -> [Process; GROUP_SIZE] {
 pub(super) struct Server {
     place: usize,
     placement: Placement,
+    /// The server refuses `SESSION USE … STORED`.
+    is_older: bool,
     // These three fields stand for the disk, and survive a crash.
     identity: Identity,
     boots: KnownBoots,
@@ -57,6 +59,7 @@ struct Running {
     clients: Clients,
     connections: BTreeMap<ConnectionId, Connection>,
     accepted: u64,
+    is_older: bool,
 }
 
 struct Connection {
@@ -66,11 +69,12 @@ struct Connection {
 }
 
 impl Server {
-    pub(super) fn new(place: usize, placement: Placement, incarnation: Incarnation) -> Self {
+    pub(super) fn new(place: usize, placement: Placement, incarnation: Incarnation, is_older: bool) -> Self {
         let identity = Identity::new(node_id(place % GROUP_SIZE), incarnation);
         Self {
             place,
             placement,
+            is_older,
             identity,
             boots: KnownBoots::default(),
             log: Restored::default(),
@@ -112,6 +116,7 @@ impl Server {
             clients: Clients::default(),
             connections: BTreeMap::new(),
             accepted: 0,
+            is_older: self.is_older,
         });
         network.listen(Process::Server(self.place));
         self.perform(actions, network)
@@ -277,6 +282,9 @@ impl Running {
     }
 
     fn execute(&mut self, from: ConnectionId, words: &[Bytes], arrived: Duration, network: &mut Network) {
+        if self.is_older && words.iter().any(|word| word == "STORED") {
+            return self.step_clients(Input::Refused(from, "ERR the upgrade is not finished"), network);
+        }
         let level = self.replica.machine().map_or(0, Machine::level);
         match handling_of(words, &self.clients, from, level) {
             Ok(Handling::Answer(answer)) => self.step_clients(Input::Answered(from, &answer), network),

@@ -162,7 +162,11 @@ impl Workload {
                 vec![self.request(list, format!("EVAL {script} 1 {key} {script}"), Expected::ScriptName)]
             }
             // Like `FLUSHALL`, this is a write to all groups, but it leaves the lists intact.
-            13 => vec![self.request_for_all("FUNCTION FLUSH", Expected::Status("OK"))],
+            13 | 22 => {
+                let read = prng.chance(0.5).then(|| self.length(list));
+                let flush = self.request_for_all("FUNCTION FLUSH", Expected::Status("OK"));
+                read.into_iter().chain([flush]).collect()
+            }
             14..18 if self.is_parallel => self.store_and_remove(prng),
             18..21 if self.is_parallel => {
                 (0..12).map(|_| self.write(prng.index(self.lists.len()), "", Expected::Written)).collect()
@@ -269,6 +273,9 @@ impl Workload {
         match (request.expected, answer) {
             (Expected::Expired(number), _) if error.starts_with("SESSIONEXPIRED") => {
                 self.settle(number, Fate::Refused);
+            }
+            _ if error.starts_with("PARTIAL") && error.contains("STORED") => {
+                return Err(format!("{} has run only in the upgraded groups", request.command));
             }
             (Expected::Written(number), _) if is_among(&NOT_EXECUTED) => {
                 self.settle(number, Fate::Refused);

@@ -10,29 +10,31 @@ bugs! {
     /// --wait never ends while servers are frozen
     "proxy-waits-for-frozen-servers": Groups(outages::run), seed 1;
     /// retry_for never ends while servers are frozen
-    "package-waits-for-frozen-servers": Groups(outages::run), seed 3;
+    "package-waits-for-frozen-servers": Groups(outages::run), seed 6;
     /// a write gets SESSIONEXPIRED although it was never sent
-    "idle-connection-trusted": Groups(outages::run), seed 1;
+    "idle-connection-trusted": Groups(outages::run), seed 10;
     /// a retry finds that its session had expired before the first attempt
-    "old-session-kept": Groups(outages::run), seed 579;
+    "old-session-kept": Groups(outages::run), seed 86;
     /// one failed group makes all proxies look dead
-    "health-check-names-key": Groups(outages::run), seed 98;
+    "health-check-names-key": Groups(outages::run), seed 149;
     /// after an outage, a write is answered with QUEUED
-    "once-exec-ends-nothing": Groups(outages::run), seed 30;
+    "once-exec-ends-nothing": Groups(outages::run), seed 11;
     /// ONCE with a closed session is sent until the time ends
     "closed-session-resent": Groups(outages::run), seed 2;
     /// after an outage, writes land in database 0
-    "given-up-setting-forgotten": Groups(outages::run), seed 16;
+    "given-up-setting-forgotten": Groups(outages::run), seed 5;
     /// a write for a healthy group waits behind SESSION OPEN
-    "round-waits-for-failed-group": Groups(outages::run), seed 72;
+    "round-waits-for-failed-group": Groups(outages::run), seed 25;
     /// FLUSHALL runs in some groups, although all are healthy
-    "flush-without-a-part": Groups(outages::run), seed 743;
+    "flush-without-a-part": Groups(outages::run), seed 156;
     /// EVALSHA fails in another group than EVAL
     "script-in-one-group": Groups(outages::run), seed 3;
     /// EVALSHA fails in a group that was down during EVAL
-    "script-missed-for-good": Groups(outages::run), seed 25;
+    "script-missed-for-good": Groups(outages::run), seed 8;
     /// a retried read of a client library sees the write behind it
-    "stored-not-passed-on": Groups(outages::run), seed 59;
+    "stored-not-passed-on": Groups(outages::run), seed 58;
+    /// a write to all groups runs only in those whose upgrade is finished
+    "flush-before-stored": Groups(outages::run), seed 6;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it
