@@ -76,6 +76,12 @@ impl Collection {
         *self = Self::list(self.seed, elements.iter().copied());
     }
 
+    /// Rebuilds the list, as if `left` was pushed at its left end, and `right` at its right end.
+    pub(crate) fn rebuild_between(&mut self, left: &[&[u8]], right: &[&[u8]]) {
+        let all = left.iter().rev().copied().chain(self.elements(0..self.len())).chain(right.iter().copied());
+        *self = Self::list(self.seed, all);
+    }
+
     pub(crate) fn element(&self, place: usize) -> Option<&[u8]> {
         charge_for(FOUND_NS, 0);
         self.pairs.get(place).map(|(_, element)| element)

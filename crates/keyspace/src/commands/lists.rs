@@ -7,7 +7,7 @@ use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_LARGE_COLLECTIONS;
+use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_LARGE_COLLECTIONS};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::view::{Context, View};
@@ -134,17 +134,35 @@ pub(super) fn end(argument: &[u8]) -> Result<End, CommandError> {
 
 fn push(edit: &mut Edit<'_>, args: &Args<'_>, end: End) -> CommandResult {
     let opened = edit.open_for(args[0], Kind::List, &args[1..])?;
-    edit.context.require_items(args.len() - 1, &args[1..])?;
+    let elements = &args[1..];
+    let is_rebuilt = is_rebuilt_for(&edit.view(), args[0], elements.len())?;
+    if !is_rebuilt {
+        edit.context.require_items(elements.len(), elements)?;
+    }
     edit.change_opened(
         opened,
         |_, _| None,
         |list| {
-            for element in &args[1..] {
-                list.insert_element(if end == End::Left { 0 } else { list.len() }, element);
+            match (is_rebuilt, end) {
+                (true, End::Left) => list.rebuild_between(elements, &[]),
+                (true, End::Right) => list.rebuild_between(&[], elements),
+                (false, End::Left) => elements.iter().for_each(|element| list.insert_element(0, element)),
+                (false, End::Right) => elements.iter().for_each(|it| list.insert_element(list.len(), it)),
             }
             Reply::count(list.len())
         },
     )
+}
+
+/// Whether this list is rebuilt for a push of `count` elements, because that is much faster than inserting
+/// them one by one. **The thresholds are part of the log format.**
+fn is_rebuilt_for(view: &View<'_>, key: &[u8], count: usize) -> Result<bool, CommandError> {
+    const PUSHED_MIN: usize = 400_000;
+    const COPIED_BYTES_MAX: usize = 32 << 20;
+    if count < PUSHED_MIN || !view.context.has_level(LEVEL_OF_CHEAPER_WORK) {
+        return Ok(false);
+    }
+    Ok(find(view, key)?.is_none_or(|list| list.len() <= 2 * count && list.bytes() <= COPIED_BYTES_MAX))
 }
 
 fn push_if_present(edit: &mut Edit<'_>, args: &Args<'_>, end: End) -> CommandResult {

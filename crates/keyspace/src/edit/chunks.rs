@@ -44,6 +44,10 @@ pub(super) fn copying_ns(chunks: usize, length: usize) -> u64 {
 impl Edit<'_> {
     /// Charges for overwriting these bytes of a value, and for the checksums of their chunks.
     pub(super) fn charge_write(&mut self, key: &[u8], bytes: Range<usize>) -> Result<(), CommandError> {
+        if !self.is_transaction {
+            // A `BITFIELD` with many changes may copy the whole string. Programs rely on its success.
+            return charged(charge_for(CHUNK_NS, bytes.len()));
+        }
         self.charge_change(key, chunks_of(bytes.clone()))?;
         let change_ns = match self.with_chunks(key).map(Record::len) {
             Some(_) if bytes.len() <= SHORT_BYTES_MAX => SHORT_CHANGE_NS,
@@ -60,7 +64,7 @@ impl Edit<'_> {
     }
 
     /// Whether a change is charged for copies. From [`LEVEL_OF_CHEAPER_WORK`] on, that includes a single
-    /// command with undo records, such as a `BITFIELD` with many changes.
+    /// command with undo records, such as a `BF.MADD` with many items.
     fn keeps_old_chunks(&self) -> bool {
         self.is_transaction || self.undo.is_some() && self.context.has_level(LEVEL_OF_CHEAPER_WORK)
     }

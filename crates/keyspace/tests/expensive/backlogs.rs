@@ -97,6 +97,13 @@ pub(crate) const CASES: &[Case] = &[
         set_long(store);
         endless("'setrange', 'x', i * 1000003 % 239000000, s:sub(1, 65)")
     }),
+    Case("LPUSH of a million elements to a list of two million", |store| {
+        let elements = || (0..1_000_000).map(|number: u32| number.to_string());
+        for _ in 0..2 {
+            store.run(&words(&["rpush", "x"], elements()).iter().map(String::as_str).collect::<Vec<_>>());
+        }
+        command(&words(&["lpush", "x"], elements()))
+    }),
     Case("BITFIELD all over a long string", |store| {
         set_long(store);
         let change = |at: u64| {

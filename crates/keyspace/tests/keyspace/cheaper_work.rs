@@ -188,10 +188,31 @@ fn too_many_items_are_refused_before_the_first_change() {
     let mut keyspace = Keyspace::new(7);
     let items = " a".repeat(1_000_000);
     run(&mut keyspace, "sadd set a");
-    for line in [format!("sadd k{items}"), format!("rpush k{items}"), format!("srem set{items}")] {
+    run(&mut keyspace, &format!("rpush list{}", format!(" {}", "b".repeat(1 << 20)).repeat(20)));
+    run(&mut keyspace, &format!("rpush list{}", format!(" {}", "b".repeat(1 << 20)).repeat(20)));
+    for line in [format!("sadd k{items}"), format!("rpush list{items}"), format!("srem set{items}")] {
         let context = Context::new(LIMITS, 1, 1).at_level(NEW);
         let reply = keyspace.write(&command(&line), &context);
         assert_eq!(reply, Reply::Error(CommandError::TooManyItems { items: 1_000_000, fitting: 50_000 }));
+    }
+}
+
+#[test]
+fn a_million_elements_are_pushed_at_once() {
+    let numbers: Vec<String> = (0..1_000_000).map(|number| number.to_string()).collect();
+    for name in ["rpush", "lpush"] {
+        let push = |numbers: &[String]| command(&format!("{name} k {}", numbers.join(" ")));
+        let (mut at_once, mut in_parts) = (Keyspace::new(7), Keyspace::new(7));
+        run(&mut at_once, "rpush k a b");
+        run(&mut in_parts, "rpush k a b");
+        assert!(matches!(run_at(OLD, &mut at_once, &push(&numbers)), Reply::Error(_)));
+        assert_eq!(run_at(NEW, &mut at_once, &push(&numbers)), Reply::Integer(1_000_002));
+        for part in numbers.chunks(250_000) {
+            run_at(NEW, &mut in_parts, &push(part));
+        }
+        for line in ["lrange k 0 3", "lrange k -4 -1", "lindex k 500000", "llen k"] {
+            assert_eq!(run(&mut at_once, line), run(&mut in_parts, line), "{name}, {line}");
+        }
     }
 }
 

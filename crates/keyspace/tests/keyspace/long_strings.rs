@@ -62,6 +62,14 @@ fn a_string_grows_to_512_mib_and_no_further() {
     assert_eq!(run(&mut keyspace, "bitfield fields set u8 4294967288 7"), zero);
 }
 
+/// This command copies more than the budget allows for a transaction.
+#[test]
+fn one_bitfield_changes_places_all_over_the_longest_string() {
+    let changes: Vec<String> = (0..16_000_u64).map(|at| format!("incrby u8 {} 1", at << 18)).collect();
+    let reply = run(&mut with_longest_string(), &format!("bitfield bits {}", changes.join(" ")));
+    assert!(reply == Reply::Array(vec![Reply::Integer(1); changes.len()]));
+}
+
 #[test]
 fn transactions_and_scripts_change_a_long_string() {
     let mut keyspace = with_longest_string();
