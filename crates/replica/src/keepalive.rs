@@ -7,6 +7,10 @@ use crate::event::Outbox;
 use crate::replica::Replica;
 use crate::wire::{PeerEnvelope, PeerMessage};
 
+/// For how many milliseconds a server sends keepalives during one write. That is five times the budget of a
+/// command, because a slow processor needs three times the budget, and may be shared.
+pub const KEEPALIVES_MS_MAX: u64 = 3_000;
+
 /// Raft's [`Keepalive`], with the sender's identity that turns it into messages to other servers.
 #[derive(Clone, Debug)]
 pub struct KeepaliveMessages {

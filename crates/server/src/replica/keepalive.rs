@@ -9,17 +9,13 @@ use std::time::{Duration, Instant};
 
 use quorate_raft::{Keepalive, Node};
 use quorate_replica::Replica;
-use quorate_replica::keepalive::KeepaliveMessages;
+use quorate_replica::keepalive::{KEEPALIVES_MS_MAX, KeepaliveMessages};
 use quorate_replica::wire::PeerEnvelope;
 
-use super::running_write::{RunningWrite, processor_ticks};
+use super::running_write::RunningWrite;
 
 /// Time between two checks of the running write, and between two keepalives.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Keepalives stop when the write has run for `LASTS`, or when the write has used `TICKS_MAX` of processor
-/// time, in ticks of 10 ms.
-const LASTS: Duration = Duration::from_secs(2);
-const TICKS_MAX: u64 = 100;
 
 /// The messages that the keepalive thread sends. The main loop keeps them current.
 #[derive(Debug, Default)]
@@ -34,7 +30,7 @@ impl KeepaliveSlot {
     ) -> std::io::Result<()> {
         let keepalive = Arc::clone(self);
         let speak = move || {
-            let mut seen = None;
+            let mut seen: Option<(_, Instant)> = None;
             let mut lookout = running.lookouts.enlist(LOOK_EVERY);
             loop {
                 lookout.pause(|| running.activity());
@@ -42,16 +38,11 @@ impl KeepaliveSlot {
                     seen = None;
                     continue;
                 };
-                let (since, ticks) = match seen {
-                    Some((other, since, ticks)) if other == place => (since, ticks),
-                    _ => {
-                        seen = processor_ticks().map(|ticks| (place, Instant::now(), ticks));
-                        continue;
-                    }
+                let Some((_, since)) = seen.filter(|(other, _)| *other == place) else {
+                    seen = Some((place, Instant::now()));
+                    continue;
                 };
-                let used = processor_ticks().unwrap_or(u64::MAX).saturating_sub(ticks);
-                if since.elapsed() < LASTS
-                    && used < TICKS_MAX
+                if since.elapsed() < Duration::from_millis(KEEPALIVES_MS_MAX)
                     && let Some(position) = running.position(place)
                 {
                     let signs = keepalive.0.lock().unwrap_or_else(PoisonError::into_inner).clone();

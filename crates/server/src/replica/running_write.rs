@@ -317,7 +317,7 @@ impl RunningWrite {
 }
 
 /// The time that the processor has spent on the main thread, in ticks.
-pub(super) fn processor_ticks() -> Option<u64> {
+fn processor_ticks() -> Option<u64> {
     let stat = read_to_string(format!("/proc/self/task/{}/stat", std::process::id())).ok()?;
     // The name of the thread, in parentheses, can contain anything. User time and system time are fields 14
     // and 15.

@@ -50,7 +50,7 @@ pub(super) fn poison_and_loss(options: &mut Options, prng: &mut Prng) {
 /// A few clients run scripts that take longer than an election timeout.
 pub(super) fn very_long_scripts(options: &mut Options, prng: &mut Prng) {
     long_scripts(options, prng);
-    options.host.script_lasts = prng.between(300, 900) * MS;
+    options.host.script_lasts = prng.between(300, 1_700) * MS;
     options.workload.transactions = 2;
 }
 

@@ -2,18 +2,16 @@
 
 use quorate_raft::Position;
 use quorate_replica::Machine;
-use quorate_replica::keepalive::KeepaliveMessages;
+use quorate_replica::keepalive::{KEEPALIVES_MS_MAX, KeepaliveMessages};
 use quorate_replica::replica::Actions;
 
 use crate::invariants::Violation;
 use crate::world::network::HostIndex;
-use crate::world::schedule::{MS, Micros, SECOND};
+use crate::world::schedule::{MS, Micros};
 use crate::world::{ProcessEvent, SimEvent, World};
 
-/// The time between two keepalives during a long write. `KEEPALIVES_LAST` is the longest time for which the
-/// server sends keepalives.
+/// The time between two keepalives during a long write.
 const KEEPALIVES_EVERY: Micros = 20 * MS;
-const KEEPALIVES_LAST: Micros = 2 * SECOND;
 
 impl World {
     /// Delays the actions of a step with a long write until the write has run. Until then, the server sends
@@ -34,7 +32,7 @@ impl World {
         let (messages, life) = (signs.while_applying(running), self.hosts[host].life);
         let times = (1..)
             .map(|count| count * KEEPALIVES_EVERY)
-            .take_while(|after| *after < busy.min(KEEPALIVES_LAST));
+            .take_while(|after| *after < busy.min(KEEPALIVES_MS_MAX * MS));
         for after in times {
             self.schedule.after(after, SimEvent::Keepalive { host, life, messages: messages.clone() });
         }
