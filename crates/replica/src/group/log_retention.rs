@@ -12,6 +12,9 @@
 //! | a follower that catches up | what that follower needs (`catch_up`) |
 //! | the archive | what is not stored yet, up to [`Group::held_bytes_max`] |
 //!
+//! A new server would replay a log that still has its first entry, which takes far longer than loading a
+//! snapshot. So that entry is given up as soon as a snapshot covers a long log.
+//!
 //! A snapshot is due when the uncovered entries are as large as the data, or would take too long to apply
 //! after a restart. So a snapshot adds at most one written byte to each byte of the log, at any size.
 //!
@@ -37,6 +40,8 @@ const LOG_PART_WHEN_SHORT: u64 = 8;
 const DATA_BYTES_PER_WORK: u64 = 5;
 /// With little data, a follower or the archive may still be behind by this multiple of `--log-max`.
 const HELD_LOGS_MAX: u64 = 2;
+/// Loading a snapshot is about this many times faster than replaying a log of the same size.
+const LOADING_SPEEDUP: u64 = 4;
 /// The most entries that are dropped from memory in one tick.
 const SLICE_ENTRIES_MAX: usize = 4_096;
 /// The most bytes of entries that are dropped from memory in one tick. A single larger entry is allowed.
@@ -190,7 +195,8 @@ impl Group {
         let (outline, start) = (self.node.outline(), self.node.start().index);
         let slice_end = outline.tail_start(outline.bytes_after(start).saturating_sub(TRIM_BYTES));
         let (kept_after, lacks_room) = self.kept_after();
-        let through = kept_after.min(slice_end).max(start).min(snapshot.index);
+        let through_min = if self.is_snapshot_quicker() { start.max(Index(1)) } else { start };
+        let through = kept_after.min(slice_end).max(through_min).min(snapshot.index);
         let compaction = Compaction { snapshot, through };
         self.retention.trimmed = (compaction, self.uptime_ms);
         if compaction != before {
@@ -200,6 +206,15 @@ impl Group {
                 self.room.settle(self.uptime_ms);
             }
         }
+    }
+
+    /// Whether a new server would load the snapshot much sooner than it would replay the entries before it.
+    fn is_snapshot_quicker(&self) -> bool {
+        let outline = self.node.outline();
+        let covered =
+            outline.bytes_after(self.node.start().index) - outline.bytes_after(self.node.snapshot().index);
+        self.retention.tail_grows
+            && covered > self.retention.memory_bytes.max(self.data_bytes() / LOADING_SPEEDUP)
     }
 
     /// The index after which the disk keeps all entries, and whether it would keep more if it had room.

@@ -14,7 +14,7 @@ fn members(cluster: &mut Cluster, ask: MembersAsk) -> Reply {
 }
 
 /// Requests a change until the leader accepts it. The leader may have to hear from all servers first.
-fn change(cluster: &mut Cluster, change: &Change) {
+pub(super) fn change(cluster: &mut Cluster, change: &Change) {
     for _ in 0..20 {
         let ask = MembersAsk::Change { change: change.clone(), is_forced: false, planned_at: None };
         let reply = members(cluster, ask);

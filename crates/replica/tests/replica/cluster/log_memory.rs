@@ -3,6 +3,7 @@
 
 use quorate_raft::Position;
 use quorate_replica::Shortfall;
+use quorate_replica::cluster::members::Change;
 use quorate_replica::transfer::backup::BackupCall;
 
 use super::snapshots::*;
@@ -416,6 +417,30 @@ fn a_follower_that_has_missed_less_than_the_data_needs_no_snapshot_under_any_lea
     run_keeping(&mut cluster, 300);
     assert_eq!(cluster.call(away, put("k", "back")), Reply::OK);
     assert_eq!(cluster.status(away).snapshots.installed, 0);
+}
+
+/// The whole log is smaller than the data, so the servers keep it for a follower that is away.
+#[test]
+fn a_new_server_gets_the_snapshot_instead_of_the_log_from_its_beginning() {
+    let mut cluster = founded_with(3, |config| {
+        (config.log_memory_bytes, config.log_grows, config.log_tail_grows) = (MEMORY_BYTES, true, true);
+    });
+    let (new, leader) = cluster.follower_and_leader();
+    for key in 0..DATA_BYTES / 1_000 {
+        assert_eq!(cluster.call(leader, put(&key.to_string(), &"x".repeat(1_000))), Reply::OK);
+    }
+    let padding = Command::of(&[b"setrange", b"padding", DATA_BYTES.to_string().as_bytes(), b"x"]).unwrap();
+    assert_eq!(cluster.call(leader, plain(padding)), Reply::integer(DATA_BYTES as i64 + 1));
+    cluster.step(leader, Event::TakeSnapshot);
+    run_keeping(&mut cluster, 100);
+    assert_eq!(raft(&cluster, leader).start().index, Index(1), "the rest of the log stays");
+    cluster.servers.remove(&new);
+    cluster.known_boots.remove(&new);
+    cluster.start(3, Identity::new(new, Incarnation(999)), Restored::default());
+    cluster.run(200);
+    joining::change(&mut cluster, &Change::Rebuild { id: new });
+    run_keeping(&mut cluster, 500);
+    assert_eq!((cluster.status(new).snapshots.installed, cluster.digests().len()), (1, 1));
 }
 
 /// Returns the follower, which needs a snapshot and has requested the first piece, and the leader.
