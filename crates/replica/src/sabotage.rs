@@ -427,8 +427,8 @@ pub(crate) fn overtakes() -> Option<bool> {
     is_on("refused-command-overtaken").then_some(false)
 }
 
-/// A retried read runs on the current state, whatever its session has stored or run. With this bug, the relay
-/// also sends writes behind reads that are not stored.
+/// A retried read runs on the current state, whatever its session has stored or run. With the second bug, the
+/// relay also sends writes behind reads that are not stored.
 pub(crate) fn answer_retry() -> Option<Option<crate::command::Reply>> {
-    is_on("write-overtakes-read").then_some(None)
+    (is_on("retried-read-runs-again") || is_on("write-overtakes-read")).then_some(None)
 }

@@ -2,7 +2,7 @@
 //! need no knowledge of the log are [`crate::DiskBug`]s.
 
 use quorate_raft::sabotage::is_on;
-use quorate_raft::{Position, Restored};
+use quorate_raft::{HardState, Position, Restored};
 
 use crate::disk::{Disk, DiskError};
 use crate::identity::{self, Identity, Incarnation};
@@ -29,6 +29,11 @@ pub(crate) fn follow_snapshot(
         wal.keep_log(snapshot, restored);
         Ok(())
     })
+}
+
+/// The term and the vote are given up with the segments that are deleted because of damage.
+pub(crate) fn repeated_in() -> Option<HardState> {
+    is_on("vote-dropped-with-segment").then(HardState::default)
 }
 
 /// A write that replaces entries gets no mark, so that a read finds the replaced entries.

@@ -46,9 +46,31 @@ fn undelivered(read: &dyn Fn(&[&str]) -> Reply) -> Vec<Bytes> {
     jobs.collect()
 }
 
-/// The jobs that clients have added and received.
+/// The lists and the stream have separate accounts, so that a doubt about one excuses no loss in the other.
 #[derive(Debug, Default)]
 pub struct Jobs {
+    pub in_lists: Account,
+    pub in_stream: Account,
+}
+
+impl Jobs {
+    /// Checks at the end of a run that the jobs are accounted for.
+    pub fn check(&self, keyspace: &Keyspace) -> Result<(), Violation> {
+        let mut left = BTreeSet::new();
+        let read = |words: &[&str]| read(keyspace, words);
+        for list in LISTS {
+            let reply = read(&["lrange", list, "0", "-1"]);
+            let Reply::Array(jobs) = reply else { return violation("lists", format!("{list}: {reply:?}")) };
+            left.extend(jobs.iter().map(text_of));
+        }
+        self.in_lists.check(&left)?;
+        self.in_stream.check(&undelivered(&read).into_iter().collect())
+    }
+}
+
+/// The jobs that clients have added and received.
+#[derive(Debug, Default)]
+pub struct Account {
     /// The jobs whose addition was acknowledged.
     pushed: BTreeSet<Bytes>,
     taken: BTreeMap<Bytes, ClientIndex>,
@@ -57,7 +79,7 @@ pub struct Jobs {
     open: u64,
 }
 
-impl Jobs {
+impl Account {
     pub fn pushed(&mut self, job: Bytes) {
         self.pushed.insert(job);
     }
@@ -87,16 +109,8 @@ impl Jobs {
         }
     }
 
-    /// Checks at the end of a run that the jobs are accounted for.
-    pub fn check(&self, keyspace: &Keyspace) -> Result<(), Violation> {
-        let mut left = BTreeSet::new();
-        let read = |words: &[&str]| read(keyspace, words);
-        for list in LISTS {
-            let reply = read(&["lrange", list, "0", "-1"]);
-            let Reply::Array(jobs) = reply else { return violation("lists", format!("{list}: {reply:?}")) };
-            left.extend(jobs.iter().map(text_of));
-        }
-        left.extend(undelivered(&read));
+    /// `left` are the jobs that are still stored.
+    fn check(&self, left: &BTreeSet<Bytes>) -> Result<(), Violation> {
         if let Some(job) = self.taken.keys().find(|job| left.contains(*job)) {
             let details = format!("a client has received {}, but it is still there", job.escape_ascii());
             return violation("one client for each element", details);

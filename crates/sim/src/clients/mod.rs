@@ -13,6 +13,7 @@
 //! | `regulars` | a Redis client with a session, which retries on other servers |
 //! | `extensions` | JSON, a Bloom filter and the other commands of Redis 8, in the sessions of `regulars` |
 //! | `relayed`, `relayed_connection` | an application behind the proxy, and its connection |
+//! | `known_replies` | applications behind the proxy that lose replies on purpose: a case for each guarantee |
 //! | `messages` | the check of the messages that a subscriber receives |
 //! | `backups` | downloads of backups |
 //! | `archivers` | an archiver that fetches the log |
@@ -25,6 +26,7 @@ pub mod clerks;
 mod extensions;
 mod followers;
 pub mod guests;
+pub mod known_replies;
 mod messages;
 mod mirrors;
 pub mod movers;
@@ -43,6 +45,7 @@ use crate::clients::archivers::Archiver;
 use crate::clients::backups::BackupTaker;
 use crate::clients::clerks::ClerkClient;
 use crate::clients::guests::GuestClient;
+use crate::clients::known_replies::KnownReplies;
 use crate::clients::movers::Mover;
 use crate::clients::pipelines::PipelinedClient;
 use crate::clients::probes::ProbeClient;
@@ -69,6 +72,7 @@ pub enum Client {
     Visitor(Box<Visitor>),
     Regular(Box<Regular>),
     Relayed(Box<Relayed>),
+    KnownReplies(Box<KnownReplies>),
     Mover(Mover),
     Archiver(Archiver),
     Probe(ProbeClient),
@@ -103,6 +107,9 @@ impl Client {
         for _ in 0..options.workload.relayed {
             clients.push(Self::Relayed(Box::new(Relayed::new(clients.len(), prng.fork()))));
         }
+        for _ in 0..options.workload.known_replies {
+            clients.push(Self::KnownReplies(Box::new(KnownReplies::new(clients.len(), prng.fork()))));
+        }
         if options.workload.moves {
             clients.push(Self::Mover(Mover::new(clients.len(), prng.fork())));
         }
@@ -125,6 +132,7 @@ impl Client {
             Self::Visitor(client) => client.wake(world),
             Self::Regular(client) => client.wake(world),
             Self::Relayed(client) => client.wake(world),
+            Self::KnownReplies(client) => client.wake(world),
             Self::Mover(client) => client.wake(world),
             Self::Archiver(client) => client.wake(world),
             Self::Probe(client) => client.wake(world),
@@ -144,6 +152,7 @@ impl Client {
             // These clients are never replaced: their checks need to follow each command to its end.
             Self::Regular(_)
             | Self::Relayed(_)
+            | Self::KnownReplies(_)
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Probe(_)
@@ -174,7 +183,9 @@ impl Client {
                 Ok(())
             }
             // These clients receive bytes instead of replies.
-            Self::Visitor(_) | Self::Regular(_) | Self::Relayed(_) | Self::Acting => Ok(()),
+            Self::Visitor(_) | Self::Regular(_) | Self::Relayed(_) | Self::KnownReplies(_) | Self::Acting => {
+                Ok(())
+            }
         }
     }
 
@@ -184,6 +195,7 @@ impl Client {
             Self::Visitor(client) => client.reads(world, connection, bytes),
             Self::Regular(client) => client.reads(world, connection, bytes),
             Self::Relayed(client) => client.reads(world, connection, bytes),
+            Self::KnownReplies(client) => client.reads(world, connection, bytes),
             Self::Clerk(_)
             | Self::Pipelined(_)
             | Self::Backups(_)
@@ -207,6 +219,7 @@ impl Client {
             Self::Visitor(client) => client.refused(world, connection),
             Self::Regular(client) => client.lost(connection),
             Self::Relayed(client) => client.lost(world, connection),
+            Self::KnownReplies(client) => client.lost(connection),
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
@@ -224,6 +237,7 @@ impl Client {
             Self::Visitor(client) => client.lost(connection),
             Self::Regular(client) => client.lost(connection),
             Self::Relayed(client) => client.lost(world, connection),
+            Self::KnownReplies(client) => client.lost(connection),
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
@@ -246,6 +260,7 @@ impl Client {
             | Self::Probe(_) => true,
             Self::Regular(client) => client.is_idle(),
             Self::Relayed(client) => client.is_idle(),
+            Self::KnownReplies(client) => client.is_idle(),
             Self::Acting => false,
         }
     }

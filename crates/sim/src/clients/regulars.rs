@@ -55,6 +55,8 @@ enum Goal {
     Count(usize),
     /// Adds elements.
     Push(Vec<String>),
+    /// Adds an entry to the stream.
+    Add(String),
     /// Waits for an element.
     Take,
     /// Waits for an entry of the stream.
@@ -149,12 +151,12 @@ impl Regular {
             6 => {
                 self.jobs += 1;
                 let job = format!("{}.{}", self.client, self.jobs);
-                (Goal::Push(vec![job.clone()]), vec![words(&["xadd", STREAM, "*", "job", &job])])
+                (Goal::Add(job.clone()), vec![words(&["xadd", STREAM, "*", "job", &job])])
             }
             7 => {
                 let wait_ms = self.prng.between(1, WAIT_MS_MAX).to_string();
                 let own = self.client.to_string();
-                world.jobs.asked();
+                world.jobs.in_stream.asked();
                 let options = ["count", "1", "block", &wait_ms, "streams", STREAM, ">"];
                 (Goal::Consume, vec![words(&[&["xreadgroup", "group", GROUP, &own], &options[..]].concat())])
             }
@@ -179,7 +181,7 @@ impl Regular {
             _ => {
                 let wait_ms = self.prng.between(1, WAIT_MS_MAX);
                 let seconds = format!("{}.{:03}", wait_ms / 1_000, wait_ms % 1_000);
-                world.jobs.asked();
+                world.jobs.in_lists.asked();
                 (Goal::Take, vec![words(&["blpop", LISTS[0], LISTS[1], &seconds])])
             }
         }
@@ -207,8 +209,8 @@ impl Regular {
             if words.len() > 4 && words[1] == "USE" && is_on("repeats-renumbered") {
                 words[3] = (number(words[4].as_bytes()) + 1).to_string();
             }
-            if words.last().is_some_and(|word| word == "WATCHED") && is_on("watched-keys-forgotten") {
-                words.pop();
+            if is_on("watched-keys-forgotten") {
+                words.retain(|word| word != "WATCHED");
             }
             world.say(self.client, connection, &words.iter().map(|word| &**word).collect::<Vec<_>>());
         }
@@ -281,16 +283,18 @@ impl Regular {
         let last = answers.pop();
         match (std::mem::replace(&mut self.goal, Goal::Nothing), last) {
             (Goal::Count(pair), Some(answer)) => self.count(pair, &answer)?,
-            (Goal::Push(jobs), _) => jobs.into_iter().for_each(|job| world.jobs.pushed(job.into())),
+            (Goal::Push(jobs), _) => jobs.into_iter().for_each(|job| world.jobs.in_lists.pushed(job.into())),
+            (Goal::Add(job), _) => world.jobs.in_stream.pushed(job.into()),
             (Goal::Take, Some(Frame::Array(parts))) => {
                 let job = parts.get(1).and_then(Frame::as_text).cloned().unwrap_or_default();
-                world.jobs.took(self.client, &job)?;
+                world.jobs.in_lists.took(self.client, &job)?;
             }
             (Goal::Consume, Some(Frame::Array(streams))) => {
                 let job = job_of(&streams).cloned().unwrap_or_default();
-                world.jobs.took(self.client, &job)?;
+                world.jobs.in_stream.took(self.client, &job)?;
             }
-            (Goal::Take | Goal::Consume, _) => world.jobs.has_nothing(),
+            (Goal::Take, _) => world.jobs.in_lists.has_nothing(),
+            (Goal::Consume, _) => world.jobs.in_stream.has_nothing(),
             (Goal::Group, _) => self.has_group = true,
             (Goal::Watch, value) => {
                 let next = value.and_then(|value| value.as_text().map(|text| number(text))).unwrap_or(0) + 1;

@@ -1,6 +1,6 @@
 //! Simulates an application's connection through the proxy. The connection survives the failure of a server,
-//! because a real [`Relay`] continues it on another server. `relayed.rs` sends the commands and checks the
-//! replies.
+//! because a real [`Relay`] continues it on another server. `relayed.rs` and `known_replies.rs` send the
+//! commands, and check the replies.
 
 use std::mem::take;
 
@@ -35,6 +35,8 @@ pub(super) struct RelayedConnection {
     is_watching: bool,
     /// The value of `is_watching` when the last `EXEC` was sent.
     was_exec_watched: bool,
+    /// The server never learns that the relay wants its reads stored, as with a relay of version 0.3.
+    pub(super) leaves_out_stored: bool,
     bugs: Bugs,
 }
 
@@ -62,6 +64,7 @@ impl RelayedConnection {
             patience: PATIENCE,
             is_watching: false,
             was_exec_watched: false,
+            leaves_out_stored: false,
             bugs: Bugs::default(),
         }
     }
@@ -111,13 +114,8 @@ impl RelayedConnection {
     /// Connects if necessary, and leaves a silent server if the application waits for an answer.
     pub(super) fn tend(&mut self, world: &mut World, is_waiting: bool) -> Vec<Answer<Frame>> {
         let mut answers = Vec::new();
-        if let Some(connection) = self.connection
-            && is_waiting
-            && self.relay.is_waiting()
-            && world.now() > self.sent_at + self.patience
-        {
-            world.hang_up(connection);
-            answers = self.lost(connection);
+        if is_waiting && self.relay.is_waiting() && world.now() > self.sent_at + self.patience {
+            answers = self.cut(world);
         }
         if self.connection.is_none() && self.relay.needs_connection() {
             let host = self.choose_server(world);
@@ -151,11 +149,7 @@ impl RelayedConnection {
 
     /// Gives up the open commands, because the application waits no longer.
     pub(super) fn give_up(&mut self, world: &mut World) -> Vec<Answer<Frame>> {
-        let mut answers = Vec::new();
-        if let Some(connection) = self.connection {
-            world.hang_up(connection);
-            answers = self.lost(connection);
-        }
+        let mut answers = self.cut(world);
         let mut out = Output::default();
         let was_over = self.relay.is_over();
         self.relay.give_up(&mut out);
@@ -171,6 +165,13 @@ impl RelayedConnection {
             self.relay.continue_session((session.into(), latest.saturating_sub(1)));
         }
         answers
+    }
+
+    /// Ends the connection to the server, so that the relay retries on another.
+    pub(super) fn cut(&mut self, world: &mut World) -> Vec<Answer<Frame>> {
+        let Some(connection) = self.connection else { return Vec::new() };
+        world.hang_up(connection);
+        self.lost(connection)
     }
 
     fn hang_up(&mut self, world: &mut World) {
@@ -275,6 +276,7 @@ impl RelayedConnection {
             if words[0] == "exec" {
                 self.was_exec_watched = take(&mut self.is_watching);
             }
+            words.retain(|word| !self.leaves_out_stored || word != "STORED");
             self.bugs.spoil(&mut words);
             world.say(self.client, connection, &words.iter().map(|word| &**word).collect::<Vec<_>>());
         }

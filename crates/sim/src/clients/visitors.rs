@@ -182,7 +182,7 @@ impl Visitor {
             _ => {
                 let wait_ms = self.prng.between(1, WAIT_MS_MAX);
                 let seconds = format!("{}.{:03}", wait_ms / 1_000, wait_ms % 1_000);
-                world.jobs.asked();
+                world.jobs.in_lists.asked();
                 self.say(world, Question::Take, &["blpop", LISTS[0], LISTS[1], &seconds]);
             }
         }
@@ -227,16 +227,16 @@ impl Visitor {
         };
         match (question, frame) {
             (Question::Push(jobs), Frame::Integer(_)) => {
-                jobs.into_iter().for_each(|job| world.jobs.pushed(job.into()));
+                jobs.into_iter().for_each(|job| world.jobs.in_lists.pushed(job.into()));
             }
             (Question::Send(event), Frame::Bulk(id)) => {
                 self.sends_again = false;
                 world.events.added(event, String::from_utf8_lossy(id).into_owned());
             }
-            (Question::Take, Frame::Null) => world.jobs.has_nothing(),
+            (Question::Take, Frame::Null) => world.jobs.in_lists.has_nothing(),
             (Question::Take, Frame::Array(parts)) => {
                 let job = parts.get(1).and_then(Frame::as_text).cloned().unwrap_or_default();
-                world.jobs.took(self.client, &job)?;
+                world.jobs.in_lists.took(self.client, &job)?;
             }
             (Question::Watched, Frame::Null | Frame::Bulk(_)) => {
                 let next = (frame.as_text().map_or(0, |text| number(text)) + 1).to_string();
@@ -275,7 +275,7 @@ impl Visitor {
     pub(crate) fn refused(&mut self, world: &mut World, connection: u64) {
         if self.connection == Some(connection) {
             let takes = self.asked.iter().filter(|(question, _)| matches!(question, Question::Take));
-            takes.for_each(|_| world.jobs.has_nothing());
+            takes.for_each(|_| world.jobs.in_lists.has_nothing());
             self.forget();
         }
     }

@@ -222,6 +222,9 @@ pub struct WorkloadOptions {
     /// Applications behind a relay.
     #[serde(default)]
     pub relayed: u32,
+    /// Applications behind a relay that lose replies on purpose, and know them in advance.
+    #[serde(default)]
+    pub known_replies: u32,
     /// Users whose permissions are granted and revoked.
     #[serde(default)]
     pub guests: u32,

@@ -24,6 +24,7 @@ const FORGETS: u64 = 0x666f_7267_6574;
 const REGULARS: u64 = 0x7265_6775_6C61;
 const EXTENSIONS: u64 = 0x6578_7465_6e73;
 const RELAYED: u64 = 0x7265_6c61_7965;
+const KNOWN_REPLIES: u64 = 0x6b6e_6f77_6e21;
 const VISITORS: u64 = 0x7669_7369_7421;
 const TRANSACTIONS: u64 = 0x7472_616e_7361;
 const GUESTS: u64 = 0x6775_6573_7473;
@@ -80,6 +81,7 @@ impl Options {
         options.workload.regulars = Prng::new(prng.clone().draw() ^ REGULARS).below(3) as u32;
         options.workload.extensions = Prng::new(prng.clone().draw() ^ EXTENSIONS).chance(0.5);
         options.workload.relayed = Prng::new(prng.clone().draw() ^ RELAYED).below(3) as u32;
+        options.workload.known_replies = Prng::new(prng.clone().draw() ^ KNOWN_REPLIES).below(2) as u32;
         options.workload.guests = Prng::new(prng.clone().draw() ^ GUESTS).below(3) as u32;
         let forgets = &mut Prng::new(prng.clone().draw() ^ FORGETS);
         (options.host.log_memory_bytes, options.faults.flags.log_grows) =

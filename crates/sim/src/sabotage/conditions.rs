@@ -41,6 +41,7 @@ pub(super) fn plain_clients(options: &mut Options) {
     let workload = &mut options.workload;
     (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
         (0, 0, 0, 0, 0);
+    workload.known_replies = 0;
 }
 
 /// Clusters in which two servers are no majority.

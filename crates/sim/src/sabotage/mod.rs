@@ -103,10 +103,10 @@ impl Sabotage {
     /// for the rest of the run.
     pub(crate) fn swarm(&self, seed: u64) -> (Options, Prng) {
         let mut prng = Prng::new(seed);
-        // The conditions of some bugs switch membership changes, the zone for leaders and the commands of
-        // Redis 8 on again.
+        // The conditions of some bugs switch membership changes, the zone for leaders, the commands of
+        // Redis 8 and the clients with known replies on again.
         let mut options = Options::swarm(&mut prng).without_changes();
-        options.workload.extensions = false;
+        (options.workload.extensions, options.workload.known_replies) = (false, 0);
         if let Simulation::Clusters(conditions) = self.simulation {
             conditions(&mut options, &mut prng);
         }

@@ -2,7 +2,7 @@
 //! real server does.
 //!
 //! Also checks that blocked clients are served in the order of their arrival. That order is well defined
-//! here, because all clients wait for elements of the same lists (`BLPOP`).
+//! for the clients that wait for the lists of jobs, because each of them waits for all these lists.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,6 +27,7 @@ use super::claimers::Claimers;
 use super::client_links::Received;
 use super::network::HostIndex;
 use super::socket_thread::{Mailbox, check_gone};
+use crate::checks::jobs::LISTS;
 use crate::invariants::{Violation, violation};
 
 /// The frontend of a simulated server, and the order in which its clients began to wait.
@@ -214,8 +215,7 @@ impl World {
         {
             client.protocol = Protocol::Resp3;
         }
-        // Consumers of a stream do not queue: their commands go to the replica at once.
-        if spec.is_some_and(|spec| spec.is_blocking() && spec.group != "stream") {
+        if spec.is_some_and(Spec::is_blocking) && words[1] == LISTS[0] {
             side.arrivals += 1;
             // A retry does not queue behind other waiting clients, because it may have a stored reply.
             let is_over = side.clients.get(from).is_some_and(Client::repeats);

@@ -46,6 +46,7 @@ impl Corruption {
         options.workload.transactions = 0;
         options.workload.regulars = 0;
         options.workload.relayed = 0;
+        options.workload.known_replies = 0;
         if !has_snapshots {
             options.host.log_bytes_max = NO_SNAPSHOTS;
         }

@@ -42,6 +42,7 @@ fn passes_with(seeds: &[u64], change: impl Fn(&mut Options, &mut Poison, &mut Pr
         let workload = &mut options.workload;
         (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
             (0, 0, 0, 0, 0);
+        workload.known_replies = 0;
         workload.clerks = workload.clerks.max(3);
         workload.operations_max = None;
         let from = prng.between(20, 200);

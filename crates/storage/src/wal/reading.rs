@@ -4,7 +4,7 @@
 //! because the header of the next segment repeats the vote. So if such a segment is damaged, the log is read
 //! as if all covered segments had been deleted.
 
-use quorate_raft::Position;
+use quorate_raft::{HardState, Position};
 
 use super::{IfMissing, OpenError, WalConfig};
 use crate::disk::Disk;
@@ -59,7 +59,13 @@ fn read_after_damage(
     let first = segments.iter().rposition(|number| *number > damaged && may_begin(disk, config, *number))?;
     let scan = Scan::new(config).after_damage();
     let recovered = read_run(disk, scan, segments.split_at(first), &mut |_| {}).ok()??;
-    Some(Recovered { dropped: Some(file), ..recovered })
+    Some(Recovered { dropped: Some(file), hard_state: repeated_in(&recovered), ..recovered })
+}
+
+/// The term and the vote, which the header of the first remaining segment has repeated.
+fn repeated_in(recovered: &Recovered) -> HardState {
+    sabotage!(repeated_in());
+    recovered.hard_state
 }
 
 /// The file that the disk has damaged. `None` for the other errors, which point to a mistake of the operator

@@ -150,15 +150,17 @@ bugs! {
     /// a client that continues its session sends its commands under new numbers
     "repeats-renumbered": Clusters(conditions::regulars), seed 1;
     /// a client continues its transaction on another server, and does not say that it has watched keys
-    "watched-keys-forgotten": Clusters(conditions::regulars), seed 1;
+    "watched-keys-forgotten": Clusters(conditions::regulars), seed 2;
     /// a relay sends commands again without their numbers
     "repeats-unnumbered": Clusters(conditions::relayed), seed 1;
     /// a relay uses the number of a command that it has given up for another one
-    "number-used-again": Clusters(conditions::relayed), seed 1;
+    "number-used-again": Clusters(conditions::relayed), seed 6;
     /// a relay sends a write behind a read whose reply is not stored, and a retry of the read sees the write
     "write-overtakes-read": Clusters(conditions::relayed), seed 1;
+    /// a server runs the retried read of an older relay although a later write has run
+    "retried-read-runs-again": Clusters(conditions::known_replies), seed 2;
     /// a write runs before an earlier write that a server has refused for the moment
-    "refused-command-overtaken": Clusters(conditions::relayed_without_leader), seed 10;
+    "refused-command-overtaken": Clusters(conditions::relayed_without_leader), seed 1;
     /// a relay continues a transaction on another server without its MULTI
     "transaction-without-beginning": Clusters(conditions::relayed), seed 1;
     /// a relay continues on another server in another database
@@ -172,15 +174,15 @@ bugs! {
     /// a relay sends XREAD with $ again, and misses what was added before
     "new-entries-from-now": Clusters(conditions::relayed), seed 1;
     /// a relay does not tell a client that caches keys that its connection has ended
-    "missed-changes-forgiven": Clusters(conditions::relayed), seed 3;
+    "missed-changes-forgiven": Clusters(conditions::relayed), seed 7;
     /// a relay subscribes again by itself, and the client does not know that it has missed messages
     "missed-messages-forgiven": Clusters(conditions::relayed), seed 2;
     /// a relay says that a command has not run, although it has not made sure of that
     "stopped-commands-not-settled": Clusters(conditions::relayed), seed 3;
     /// after two crashes, a relay stops a WATCH, and retries its transaction without it
-    "watch-stopped-alone": Clusters(conditions::short_connections), seed 36;
+    "watch-stopped-alone": Clusters(conditions::short_connections), seed 5;
     /// a relay believes that a command has made servers close the connection, although they have died
-    "dead-servers-blamed": Clusters(conditions::relayed), seed 1;
+    "dead-servers-blamed": Clusters(conditions::relayed), seed 8;
     /// a client that has sent a command is believed to have all earlier answers
     "answers-presumed": Clusters(conditions::regulars);
     /// a stream forgets which entries its producers have sent
@@ -190,7 +192,7 @@ bugs! {
     /// XREADGROUP CLAIM takes entries before they are idle
     "claim-too-early": Clusters(conditions::extensions), seed 1;
     /// a consumer waits on although an entry has become idle
-    "claim-without-timer": Clusters(conditions::few_claimers), seed 15;
+    "claim-without-timer": Clusters(conditions::few_claimers), seed 3;
     /// XADD ACKED removes entries that are not acknowledged
     "trim-before-ack": Clusters(conditions::extensions), seed 1;
     /// a change of two values in a JSON document sometimes keeps only one
@@ -211,14 +213,14 @@ bugs! {
     /// only the server that an archiver asks knows the archive, so no one misses it after a restart
     "archive-only-in-memory": Clusters(conditions::archives), seed 3;
     /// a report of an archiver that was still on its way brings back an archive that the operator has ended
-    "late-report-revives-archive": Clusters(conditions::archives), seed 7;
+    "late-report-revives-archive": Clusters(conditions::archives), seed 2;
     /// a command that was refused for lack of memory or disk space may still run, because another copy of it
     /// is on its way
     "refusal-not-final": Clusters(conditions::refusals);
     /// the last command of a client that had to wait runs first
     "last-command-first": Clusters(conditions::relayed);
     /// a waiting client that has gone gets an element, because its socket thread has not reported the end yet
-    "element-for-the-gone": Clusters(conditions::socket_threads), seed 3;
+    "element-for-the-gone": Clusters(conditions::socket_threads), seed 1;
     /// EXEC does not know which keys its client has watched
     "watch-forgotten": Clusters(conditions::visitors);
     /// keys expire by the clock of the server that is asked (RedisRaft)
@@ -228,7 +230,7 @@ bugs! {
     /// scripts of many clients run without a pause between them, and the leader is silent meanwhile
     "long-writes-together": Clusters(costly_writes::long_scripts), seed 40;
     /// a server sends no keepalives during a long write, so it loses its leadership
-    "silent-while-busy": Clusters(costly_writes::very_long_scripts), seed 1;
+    "silent-while-busy": Clusters(costly_writes::very_long_scripts), seed 3;
     /// the bytes of a large entry on a slow link are no keepalive, so an election begins
     "arriving-bytes-ignored": Clusters(costly_writes::slow_links), seed 1;
     /// a write times out while its bytes arrive
@@ -266,7 +268,7 @@ bugs! {
     /// voters change without a joint configuration (Raft's single-server changes, 2015)
     "change-in-one-step": Clusters(conditions::members), seed 1;
     /// only the new voters decide in a joint configuration
-    "commit-by-incoming": Clusters(conditions::members), seed 2;
+    "commit-by-incoming": Clusters(conditions::members), seed 1;
     /// a learner counts as a voter
     "learner-counts": Clusters(conditions::members), seed 1;
     /// a new leader does not complete a membership change

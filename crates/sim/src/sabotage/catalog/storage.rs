@@ -31,6 +31,8 @@ bugs! {
     "no-snapshot-for-laggards": Clusters(conditions::rotten_logs), seed 7;
     /// an entry is read back without its checksum
     "damaged-entry-read": Clusters(conditions::rotten_logs);
+    /// a start without a damaged segment forgets the term and the vote
+    "vote-dropped-with-segment": Clusters(conditions::rotten_segments), seed 1;
     /// a damaged entry is read again and again
     "damaged-log-kept": Clusters(conditions::rotten_logs);
     /// the disk returns an entry that was replaced

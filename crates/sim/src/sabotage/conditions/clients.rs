@@ -72,10 +72,18 @@ pub(in crate::sabotage) fn relayed(options: &mut Options, prng: &mut Prng) {
     options.workload.answer_loss = 0.02;
 }
 
-/// Applications behind a relay send further commands while their server waits for a leader.
+/// Applications behind a relay lose their replies on purpose.
+pub(in crate::sabotage) fn known_replies(options: &mut Options, prng: &mut Prng) {
+    regulars(options, prng);
+    (options.workload.regulars, options.workload.known_replies) = (0, 6);
+}
+
+/// Applications behind a relay send further commands while their server waits for a leader, or behind a
+/// read that is too long for the log.
 pub(in crate::sabotage) fn relayed_without_leader(options: &mut Options, prng: &mut Prng) {
     slow_regulars(options, prng);
     (options.workload.regulars, options.workload.relayed) = (0, 30);
+    options.workload.known_replies = 10;
     options.workload.think_max = 300 * MS;
     options.faults.lasts_min = 2 * SECOND;
     options.faults.lasts_max = 4 * SECOND;

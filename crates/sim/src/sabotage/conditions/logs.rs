@@ -51,3 +51,18 @@ pub(in crate::sabotage) fn rotten_logs(options: &mut Options, prng: &mut Prng) {
     options.host.log_memory_bytes = 0;
     options.workload.think_max = 40 * MS;
 }
+
+/// Bits flip in a long log that snapshots cover, and servers restart often.
+pub(in crate::sabotage) fn rotten_segments(options: &mut Options, prng: &mut Prng) {
+    light(options, prng);
+    (options.nodes, options.faults_last) = (5, 6 * SECOND);
+    options.host.segment_bytes = 1 << 10;
+    (options.host.log_bytes_max, options.host.log_tail_bytes) = (3_000, 1 << 20);
+    options.faults = FaultOptions {
+        rot: Some(SECOND),
+        flags: Flags { rot_hits_log: true, ..Flags::default() },
+        process_crash: Some(300 * MS),
+        lasts_max: 100 * MS,
+        ..FaultOptions::default()
+    };
+}
