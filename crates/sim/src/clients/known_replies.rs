@@ -1,6 +1,6 @@
 //! Simulates applications whose replies are known in advance, and whose relay must retry all the time.
 //!
-//! An application sends one [`Case`] after the other, each on keys of its own, and in pipelines of random
+//! An application sends one case after the other, each on keys of its own, and in pipelines of random
 //! lengths. It often loses the replies on purpose. The relay's retries must give the replies that a single
 //! Redis server gives without any failure.
 
@@ -22,7 +22,7 @@ const EXCUSES: [&str; 6] =
 /// A server's error for a retried read that would see a later write.
 const READ_LOST: &str = "ERR the reply to this read was lost";
 
-/// An application that sends the [`CASES`].
+/// An application that sends the cases of `known_replies/cases.rs`.
 #[derive(Debug)]
 pub struct KnownReplies {
     client: ClientIndex,
