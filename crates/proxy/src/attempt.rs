@@ -5,11 +5,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_client::upstream::Socket;
+use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use crate::Shared;
-use crate::spare::Left;
+use crate::link::Transport;
+use crate::{Group, connector};
 
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// A connection that takes longer causes a health check. The address of a pod that has stopped answers
@@ -19,15 +19,17 @@ const CONNECT_PATIENCE: Duration = Duration::from_millis(200);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// An attempt in progress. Dropping it loses nothing.
+/// An attempt in progress. Dropping it loses at most a spare session, which then expires.
 pub(crate) type Attempt = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
 pub(crate) enum Outcome {
-    /// A spare connection of a client that has left, with its session.
-    Spare(Left),
     Connected {
-        socket: Box<dyn Socket>,
+        transport: Transport,
         server: usize,
+        /// The session of a client that has left, with its last sequence number, and when it was requested.
+        session: Option<((Bytes, u64), u64)>,
+        /// That client has also used this transport.
+        is_used: bool,
     },
     /// The attempt has failed for this reason.
     Failed(String),
@@ -35,50 +37,42 @@ pub(crate) enum Outcome {
 
 /// Pauses according to the number of earlier failures, waits until a server is healthy, and connects to that
 /// server.
-pub(crate) fn begin(shared: Arc<Shared>, failures: u32, may_use_spare: bool) -> Attempt {
+pub(crate) fn begin(group: Arc<Group>, failures: u32, may_use_spare: bool) -> Attempt {
     Box::pin(async move {
         if failures > 0 {
             let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
             sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
         }
-        let server = shared.health.well_server().await;
-        if may_use_spare && let Some(left) = shared.spare.take(server) {
-            return Outcome::Spare(left);
+        let server = group.health.well_server().await;
+        let left = may_use_spare.then(|| group.spares.own().take(server)).flatten();
+        let (transport, session) = left.map(|left| (left.transport, (left.session, left.since_ms))).unzip();
+        if let Some(transport) = transport.flatten() {
+            return Outcome::Connected { transport, server, session, is_used: true };
         }
         // The semaphore is never closed.
-        let _place = shared.connecting.acquire().await;
+        let _place = group.connecting.acquire().await;
         let connected = tokio::select! {
-            connected = timeout(CONNECT_WAIT, shared.health.connect(server)) => connected,
-            () = is_replaced(&shared, server) => {
-                return Outcome::Failed(format!("no connection to {}", shared.health.server(server)));
+            connected = timeout(CONNECT_WAIT, Box::pin(connector::connect(&group, server))) => connected,
+            () = is_replaced(&group, server) => {
+                return Outcome::Failed(format!("no connection to {}", group.health.server(server)));
             }
         };
         match connected {
-            Ok(Ok(Ok(socket))) => Outcome::Connected { socket, server },
-            Ok(Ok(Err(refusal))) => {
-                Outcome::Failed(format!("the login of the proxy was refused: {}", refusal.text))
-            }
+            Ok(Ok(Ok(transport))) => Outcome::Connected { transport, server, session, is_used: false },
+            Ok(Ok(Err(refusal))) => Outcome::Failed(format!("the login of the proxy was refused: {refusal}")),
             Ok(Err(_)) | Err(_) => {
                 // Run a health check, so that the next attempt gets a better server.
-                shared.health.is_well(server).await;
-                Outcome::Failed(format!("no connection to {}", shared.health.server(server)))
+                group.health.is_well(server).await;
+                Outcome::Failed(format!("no connection to {}", group.health.server(server)))
             }
         }
     })
 }
 
 /// Returns when the health checks have chosen another server than this slow one.
-async fn is_replaced(shared: &Shared, server: usize) {
+async fn is_replaced(group: &Group, server: usize) {
     sleep(CONNECT_PATIENCE).await;
-    shared.health.is_well(server).await;
-    // The sender lives as long as `shared`.
-    let _ = shared.health.choice().wait_for(|choice| choice.server != server).await;
-}
-
-/// Waits for the outcome of the attempt. Never returns if there is no attempt.
-pub(crate) async fn outcome_of(attempt: &mut Option<Attempt>) -> Outcome {
-    match attempt {
-        Some(attempt) => attempt.await,
-        None => std::future::pending().await,
-    }
+    group.health.is_well(server).await;
+    // The sender lives as long as `group`.
+    let _ = group.health.choice().wait_for(|choice| choice.server != server).await;
 }

@@ -16,24 +16,22 @@ const SAMPLE: Duration = Duration::from_secs(10);
 /// The proxy's log output has at most one warning within this time.
 const LOG_EVERY: Duration = Duration::from_secs(3_600);
 
+/// The sums of [`Metrics::waits`] at the beginning of the current sample.
 #[derive(Default)]
 struct Sample {
     busy: Duration,
-    /// The part of `busy` in which a command waited for another group.
     between_groups: Duration,
     logged: Option<Instant>,
 }
 
 impl Sample {
-    /// Adds the time of one client. Returns the percentage of waiting between groups if a warning is due.
-    fn add(&mut self, time: Duration, is_between_groups: bool, now: Instant) -> Option<u128> {
-        self.busy += time;
-        self.between_groups += if is_between_groups { time } else { Duration::ZERO };
-        if self.busy < SAMPLE {
+    /// Takes the current sums. Returns the percentage of waiting between groups if a warning is due.
+    fn judge(&mut self, sums: (Duration, Duration), now: Instant) -> Option<u128> {
+        let (busy, between_groups) = (sums.0 - self.busy, sums.1 - self.between_groups);
+        if busy < SAMPLE {
             return None;
         }
-        let (busy, between_groups) =
-            (std::mem::take(&mut self.busy), std::mem::take(&mut self.between_groups));
+        (self.busy, self.between_groups) = sums;
         let percent = 100 * between_groups.as_nanos() / busy.as_nanos();
         let is_due = percent > 50 && self.logged.is_none_or(|logged| now >= logged + LOG_EVERY);
         is_due.then(|| self.logged = Some(now)).map(|()| percent)
@@ -65,13 +63,10 @@ impl GroupWaits {
         let now = Instant::now();
         let next = (activity != Activity::Idle).then_some((activity, now));
         let Some((before, since)) = std::mem::replace(stopwatch, next) else { return };
-        let (time, is_between_groups) = (now - since, before == Activity::BetweenGroups);
-        self.metrics.busy_seconds.inc_by(time.as_secs_f64());
-        if is_between_groups {
-            self.metrics.between_groups_seconds.inc_by(time.as_secs_f64());
+        if !self.metrics.count_wait(now - since, before == Activity::BetweenGroups) {
+            return;
         }
-        let due =
-            self.sample.lock().unwrap_or_else(PoisonError::into_inner).add(time, is_between_groups, now);
+        let due = self.sample.lock().unwrap_or_else(PoisonError::into_inner).judge(self.metrics.waits(), now);
         if let Some(percent) = due {
             let advice = if self.has_setting {
                 "These clients have sessions that do not use parallel-groups: upgrade Quorate's client libraries, and \
@@ -93,9 +88,12 @@ mod tests {
     #[test]
     fn only_a_majority_of_the_time_is_reported_and_not_too_often() {
         let (mut sample, start) = (Sample::default(), Instant::now());
+        let mut sums = (Duration::ZERO, Duration::ZERO);
         let mut report = |tenths: u32, after: Duration| {
-            assert_eq!(sample.add(SAMPLE / 10 * tenths, true, start + after), None);
-            sample.add(SAMPLE / 10 * (10 - tenths), false, start + after)
+            sums = (sums.0 + SAMPLE / 10 * tenths, sums.1 + SAMPLE / 10 * tenths);
+            assert_eq!(sample.judge(sums, start + after), None);
+            sums.0 += SAMPLE / 10 * (10 - tenths);
+            sample.judge(sums, start + after)
         };
         assert_eq!(report(5, Duration::ZERO), None);
         assert_eq!(report(9, Duration::ZERO), Some(90));

@@ -1,17 +1,17 @@
-//! The groups behind this proxy. Each group is served as if it were the only group, and `routed` makes them
+//! The groups behind this proxy. Each group is served as if it were the only group, and a router makes them
 //! look like one server.
 
-use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_client::upstream::{Socket, Upstream};
+use quorate_client::upstream::Upstream;
 use quorate_keyspace::levels::{LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
-use quorate_routing::{ClientIds, GroupSet, ParallelGroups, SharedScripts, SubscriberCounts};
+use quorate_routing::{ClientIds, GroupSet, ParallelGroups, Router, SharedScripts, SubscriberCounts};
 use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::connector::Connector;
 use crate::cross_slots::CrossSlots;
 use crate::discovery::Discovery;
 use crate::group_waits::GroupWaits;
@@ -22,12 +22,13 @@ use crate::nodes::{self, NodePort, Proxy};
 use crate::overview::Overview;
 use crate::questions::KnownGroup;
 use crate::spare::Spare;
-use crate::{CONNECTING_MAX, Secrets, Settings, Shared, client, routed, zone};
+use crate::threads::PerThread;
+use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 
 // A group is asked for its format level only until it accepts scripts for the whole group.
 const _: () = assert!(LEVEL_OF_SPLIT_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
 
-/// The changing state that all clients of a sharded cluster watch.
+/// The changing state that all clients watch. They are also woken whenever a health check chooses another server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct News {
     pub(crate) serving: GroupSet,
@@ -50,8 +51,8 @@ pub(crate) struct News {
 /// group.
 pub(crate) struct Groups {
     /// The groups in the order of their numbers. Never empty.
-    pub(crate) all: Vec<Arc<Shared>>,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) all: Vec<Arc<Group>>,
+    pub(crate) memory: Memory,
     pub(crate) metrics: Metrics,
     pub(crate) overview: Overview,
     pub(crate) discovery: Discovery,
@@ -71,16 +72,16 @@ pub(crate) struct Groups {
 
 impl Groups {
     pub(crate) fn new(settings: &Settings) -> Self {
-        let (memory, metrics) = (Arc::new(Memory::new(settings.client_memory_max)), Metrics::default());
-        let shared = |health, metrics| {
-            let (spare, connecting) = (Spare::default(), Semaphore::new(CONNECTING_MAX));
-            Arc::new(Shared {
+        let (threads, memory) = (settings.threads, Memory::new(settings.client_memory_max));
+        let metrics = Metrics::new(threads);
+        let shared = |health| {
+            Arc::new(Group {
                 settings: settings.clone(),
                 health,
-                spare,
-                metrics,
-                connecting,
-                memory: memory.clone(),
+                spares: PerThread::new(threads, || Spare::new(threads)),
+                connectors: PerThread::new(threads, Connector::default),
+                metrics: metrics.clone(),
+                connecting: Semaphore::new(CONNECTING_MAX),
                 started_at: Instant::now(),
             })
         };
@@ -89,10 +90,10 @@ impl Groups {
             let upstream = Upstream { servers: servers.clone(), ..settings.upstream.clone() };
             let mut health = Health::new(upstream, Some(KnownGroup::new(group, count)));
             health.avoids_loopback = settings.avoids_loopback;
-            shared(health, metrics.for_group_connections())
+            shared(health)
         };
         let all = match count {
-            0 => vec![shared(Health::new(settings.upstream.clone(), None), metrics.clone())],
+            0 => vec![shared(Health::new(settings.upstream.clone(), None))],
             _ => (1..).zip(&settings.groups).map(one_of_several).collect(),
         };
         let (id, tls) = (format!("{:032x}", fastrand::u128(..)), Mutex::new(settings.for_clients.clone()));
@@ -152,7 +153,7 @@ impl Groups {
         }
     }
 
-    /// Wakes the clients of a sharded cluster, so that each checks whether it must be disconnected.
+    /// Wakes the clients, so that each checks whether it must be disconnected.
     pub(crate) fn wake_clients(&self) {
         self.news.send_modify(|_| {});
     }
@@ -186,7 +187,7 @@ impl Groups {
     fn tell_serving(&self) {
         let serving =
             (1..).zip(self.serving()).filter_map(|(group, serves)| serves.then_some(group)).collect();
-        self.news.send_if_modified(|news| std::mem::replace(&mut news.serving, serving) != serving);
+        self.news.send_modify(|news| news.serving = serving);
     }
 
     /// Runs the health checks of all groups, and wakes the clients after an eviction. Never returns.
@@ -202,39 +203,35 @@ impl Groups {
                 }
             });
         }
-        if self.count() == 1 {
-            return pending().await;
-        }
         loop {
             self.memory.has_evicted.notified().await;
             // Each client checks whether it was evicted.
-            self.all.iter().for_each(|shared| shared.health.wake_all());
-            self.news.send_modify(|_| {});
+            self.wake_clients();
         }
     }
 
-    /// Serves a client until it leaves.
-    pub(crate) async fn serve(self: Arc<Self>, socket: Box<dyn Socket>, port: Option<NodePort>) {
-        match &self.all[..] {
-            [only] => client::serve(only.clone(), socket).await,
-            _ => Box::pin(routed::serve(self, socket, port)).await,
-        }
+    /// The router for a new client of a sharded cluster.
+    pub(crate) fn router(&self, news: &News, port: Option<&NodePort>) -> Box<Router> {
+        let description = if news.is_removed { "" } else { &self.description };
+        let node = port.map(|port| port.node(self, news));
+        let mut router = Box::new(Router::new(self.count(), news.serving, description, node));
+        router.share_ids(self.client_ids.clone());
+        router.share_map(self.discovery.reply.clone());
+        router.share_scripts(self.scripts.clone());
+        self.subscriber_counts.iter().for_each(|counts| router.count_subscriptions_in(counts.clone()));
+        router
     }
 
     /// Tells all clients that the proxy is stopping.
     pub(crate) fn stop(&self) {
-        match &self.all[..] {
-            [only] => only.health.stop(),
-            // An idle group connection must stay open while its client waits for another group.
-            _ => self.news.send_modify(|news| news.is_stopping = true),
-        }
+        self.news.send_modify(|news| news.is_stopping = true);
     }
 
     /// Whether clients can be served, and a line of text for each group. One serving group is enough:
     /// otherwise the failure of one group would make a load balancer drop all proxies at once.
     pub(crate) fn readiness(&self) -> (bool, String) {
         let (mut is_ready, mut text) = (false, String::new());
-        for (group, Shared { health, .. }) in (1..).zip(self.all.iter().map(|shared| &**shared)) {
+        for (group, Group { health, .. }) in (1..).zip(self.all.iter().map(|shared| &**shared)) {
             let trouble = health.trouble();
             is_ready |= trouble.is_empty();
             let name = if self.count() == 1 { String::new() } else { format!("group {group}: ") };

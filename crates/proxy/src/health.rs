@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::questions::{self, KnownGroup, Said};
-use crate::{Address, Secrets, Shared, zone};
+use crate::spare::Spare;
+use crate::{Address, Group, Secrets, zone};
 
 /// Time between two health checks.
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -40,8 +41,6 @@ pub(crate) struct Choice {
     pub(crate) server: usize,
     /// Whether the server answers. If not, no other server answers either.
     pub(crate) is_well: bool,
-    /// The proxy is stopping. Each client is disconnected as soon as it has all answers.
-    pub(crate) is_stopping: bool,
 }
 
 pub(crate) struct Health {
@@ -83,7 +82,7 @@ impl Health {
             avoids_loopback: false,
             down_since: Mutex::default(),
             trouble: Mutex::new("no server has answered yet".to_owned()),
-            choice: watch::Sender::new(Choice { server, is_well: false, is_stopping: false }),
+            choice: watch::Sender::new(Choice { server, is_well: false }),
             begun: AtomicU64::new(0),
             ended: watch::Sender::new(0),
             hurry: Notify::new(),
@@ -91,9 +90,9 @@ impl Health {
         }
     }
 
-    /// Tells all clients that the proxy is stopping.
-    pub(crate) fn stop(&self) {
-        self.choice.send_modify(|choice| choice.is_stopping = true);
+    /// The result of the last health check.
+    pub(crate) fn chosen(&self) -> Choice {
+        *self.choice.borrow()
     }
 
     pub(crate) fn choice(&self) -> watch::Receiver<Choice> {
@@ -168,15 +167,28 @@ impl Health {
     /// Connects to a server and logs in. The inner error is the refusal of the login.
     pub(crate) async fn connect(&self, server: usize) -> io::Result<Result<Box<dyn Socket>, Refusal>> {
         let upstream = self.upstream();
-        // Without a login of the proxy, the check below comes before the client's password.
-        if self.servers().needs_proof(server) && (upstream.login.is_some() || self.claim.is_none()) {
-            self.identify(server).await?;
-        }
+        self.prove(server, &upstream).await?;
         let mut connected = upstream.connect(&self.server(server)).await?;
         if let (Some(claim), Ok(socket)) = (&self.claim, &mut connected) {
             claim.verify(socket).await?;
         }
         Ok(connected)
+    }
+
+    /// Connects to a server without a login. The caller must verify the server's group after the login.
+    pub(crate) async fn connect_as_stranger(&self, server: usize) -> io::Result<Box<dyn Socket>> {
+        let upstream = self.upstream();
+        self.prove(server, &upstream).await?;
+        questions::connect(&upstream, &self.server(server)).await
+    }
+
+    /// Fails if a server at a learned address must not get a password.
+    async fn prove(&self, server: usize, upstream: &Upstream) -> io::Result<()> {
+        // Without a login of the proxy, the group is verified before the client's password is sent.
+        if self.servers().needs_proof(server) && (upstream.login.is_some() || self.claim.is_none()) {
+            self.identify(server).await?;
+        }
+        Ok(())
     }
 
     /// Whether the servers are a group of a sharded cluster.
@@ -260,11 +272,6 @@ impl Health {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Wakes all clients, so that each checks whether it must be disconnected.
-    pub(crate) fn wake_all(&self) {
-        self.choice.send_modify(|_| {});
-    }
-
     /// Runs the first health check, and logs whether the proxy can serve. A wrong password is an error, but a
     /// cluster that does not answer yet only causes a warning.
     pub(crate) async fn begin(&self, listen: &[Address], own_zone: &str) -> anyhow::Result<()> {
@@ -290,7 +297,7 @@ impl Health {
     }
 
     /// Repeats the health check for as long as the proxy runs, and logs each change.
-    pub(crate) async fn watch(&self, shared: &Shared, has_clients: impl Fn() -> bool) {
+    pub(crate) async fn watch(&self, shared: &Group, has_clients: impl Fn() -> bool) {
         loop {
             let is_unused = self.claim.is_some() && self.choice.borrow().is_well && !has_clients();
             tokio::select! {
@@ -317,7 +324,7 @@ impl Health {
                 }
                 (true, true) | (false, false) => {}
             }
-            shared.spare.forget_old();
+            shared.spares.all().for_each(Spare::forget_old);
         }
     }
 
@@ -364,10 +371,7 @@ impl Health {
         let mut down_since = self.down_since.lock().unwrap_or_else(PoisonError::into_inner);
         *down_since = (!choice.is_well).then(|| down_since.unwrap_or_else(Instant::now));
         drop(down_since);
-        self.choice.send_if_modified(|old| {
-            choice.is_stopping = old.is_stopping;
-            std::mem::replace(old, choice) != choice
-        });
+        self.choice.send_if_modified(|old| std::mem::replace(old, choice) != choice);
         self.ended.send_replace(question);
         reason
     }
@@ -399,7 +403,7 @@ impl Health {
         while let Some(answer) = questions.join_next().await {
             match answer {
                 Ok((server, Ok(refusal))) => {
-                    return (Choice { server, is_well: true, is_stopping: false }, refusal);
+                    return (Choice { server, is_well: true }, refusal);
                 }
                 Ok((server, Err(error))) if server != silent => {
                     *reason = format!("{reason}; {}", self.explain(server, &error));
@@ -407,7 +411,7 @@ impl Health {
                 Ok(_) | Err(_) => {}
             }
         }
-        (Choice { server: silent, is_well: false, is_stopping: false }, None)
+        (Choice { server: silent, is_well: false }, None)
     }
 
     fn explain(&self, server: usize, error: &io::Error) -> String {

@@ -7,14 +7,18 @@
 //! |---|---|
 //! | `listener` | accepts clients |
 //! | `threads` | spreads the clients over threads |
-//! | `client` | serves one client of one group: passes bytes between the client, its [`Relay`], and a server |
-//! | `attempt` | connects to a server for one client |
+//! | `client` | serves one client: passes bytes between its socket, its router and its group connections |
+//! | `client_socket` | reads the commands of one client, and writes its answers |
+//! | `group_connection` | drives the [`Relay`] of one client for one group |
+//! | `link` | the connection of one relay to one server |
+//! | `attempt`, `connector` | connect to a server for one client |
+//! | `shared_connection` | one connection to a server, which the clients of a thread share |
+//! | `input`, `wakeups` | a read buffer, and the reasons for which the task of a client is woken |
 //! | `health` | checks the servers, and chooses the server to use |
 //! | `discovery` | learns where the groups are, and follows them when they move |
 //! | `spare` | keeps the connections and sessions of clients that have left, for later clients |
 //! | `memory` | limits the memory of all clients together |
 //! | `groups` | holds the state of all groups, and what their clients share |
-//! | `routed` | serves one client of a sharded cluster, with a router |
 //! | `questions` | asks servers and other proxies to describe themselves, with `GROUP` |
 //! | `nodes` | finds the proxies that clients of Redis Cluster see as nodes |
 //! | `cross_slots` | tells the operator about commands whose keys are in several slots |
@@ -32,22 +36,28 @@
 
 mod attempt;
 mod client;
+mod client_socket;
+mod connector;
 mod cross_slots;
 mod discovery;
+mod group_connection;
 mod group_waits;
 mod groups;
 mod health;
 mod http;
+mod input;
+mod link;
 mod listener;
 mod memory;
 mod metrics;
 mod nodes;
 mod overview;
 mod questions;
-mod routed;
 mod secrets;
+mod shared_connection;
 mod spare;
 mod threads;
+mod wakeups;
 mod zone;
 
 use std::fmt;
@@ -68,19 +78,19 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
+use connector::Connector;
 pub use cross_slots::ADVICE as CROSS_SLOT_ADVICE;
 pub use discovery::{ProxyReport, Supervisor};
 use groups::Groups;
 use health::Health;
 use listener::Listener;
-use memory::Memory;
 use metrics::Metrics;
 use nodes::NodePort;
 pub use overview::databases_of;
 pub use questions::call_within;
 pub use secrets::{Renew, Secrets};
 use spare::Spare;
-use threads::Threads;
+use threads::{PerThread, Threads};
 pub use threads::{THREADS_MAX, threads_beside_servers};
 
 /// An address on which the proxy listens.
@@ -151,19 +161,19 @@ pub struct Settings {
 }
 
 /// What all clients of one group share.
-struct Shared {
+struct Group {
     settings: Settings,
     health: Health,
-    spare: Spare,
+    spares: PerThread<Spare>,
+    connectors: PerThread<Connector>,
     metrics: Metrics,
     /// Limits how many clients connect to a server at the same time. Connections beyond what the server
     /// accepts at once would wait for a second or longer.
     connecting: Semaphore,
-    memory: Arc<Memory>,
     started_at: Instant,
 }
 
-impl Shared {
+impl Group {
     /// Converts a time to milliseconds since the start, the unit of the clients' time limits.
     fn clock_ms(&self, time: Instant) -> u64 {
         milliseconds(time - self.started_at)

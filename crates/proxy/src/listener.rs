@@ -21,7 +21,7 @@ use tracing::warn;
 use crate::groups::Groups;
 use crate::nodes::NodePort;
 use crate::threads::Threads;
-use crate::{Address, PlainClients};
+use crate::{Address, PlainClients, client};
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -119,7 +119,7 @@ impl Arrival {
                 }
             }
         };
-        groups.serve(socket, node).await;
+        client::serve(groups, socket, node).await;
         Ok(())
     }
 }

@@ -12,6 +12,10 @@ use tracing::warn;
 /// The least time between two lines about evictions in the proxy's log output.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
+/// The memory of a client is rounded down to a multiple of this size. So a small command does not change the sum,
+/// for which all threads would compete.
+const UNIT_BYTES: usize = 4 << 10;
+
 /// The memory of one client.
 #[derive(Debug, Default)]
 pub(crate) struct Share {
@@ -62,25 +66,23 @@ impl Memory {
         share
     }
 
-    /// Records that a client uses `bytes`. Returns whether any clients were evicted, because all clients
-    /// together use too much.
-    #[must_use]
-    pub(crate) fn count(&self, share: &Share, bytes: usize) -> bool {
-        let before = share.bytes.swap(bytes, Ordering::Relaxed);
+    /// Records that a client uses `bytes`, and evicts clients if all together use too much.
+    pub(crate) fn count(&self, share: &Share, bytes: usize) {
+        let bytes = bytes & !(UNIT_BYTES - 1);
+        let before = share.bytes.load(Ordering::Relaxed);
         if bytes == before {
             // The usual case.
-            return false;
+            return;
         }
+        share.bytes.store(bytes, Ordering::Relaxed);
         if bytes < before {
             self.bytes.fetch_sub(before - bytes, Ordering::Relaxed);
-            return false;
+            return;
         }
         let total = self.bytes.fetch_add(bytes - before, Ordering::Relaxed) + bytes - before;
-        let must_leave = total > self.bytes_max && self.evict();
-        if must_leave {
+        if total > self.bytes_max && self.evict() {
             self.has_evicted.notify_one();
         }
-        must_leave
     }
 
     /// Whether more than half of the limit is in use. The proxy then reads from a client only while that
@@ -136,19 +138,19 @@ mod tests {
 
     #[test]
     fn the_largest_clients_leave() {
-        let memory = Memory::new(100);
+        let memory = Memory::new(100 * UNIT_BYTES as u64);
         let shares: Vec<_> = (0..4).map(|_| memory.share()).collect();
-        assert!(!memory.count(&shares[0], 20));
-        assert!(!memory.count(&shares[1], 50) && memory.is_scarce());
-        assert!(!memory.count(&shares[2], 30));
-        assert!(memory.count(&shares[3], 10));
-        assert_eq!(
-            shares.iter().map(|share| share.is_evicted()).collect::<Vec<_>>(),
-            [false, true, false, false]
-        );
+        let evicted_after = |at: usize, units: usize| {
+            memory.count(&shares[at], units * UNIT_BYTES);
+            Vec::from_iter((0..4).filter(|at| shares[*at].is_evicted()))
+        };
+        assert_eq!((evicted_after(0, 20), memory.is_scarce()), (vec![], false));
+        assert_eq!((evicted_after(1, 50), memory.is_scarce()), (vec![], true));
+        assert_eq!(evicted_after(2, 30), []);
+        assert_eq!(evicted_after(3, 10), [1]);
         // The evicted client has not left yet, but no other client is evicted in its place.
-        assert!(!memory.count(&shares[3], 40));
-        assert!(!memory.count(&shares[1], 0) && !memory.count(&shares[2], 0) && !memory.count(&shares[0], 0));
+        assert_eq!(evicted_after(3, 40), [1]);
+        (0..3).for_each(|at| memory.count(&shares[at], 0));
         assert!(!memory.is_scarce());
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::cross_slots::ADVICE;
 use crate::groups::Groups;
-use crate::{Shared, questions};
+use crate::{Group, questions};
 
 /// How long the page is cached, so that the servers are not asked more often.
 const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ impl Overview {
 }
 
 /// Returns the beginning of a group's verdict, such as `Healthy`, and the address of the group's console.
-async fn state(shared: Arc<Shared>) -> (String, Option<Address>) {
+async fn state(shared: Arc<Group>) -> (String, Option<Address>) {
     let (health, choice) = (&shared.health, *shared.health.choice().borrow());
     if !choice.is_well {
         return (NOT_SERVING.to_owned(), None);

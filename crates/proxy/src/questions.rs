@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::{Bytes, BytesMut};
 use quorate_basis::address::Address;
 use quorate_basis::groups::NOT_SERVING;
+use quorate_client::Login;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
 use quorate_layout::map::{MAP_BYTES_MAX, Map};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
@@ -76,7 +77,7 @@ impl KnownGroup {
     }
 
     /// Fails unless the server of this connection belongs to the known cluster.
-    pub(crate) async fn verify(&self, socket: &mut Box<dyn Socket>) -> io::Result<()> {
+    pub(crate) async fn verify(&self, socket: &mut dyn Socket) -> io::Result<()> {
         if self.claim.accepts(&said_by(socket, self.numbers).await?.name) {
             return Ok(());
         }
@@ -90,6 +91,12 @@ impl KnownGroup {
 pub(crate) async fn connect(upstream: &Upstream, server: &Arc<str>) -> io::Result<Box<dyn Socket>> {
     let stranger = Upstream { login: None, ..upstream.clone() };
     stranger.connect(server).await?.map_err(|refusal| io::Error::other(refusal.text))
+}
+
+/// Logs in. Returns the server's refusal, if any.
+pub(crate) async fn log_in(socket: &mut dyn Socket, login: &Login) -> io::Result<Option<String>> {
+    let reply = call(socket, &["AUTH", &login.user, &login.password]).await?;
+    Ok(if let Frame::Error(text) = reply { Some(String::from_utf8_lossy(&text).into_owned()) } else { None })
 }
 
 pub(crate) async fn ask_one(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> io::Result<Said> {
@@ -121,7 +128,7 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
 
 /// Sends `GROUP`, and fails unless the server reports this group and this number of groups. A proxy is group
 /// 0.
-async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::Result<Said> {
+async fn said_by(socket: &mut dyn Socket, [group, groups]: [u8; 2]) -> io::Result<Said> {
     match &ask(socket, &["GROUP"]).await?[..] {
         [Frame::Integer(own), Frame::Integer(all), Frame::Bulk(name), rest @ ..]
             if [*own, *all] == [group, groups].map(i64::from) =>
@@ -143,7 +150,7 @@ async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::
 
 /// Returns the beginning of the server's verdict on its group's health, such as `Healthy`, and the address of
 /// the server's console.
-pub(crate) async fn verdict(socket: &mut Box<dyn Socket>) -> io::Result<(String, Option<Address>)> {
+pub(crate) async fn verdict(socket: &mut dyn Socket) -> io::Result<(String, Option<Address>)> {
     let items = ask(socket, &["GROUP", "VERDICT"]).await?;
     let text = |at: usize| Some(String::from_utf8_lossy(items.get(at)?.as_text()?).into_owned());
     Ok((text(0).ok_or(io::ErrorKind::InvalidData)?, text(1).and_then(|address| address.parse().ok())))
@@ -157,12 +164,12 @@ pub(crate) async fn map(upstream: &Upstream, server: &Arc<str>) -> Option<Map> {
 
 /// Whether the server of this connection has a majority. A read proves that. If the connection has no
 /// permission to read, the server's own verdict must do.
-pub(crate) async fn serves(socket: &mut Box<dyn Socket>) -> bool {
+pub(crate) async fn serves(socket: &mut dyn Socket) -> bool {
     reads_or_says(socket, |word| word != NOT_SERVING).await
 }
 
 /// Whether a read succeeds or, without the permission to read, the server's verdict is good enough.
-pub(crate) async fn reads_or_says(socket: &mut Box<dyn Socket>, is_enough: fn(&str) -> bool) -> bool {
+pub(crate) async fn reads_or_says(socket: &mut dyn Socket, is_enough: fn(&str) -> bool) -> bool {
     match call(socket, &["DBSIZE"]).await {
         Ok(Frame::Integer(_)) => true,
         Ok(Frame::Error(text))
@@ -175,7 +182,7 @@ pub(crate) async fn reads_or_says(socket: &mut Box<dyn Socket>, is_enough: fn(&s
 }
 
 /// Sends a command, and returns the items of the array that the server replies with.
-async fn ask(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Vec<Frame>> {
+async fn ask(socket: &mut dyn Socket, question: &[&str]) -> io::Result<Vec<Frame>> {
     let reply = call(socket, question).await?;
     if let Frame::Error(text) = &reply {
         return Err(io::Error::other(String::from_utf8_lossy(text).into_owned()));
@@ -184,7 +191,7 @@ async fn ask(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Vec<
 }
 
 /// Sends a command, and returns the reply. No valid reply is larger than a map.
-async fn call(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Frame> {
+async fn call(socket: &mut dyn Socket, question: &[&str]) -> io::Result<Frame> {
     call_within(socket, question, MAP_BYTES_MAX).await
 }
 
@@ -193,17 +200,17 @@ async fn call(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Fra
 /// # Errors
 /// If the connection fails, or the reply exceeds `bytes_max`.
 pub async fn call_within(
-    socket: &mut Box<dyn Socket>,
+    mut socket: &mut dyn Socket,
     question: &[&str],
     bytes_max: usize,
 ) -> io::Result<Frame> {
     let (mut bytes, mut decoder) = (BytesMut::new(), ReplyDecoder::new(ReplyLimits::default()));
     encode_command(&mut bytes, question);
-    socket.write_all_buf(&mut bytes).await?;
+    (&mut socket).write_all_buf(&mut bytes).await?;
     socket.flush().await?;
     let mut received = 0;
     while received < bytes_max {
-        match socket.read_buf(&mut bytes).await? {
+        match (&mut socket).read_buf(&mut bytes).await? {
             0 => break,
             count => received += count,
         }

@@ -1,6 +1,7 @@
 //! The threads that serve clients. Each has a runtime of its own, and a client stays on its thread, together
 //! with its relays and its connections to servers. So a command wakes no other thread.
 
+use std::cell::Cell;
 use std::io;
 use std::num::NonZero;
 use std::sync::Arc;
@@ -24,6 +25,35 @@ fn for_cores(cores: usize) -> usize {
     (cores / CORES_PER_THREAD).clamp(1, THREADS_MAX)
 }
 
+thread_local! {
+    /// The index of this thread among the threads that serve clients.
+    static NUMBER: Cell<usize> = const { Cell::new(0) };
+}
+
+/// A value for each thread. Each value has its own cache lines, so a thread that changes its value does not slow
+/// down the others.
+#[derive(Debug)]
+pub(crate) struct PerThread<T>(Box<[Padded<T>]>);
+
+#[derive(Debug)]
+#[repr(align(128))]
+struct Padded<T>(T);
+
+impl<T> PerThread<T> {
+    pub(crate) fn new(threads: usize, mut value: impl FnMut() -> T) -> Self {
+        Self((0..threads).map(|_| Padded(value())).collect())
+    }
+
+    /// The value of the calling thread.
+    pub(crate) fn own(&self) -> &T {
+        &self.0[NUMBER.get()].0
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().map(|padded| &padded.0)
+    }
+}
+
 struct Thread {
     runtime: Handle,
     /// Each client of the thread holds a clone.
@@ -39,9 +69,10 @@ impl Threads {
     /// Uses the calling thread, and starts further threads until there are `count`.
     pub(crate) async fn start(count: usize) -> io::Result<Self> {
         let mut all = vec![Thread { runtime: Handle::current(), clients: Arc::default(), _stop: None }];
-        for _ in 1..count {
+        for number in 1..count {
             let ((tell, started), (stop, stopped)) = (oneshot::channel(), oneshot::channel::<()>());
             std::thread::Builder::new().name("clients".to_owned()).spawn(move || {
+                NUMBER.set(number);
                 let built = Builder::new_current_thread().enable_all().build();
                 match built {
                     Ok(runtime) => {

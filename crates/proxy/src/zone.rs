@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use crate::health::Health;
-use crate::{Shared, questions};
+use crate::{Group, questions};
 
 /// Time between two comparisons. The proxy moves if two comparisons in a row choose the same server.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ const READS: usize = 3;
 const NOISE: Duration = Duration::from_millis(1);
 
 /// Returns the clients to the proxy's zone after each failover, as long as the proxy runs.
-pub(crate) async fn watch(shared: Arc<Shared>) {
+pub(crate) async fn watch(shared: Arc<Group>) {
     let (health, zone) = (&shared.health, &*shared.settings.zone);
     if zone.is_empty() {
         return;

@@ -77,6 +77,7 @@ pub use client_ids::ClientIds;
 pub use cluster_map::{ClusterMap, ClusterNode};
 pub use group_set::GroupSet;
 pub use node::Node;
+pub use reply_order::HELD_BYTES_MAX;
 pub use router::{Activity, Output, ParallelGroups, Router, ToGroups};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;

@@ -14,7 +14,7 @@ use crate::split::Split;
 /// commands wait. This is enough for the 1,000 commands that a relay sends at once, in each of 16 groups.
 const COMMANDS_MAX: usize = 16_384;
 /// No further command of a client begins while its held replies need more memory than this.
-const HELD_BYTES_MAX: usize = 16 << 20;
+pub const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// A command of the client that has no answer yet.
 #[derive(Debug)]
@@ -96,6 +96,13 @@ impl ReplyOrder {
 
     pub(crate) fn has_room(&self) -> bool {
         self.commands.len() < COMMANDS_MAX && self.held_bytes <= HELD_BYTES_MAX
+    }
+
+    /// Whether further replies of this group should be read. While the held replies need more than `bytes_max`,
+    /// only the groups without a held reply are read, because the oldest command may wait for one of those.
+    pub(crate) fn takes_replies(&self, group: u8, bytes_max: usize) -> bool {
+        sabotage!(takes_replies(self.held_bytes <= bytes_max));
+        self.held_bytes <= bytes_max || self.of_group(group).is_none_or(|it| it.held.is_empty())
     }
 
     fn of_group(&self, group: u8) -> Option<&OfGroup> {

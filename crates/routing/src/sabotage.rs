@@ -191,3 +191,8 @@ pub(crate) fn if_overtaken(answer: &Bytes) -> Option<Bytes> {
 pub(crate) fn passes_stored() -> Option<bool> {
     is_on("stored-not-passed-on").then_some(false)
 }
+
+/// While too many replies are held, no group is read, not even the group for which they wait.
+pub(crate) fn takes_replies(has_room: bool) -> Option<bool> {
+    is_on("held-replies-stop-all-groups").then_some(has_room)
+}

@@ -9,6 +9,7 @@ pub(crate) mod effects;
 pub(crate) mod fair_share;
 pub(crate) mod listener;
 pub(crate) mod owner_socket;
+mod shared_connection;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -17,7 +18,7 @@ use std::time::Instant;
 use effects::tell;
 use fair_share::ServedClient;
 use quorate_frontend::Input;
-use quorate_sockets::ClientStream;
+use quorate_sockets::{ClientStream, Transport};
 
 use crate::clients::client::Client;
 use crate::clients::connection::Connection;
@@ -28,7 +29,7 @@ use crate::users::identity::Identity;
 /// Serves one client until its connection ends.
 async fn serve(
     server: Rc<Server>,
-    stream: ClientStream,
+    transport: Transport,
     identity: Identity,
     addresses: (SocketAddr, SocketAddr),
     port: PortKind,
@@ -36,7 +37,7 @@ async fn serve(
     let id = server.clients.connections.next_id();
     let mut client = Client::new(id, identity, addresses, port, Instant::now());
     let reading = fair_share::reading(&server, &mut client);
-    let socket = server.clients.sockets.open(stream, reading);
+    let socket = server.clients.sockets.open(transport, reading);
     let connection = Rc::new(Connection::new(client, socket.clone(), reading));
     server.clients.connections.add(Rc::clone(&connection));
     tell(&server, Input::Connected(id));
@@ -47,6 +48,23 @@ async fn serve(
     socket.linger().await;
 }
 
+/// Serves a client that has come through a port, and has not logged in yet.
+async fn serve_stranger(
+    server: Rc<Server>,
+    transport: Transport,
+    addresses: (SocketAddr, SocketAddr),
+    port: PortKind,
+    is_encrypted: bool,
+) {
+    if is_encrypted {
+        server.clients.connections.count_encrypted(true);
+    }
+    serve(Rc::clone(&server), transport, Identity::stranger(), addresses, port).await;
+    if is_encrypted {
+        server.clients.connections.count_encrypted(false);
+    }
+}
+
 /// Serves a client on this machine in a task of its own.
 pub(crate) fn serve_here(
     server: &Rc<Server>,
@@ -55,7 +73,7 @@ pub(crate) fn serve_here(
     addresses: (SocketAddr, SocketAddr),
 ) {
     let place = server.clients.places.take(None);
-    let client = serve(Rc::clone(server), stream, identity, addresses, PortKind::Plain);
+    let client = serve(Rc::clone(server), Transport::Own(stream), identity, addresses, PortKind::Plain);
     tokio::task::spawn_local(async move {
         client.await;
         drop(place);

@@ -36,10 +36,13 @@ pub(crate) mod peers;
 mod proxies;
 
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
 use quorate_sockets::TlsThread;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use tokio::task::spawn_blocking;
 use tokio_rustls::TlsAcceptor;
 use tracing::{info, warn};
@@ -75,6 +78,7 @@ struct Files {
 struct Current {
     peers: PeerTls,
     clients: TlsAcceptor,
+    client_verifier: Arc<dyn ClientCertVerifier>,
     /// The bytes that identify this installation, see [`Tls::installation`].
     installation: Vec<u8>,
     modified: Vec<Option<SystemTime>>,
@@ -97,6 +101,15 @@ impl Tls {
 
     pub(crate) fn clients(&self) -> TlsAcceptor {
         self.current.borrow().clients.clone()
+    }
+
+    /// Whether a client with this chain of certificates would pass a handshake now.
+    pub(crate) fn accepts_client(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let verifier = &self.current.borrow().client_verifier;
+        match chain {
+            [] => !verifier.client_auth_mandatory(),
+            [own, rest @ ..] => verifier.verify_client_cert(own, rest, UnixTime::now()).is_ok(),
+        }
     }
 
     /// Bytes that identify this installation: the first certificate authority and `--peer-name`. All groups
@@ -202,8 +215,10 @@ impl Files {
             let other = for_clients.expires_s().map(|expires| (expires, "client-certs"));
             expiry = expiry.into_iter().chain(other).min();
         }
-        let clients = clients::config(for_clients, config.client_ca.as_deref(), proxies)?.into();
-        let current = Current { peers, clients, installation, modified, read: Instant::now(), expiry };
+        let client_verifier = clients::verifier(config.client_ca.as_deref(), proxies)?;
+        let clients = clients::config(for_clients, Arc::clone(&client_verifier))?.into();
+        let current =
+            Current { peers, clients, client_verifier, installation, modified, read: Instant::now(), expiry };
         if let Some(notice) = current.notice() {
             warn!("{notice}");
         }

@@ -18,12 +18,14 @@ const REST_COPIED_BYTES_MAX: usize = 4 << 10;
 pub(crate) struct Buffers {
     reading: RefCell<BytesMut>,
     writing: RefCell<BytesMut>,
+    /// For the frames of shared connections, which are read while a command is still in `reading`.
+    frames: RefCell<BytesMut>,
 }
 
 impl Default for Buffers {
     fn default() -> Self {
         let reading = RefCell::new(BytesMut::with_capacity(READING_BYTES));
-        Self { reading, writing: RefCell::default() }
+        Self { reading, writing: RefCell::default(), frames: RefCell::default() }
     }
 }
 
@@ -35,6 +37,14 @@ impl Buffers {
         // Reuses the memory if no connection holds a part of it, and allocates otherwise.
         reading.reserve(room);
         reading
+    }
+
+    /// An empty buffer with room for `room` bytes of a shared connection.
+    pub(crate) fn frames(&self, room: usize) -> RefMut<'_, BytesMut> {
+        let mut frames = self.frames.borrow_mut();
+        frames.clear();
+        frames.reserve(room);
+        frames
     }
 
     /// Gives the connection the shared write buffer, if the connection has no buffer of its own.

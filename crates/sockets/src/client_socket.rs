@@ -7,8 +7,8 @@ use quorate_frontend::Part;
 use crate::receiver::{Closed, Pace, Receiver};
 use crate::requests::ClientOrder;
 use crate::socket::{Reading, Socket};
-use crate::stream::is_gone;
 use crate::thread::FarSocket;
+use crate::transport::Transport;
 
 /// The main loop's handle of a client's socket. If a socket thread serves the socket, each call takes effect
 /// a little later, but in the same order.
@@ -79,9 +79,14 @@ impl ClientSocket {
     /// Whether the client has closed the connection, or at least its side of it. Asks the kernel.
     pub fn is_gone(&self) -> bool {
         match &self.0 {
-            Here(socket) => is_gone(socket.stream.socket()),
+            Here(socket) => socket.stream.is_gone(),
             Far(socket) => socket.is_gone(),
         }
+    }
+
+    /// Whether this is a virtual connection, which has no file descriptor of its own.
+    pub fn is_virtual(&self) -> bool {
+        matches!(&self.0, Here(socket) if matches!(socket.stream, Transport::Virtual(_)))
     }
 
     /// Memory of the unfinished command and of unread answers, in bytes. The size of a shared value is

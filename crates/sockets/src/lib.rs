@@ -15,6 +15,8 @@
 //! | `mailbox` | the channel that carries those messages in batches |
 //! | `buffers` | shared buffers for reading and writing |
 //! | `stream` | a TCP stream with or without TLS |
+//! | `shared` | a shared connection of a proxy, and the virtual connections in it |
+//! | `transport` | a TCP stream or a virtual connection |
 //! | `handshakes` | the thread for TLS handshakes |
 //! | `listener` | listening on ports, and which clients are local |
 
@@ -29,10 +31,12 @@ mod poll_budget;
 mod reader;
 mod receiver;
 mod requests;
+mod shared;
 mod socket;
 mod sockets;
 mod stream;
 mod thread;
+mod transport;
 mod worker;
 
 use std::sync;
@@ -40,6 +44,8 @@ use std::sync;
 pub use client_socket::ClientSocket;
 pub use handshakes::{FIRST_BYTE, TlsThread};
 pub use receiver::{Closed, Pace, Receiver};
+pub use shared::{SharedSocket, VirtualStream};
 pub use socket::Reading;
 pub use sockets::Sockets;
 pub use stream::ClientStream;
+pub use transport::Transport;

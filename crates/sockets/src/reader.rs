@@ -96,7 +96,8 @@ impl<'a, R: Receiver> Reader<'a, R> {
             }
         }
         self.keep_rest();
-        self.socket.input_bytes.set(self.input.capacity() + self.decoder.memory_bytes());
+        let unread_bytes = self.socket.stream.memory_bytes();
+        self.socket.input_bytes.set(self.input.capacity() + self.decoder.memory_bytes() + unread_bytes);
         self.end_turn();
         let is_over = self.write(context);
         self.socket.note_growth();
@@ -268,7 +269,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
     /// Finds out whether a client with too many unread answers reads at all.
     fn wait_for_client(&mut self, context: &mut Context<'_>) {
         let taking = &self.socket.taking;
-        while self.socket.is_slow() {
+        while self.socket.is_slow() && self.socket.stream.may_send_all_first() {
             let patience = self.patience.get_or_insert_with(|| {
                 taking.set(Taking::NotYet);
                 Box::pin(sleep(NOT_READING_AFTER))

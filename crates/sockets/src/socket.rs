@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::reader::Reader;
 use crate::receiver::{Closed, Pace, Receiver};
 use crate::sockets::Sockets;
-use crate::stream::ClientStream;
+use crate::transport::Transport;
 
 /// The most bytes written in one poll. A client that reads fast must not delay other clients or the main
 /// loop.
@@ -38,7 +38,7 @@ pub enum Reading {
 /// The socket of one client, with its unsent output.
 pub(crate) struct Socket {
     pub(crate) all: Rc<Sockets>,
-    pub(crate) stream: ClientStream,
+    pub(crate) stream: Transport,
     page: RefCell<Page>,
     pub(crate) reading: Cell<Reading>,
     /// Nothing is read until [`Socket::go_on`], whatever `reading` says.
@@ -47,7 +47,7 @@ pub(crate) struct Socket {
     pub(crate) taking: Cell<Taking>,
     /// The pace that was last reported to the receiver.
     pace: Cell<Pace>,
-    /// Memory of the unfinished command.
+    /// Memory of the unfinished command, and of bytes that were not read yet.
     pub(crate) input_bytes: Cell<usize>,
     /// Memory at the last [`Socket::note_growth`].
     noted_bytes: Cell<usize>,
@@ -90,7 +90,7 @@ pub(crate) enum Written {
 }
 
 impl Socket {
-    pub(crate) fn new(all: Rc<Sockets>, stream: ClientStream, reading: Reading) -> Self {
+    pub(crate) fn new(all: Rc<Sockets>, stream: Transport, reading: Reading) -> Self {
         Self {
             all,
             stream,
@@ -250,6 +250,7 @@ impl Socket {
     /// Reads and writes until the connection has ended.
     pub(crate) async fn serve(&self, receiver: &impl Receiver) -> Closed {
         let mut reader = Reader::new(self, receiver);
+        self.stream.begin().await;
         poll_fn(|context| reader.poll(context)).await;
         drop(reader);
         *self.page.borrow_mut() = Page::default();

@@ -1,6 +1,6 @@
 //! The state that the sockets of one thread share. On the main thread, it also holds the socket threads.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
@@ -15,9 +15,11 @@ use crate::buffers::Buffers;
 use crate::client_socket::{ClientSocket, Whereabouts};
 use crate::poll_budget::PollBudget;
 use crate::requests::SocketRequest;
+use crate::shared::SharedSocket;
 use crate::socket::{Reading, Socket};
 use crate::stream::ClientStream;
 use crate::thread::SocketThread;
+use crate::transport::Transport;
 
 /// A further socket thread gets clients only when all earlier threads have this number of clients, because a
 /// thread with few clients sends small batches.
@@ -40,6 +42,8 @@ pub struct Sockets {
     /// The received and sent bytes of all threads at the last [`Sockets::reset_counts`].
     uncounted: Cell<(u64, u64)>,
     threads: OnceCell<Vec<Rc<SocketThread>>>,
+    /// The shared connections that have got output in this loop iteration.
+    pub(crate) unflushed: RefCell<Vec<Rc<SharedSocket>>>,
 }
 
 /// The bytes that one thread has received from and sent to its clients. The struct has a cache line of its
@@ -81,6 +85,7 @@ impl Sockets {
             counts,
             uncounted: Cell::default(),
             threads: OnceCell::new(),
+            unflushed: RefCell::default(),
         })
     }
 
@@ -109,10 +114,14 @@ impl Sockets {
     }
 
     /// Opens the socket of a new client. [`ClientSocket::serve`] must follow before the next `await`.
-    pub fn open(self: &Rc<Self>, stream: ClientStream, reading: Reading) -> ClientSocket {
-        ClientSocket(match stream.thread {
-            Some(number) => Whereabouts::Far(Rc::new(self.threads()[number].open(stream, reading))),
-            None => Whereabouts::Here(Rc::new(Socket::new(Rc::clone(self), stream, reading))),
+    pub fn open(self: &Rc<Self>, transport: Transport, reading: Reading) -> ClientSocket {
+        ClientSocket(match transport {
+            Transport::Own(stream @ ClientStream { thread: Some(number), .. }) => {
+                Whereabouts::Far(Rc::new(self.threads()[number].open(stream, reading)))
+            }
+            Transport::Own(_) | Transport::Virtual(_) => {
+                Whereabouts::Here(Rc::new(Socket::new(Rc::clone(self), transport, reading)))
+            }
         })
     }
 
@@ -136,6 +145,7 @@ impl Sockets {
         self.turns.ended(now);
         // Send now, because the next loop iteration may follow at once, and take long.
         self.threads().iter().for_each(|thread| thread.orders.send());
+        self.unflushed.borrow_mut().drain(..).for_each(|shared| shared.flush());
     }
 
     /// Slows down the main loop while a socket thread has a large backlog of answers and messages. Nothing
@@ -152,6 +162,11 @@ impl Sockets {
     pub fn leave(&self) {
         self.is_leaving.set(true);
         self.threads().iter().for_each(|thread| thread.orders.push(SocketRequest::Leave));
+    }
+
+    /// Whether [`Sockets::leave`] was called.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.get()
     }
 
     /// Bytes of memory that sockets have gained since the last call.

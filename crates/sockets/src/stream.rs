@@ -1,13 +1,16 @@
 //! The socket of a client, encrypted or not.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io::{self, BufRead, IoSlice, Read, Write};
+use std::mem::MaybeUninit;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::ServerConnection;
+use rustls::pki_types::CertificateDer;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -19,6 +22,9 @@ const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
 const LINGER_BYTES_MAX: usize = 16 << 20;
 /// The size of the buffer into which discarded input is read.
 const LINGER_READ_BYTES: usize = 16 << 10;
+
+/// The most bytes of one [`ClientStream::read_now`] without TLS.
+const READ_NOW_BYTES: usize = 16 << 10;
 
 /// The TCP stream of a client, with its TLS state if the connection is encrypted.
 #[derive(Debug)]
@@ -58,6 +64,15 @@ impl Write for Socket<'_> {
     }
 }
 
+/// Reads from the kernel, whatever the runtime knows about the socket.
+struct Kernel<'a>(&'a TcpStream);
+
+impl Read for Kernel<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        Ok(rustix::io::read(self.0, buffer)?)
+    }
+}
+
 /// Clears the readiness of a socket that has nothing left to read, so that the next poll costs no system
 /// call.
 fn is_empty(socket: &TcpStream) {
@@ -69,6 +84,30 @@ fn is_empty(socket: &TcpStream) {
 pub(crate) fn is_gone(socket: &TcpStream) -> bool {
     let polled = poll(&mut [PollFd::new(socket, PollFlags::RDHUP)], Some(&Timespec::default()));
     polled.is_ok_and(|ready| ready > 0)
+}
+
+/// Moves decrypted bytes into the buffer, and reads from `socket` if there are none. Returns 0 at the end of the
+/// connection.
+fn read_decrypted(
+    tls: &mut ServerConnection,
+    socket: &mut dyn Read,
+    buffer: &mut impl BufMut,
+) -> io::Result<usize> {
+    loop {
+        match tls.reader().fill_buf() {
+            Ok(plain) => {
+                let count = plain.len().min(buffer.chunk_mut().len());
+                buffer.put_slice(&plain[..count]);
+                tls.reader().consume(count);
+                return Ok(count);
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
+            Err(error) => return Err(error),
+        }
+        tls.read_tls(socket)?;
+        tls.process_new_packets().map_err(io::Error::other)?;
+    }
 }
 
 impl ClientStream {
@@ -174,22 +213,42 @@ impl ClientStream {
             }
             return Ok(read);
         };
-        let tls = &mut **tls.borrow_mut();
+        read_decrypted(&mut tls.borrow_mut(), &mut Socket(&self.socket), buffer)
+    }
+
+    /// Like [`ClientStream::try_read_buf`], but also finds bytes of which the runtime has not heard yet.
+    pub(crate) fn read_now(&self, buffer: &mut impl BufMut) -> io::Result<usize> {
+        if let Some(tls) = &self.tls {
+            return read_decrypted(&mut tls.borrow_mut(), &mut Kernel(&self.socket), buffer);
+        }
+        let mut bytes = [MaybeUninit::uninit(); READ_NOW_BYTES];
+        let (read, _) = rustix::io::read(self.socket(), &mut bytes)?;
+        buffer.put_slice(read);
+        Ok(read.len())
+    }
+
+    /// Waits for the first decrypted byte, and leaves it unread. `None` if the client closes the connection first,
+    /// or uses no TLS.
+    pub async fn first_decrypted_byte(&self) -> io::Result<Option<u8>> {
+        let Some(tls) = &self.tls else { return Ok(None) };
         loop {
-            match tls.reader().fill_buf() {
-                Ok(plain) => {
-                    let count = plain.len().min(buffer.chunk_mut().len());
-                    buffer.put_slice(&plain[..count]);
-                    tls.reader().consume(count);
-                    return Ok(count);
-                }
+            poll_fn(|context| self.poll_read_ready(context)).await?;
+            let tls = &mut **tls.borrow_mut();
+            // A read without room only decrypts.
+            match read_decrypted(tls, &mut Socket(&self.socket), &mut &mut [0_u8; 0][..]) {
+                Ok(_) => return Ok(tls.reader().fill_buf().ok().and_then(|plain| plain.first().copied())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 Err(error) => return Err(error),
             }
-            tls.read_tls(&mut Socket(&self.socket))?;
-            tls.process_new_packets().map_err(io::Error::other)?;
         }
+    }
+
+    /// The certificates with which the client has identified itself. Empty if there are none.
+    pub fn certificates(&self) -> Vec<CertificateDer<'static>> {
+        self.tls
+            .as_ref()
+            .and_then(|tls| tls.borrow().peer_certificates().map(<[_]>::to_vec))
+            .unwrap_or_default()
     }
 
     /// Sends the TLS `close_notify` if the socket takes it, so that the client can distinguish the end from a

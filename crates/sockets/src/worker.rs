@@ -19,6 +19,7 @@ use crate::receiver::{Pace, Receiver};
 use crate::requests::{ClientNumber, ClientOrder, ClientReport, Newcomer, Report, SocketRequest};
 use crate::socket::Socket;
 use crate::sockets::{Counts, Sockets};
+use crate::transport::Transport;
 
 /// After this many bytes of commands from one client, the thread stops reading from that client until the
 /// main loop has seen the commands. So one client cannot delay the others.
@@ -101,7 +102,7 @@ impl Worker {
         let client = Rc::new(Forwarder {
             worker: Rc::clone(self),
             number,
-            socket: Socket::new(Rc::clone(&self.sockets), stream, reading),
+            socket: Socket::new(Rc::clone(&self.sockets), Transport::Own(stream), reading),
             ahead_bytes: Cell::default(),
             measured: Cell::default(),
         });

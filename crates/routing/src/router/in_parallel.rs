@@ -65,6 +65,12 @@ impl Router {
         }
     }
 
+    /// Whether the caller should read further replies of this group. If not, more than `held_bytes_max` of replies
+    /// wait for the replies of other groups.
+    pub fn takes_replies(&self, group: u8, held_bytes_max: usize) -> bool {
+        self.parallel.takes_replies(group, held_bytes_max)
+    }
+
     fn is_parallel(&self) -> bool {
         let has_setting = self.parallel_groups != ParallelGroups::Off;
         sabotage!(is_parallel(has_setting));

@@ -170,7 +170,8 @@ impl Connections {
         /// Connections to close at once.
         const CLOSED: usize = 8;
         let by_id = self.by_id.borrow();
-        let mut ids: Vec<ConnectionId> = by_id.keys().copied().collect();
+        let with_files = by_id.values().filter(|connection| !connection.socket.is_virtual());
+        let mut ids: Vec<ConnectionId> = with_files.map(|connection| connection.id).collect();
         ids.sort_unstable();
         for connection in ids.iter().take(CLOSED).map(|id| &by_id[id]) {
             self.eviction_log.warn(format_args!(

@@ -1,26 +1,37 @@
 //! Accepts client connections, up to `--max-connections`.
 
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use quorate_basis::open_files::{self, Purpose};
 use quorate_sockets::listener::{ACCEPT_PAUSE, is_local, prepare};
-use quorate_sockets::{ClientStream, FIRST_BYTE};
+use quorate_sockets::{ClientStream, FIRST_BYTE, Transport};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
-use super::serve;
+use super::{serve_stranger, shared_connection};
 use crate::commands::identity::is_trusted;
 use crate::config::PortKind;
 use crate::figures::counters::Counters;
 use crate::server::Server;
-use crate::users::identity::Identity;
 
 /// The answer to a client that must use TLS and does not.
 const NOT_ENCRYPTED: &[u8] = b"-ERR this server accepts only encrypted connections: use TLS (rediss://)\r\n";
 
-/// Accepts clients as long as the server runs. The clients of any single remote address get at most three
-/// quarters of the connections.
+/// The answer to a client beyond `--max-connections`.
+pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+
+/// Whether another client with these addresses may connect. The clients of any single remote address get at most
+/// three quarters of the connections.
+pub(super) fn has_place(server: &Server, (address, reached): (SocketAddr, SocketAddr)) -> bool {
+    let (places, most) = (&server.clients.places, server.config.max_connections);
+    // Clients on this machine are exempt, because a local load balancer may need all connections.
+    let is_greedy = places.of_address(address.ip()) >= (3 * most).div_ceil(4) && !is_local(address, reached);
+    places.taken() < most && !is_greedy
+}
+
+/// Accepts clients as long as the server runs.
 pub(crate) async fn accept(server: Rc<Server>, (kind, listener): (PortKind, TcpListener)) {
     loop {
         let (stream, address) = match listener.accept().await {
@@ -32,20 +43,17 @@ pub(crate) async fn accept(server: Rc<Server>, (kind, listener): (PortKind, TcpL
             }
         };
         let Ok(reached) = stream.local_addr() else { continue };
-        let (ip, most) = (address.ip(), server.config.max_connections);
-        // Clients on this machine are exempt, because a local load balancer may need all connections.
         let places = &server.clients.places;
-        let is_greedy = places.of_address(ip) >= (3 * most).div_ceil(4) && !is_local(address, reached);
-        let open = places.taken();
-        if open >= most || is_greedy || open_files::is_kept(&stream, open, Purpose::Client) {
+        let is_kept = open_files::is_kept(&stream, places.files(), Purpose::Client);
+        if !has_place(&server, (address, reached)) || is_kept {
             Counters::count(&server.figures.counters.rejected_connections);
             // If this fails, the client is gone already.
-            let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
+            let _ = stream.try_write(TOO_MANY);
             continue;
         }
         Counters::count(&server.figures.counters.connections);
         if prepare(&stream).is_ok() {
-            let (server, place) = (Rc::clone(&server), places.take(Some(ip)));
+            let (server, place) = (Rc::clone(&server), places.take(Some(address.ip())));
             tokio::task::spawn_local(async move {
                 welcome(server, stream, (address, reached), kind).await;
                 drop(place);
@@ -54,7 +62,8 @@ pub(crate) async fn accept(server: Rc<Server>, (kind, listener): (PortKind, TcpL
     }
 }
 
-/// Serves a client. Its first byte says whether it uses TLS.
+/// Serves a client. Its first byte says whether it uses TLS, and its first byte after decryption says whether it
+/// is a proxy that shares the connection among its clients.
 async fn welcome(server: Rc<Server>, stream: TcpStream, addresses: (SocketAddr, SocketAddr), kind: PortKind) {
     let (address, _) = addresses;
     let mut first = [0];
@@ -71,15 +80,22 @@ async fn welcome(server: Rc<Server>, stream: TcpStream, addresses: (SocketAddr, 
         let _ = stream.try_write(NOT_ENCRYPTED, &[]);
         return;
     }
-    match secured.and_then(|stream| server.clients.sockets.assign(stream)) {
-        Ok(stream) if is_encrypted => {
-            server.clients.connections.count_encrypted(true);
-            serve(Rc::clone(&server), stream, Identity::stranger(), addresses, kind).await;
-            server.clients.connections.count_encrypted(false);
-        }
-        Ok(stream) => serve(server, stream, Identity::stranger(), addresses, kind).await,
-        Err(error) => {
-            server.clients.log.warn(format_args!("no connection to client {address}: {error}"));
-        }
+    let stream = match secured {
+        Ok(stream) => stream,
+        Err(error) => return warn_of_failure(&server, address, &error),
+    };
+    // After an error, the client is served as usual, and its first read fails too.
+    let first =
+        if is_encrypted { stream.first_decrypted_byte().await.ok().flatten() } else { Some(first[0]) };
+    if first == Some(quorate_multiplex::FIRST_BYTE) {
+        return Box::pin(shared_connection::serve(server, stream, addresses, kind, is_encrypted)).await;
     }
+    match server.clients.sockets.assign(stream) {
+        Ok(stream) => serve_stranger(server, Transport::Own(stream), addresses, kind, is_encrypted).await,
+        Err(error) => warn_of_failure(&server, address, &error),
+    }
+}
+
+fn warn_of_failure(server: &Server, address: SocketAddr, error: &io::Error) {
+    server.clients.log.warn(format_args!("no connection to client {address}: {error}"));
 }

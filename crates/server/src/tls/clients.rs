@@ -12,15 +12,13 @@ use rustls::{RootCertStore, ServerConfig};
 use super::certificates::Certificates;
 use super::proxies::{ClientsOrProxies, Proxies};
 
-/// Builds the configuration that shows this certificate to clients. If `client_ca` is given, each client
-/// needs a certificate from an authority in that file, unless it is one of `proxies`.
-pub(super) fn config(
-    certificates: Certificates,
+/// Builds the verifier for the certificates of clients. If `client_ca` is given, each client needs a certificate
+/// from an authority in that file, unless it is one of `proxies`.
+pub(super) fn verifier(
     client_ca: Option<&Path>,
     proxies: Option<Proxies>,
-) -> anyhow::Result<Arc<ServerConfig>> {
-    let provider = Arc::new(provider());
-    let verifier: Arc<dyn ClientCertVerifier> = match client_ca {
+) -> anyhow::Result<Arc<dyn ClientCertVerifier>> {
+    Ok(match client_ca {
         None => Arc::new(NoClientAuth),
         Some(path) => {
             let mut trusted = RootCertStore::empty();
@@ -28,16 +26,23 @@ pub(super) fn config(
                 trusted.add(authority)?;
             }
             let clients =
-                WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider))
+                WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), Arc::new(provider()))
                     .build()?;
             match proxies {
                 Some(proxies) => Arc::new(ClientsOrProxies { clients, proxies }),
                 None => clients,
             }
         }
-    };
+    })
+}
+
+/// Builds the configuration that shows this certificate to clients.
+pub(super) fn config(
+    certificates: Certificates,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> anyhow::Result<Arc<ServerConfig>> {
     // TLS early data (0-RTT) stays off: an attacker could record and replay it, and a write would run twice.
-    let server = ServerConfig::builder_with_provider(provider)
+    let server = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(certificates.chain, certificates.key)

@@ -49,8 +49,10 @@ impl MachineTls {
             peers: PeerTls::new(&for_peers, &config.peer_name)?,
             for_clients: clients::config(
                 shown,
-                config.client_ca.as_deref(),
-                Some(Proxies::new(&for_peers, &config.peer_name)?),
+                clients::verifier(
+                    config.client_ca.as_deref(),
+                    Some(Proxies::new(&for_peers, &config.peer_name)?),
+                )?,
             )?,
             to_servers: Arc::new(to_servers),
             files,

@@ -3,7 +3,7 @@
 //!
 //! | module | what happens | real code | modelled |
 //! |---|---|---|---|
-//! | `outages` | servers and proxies are killed and frozen, sometimes for longer than every time limit | groups of three replicas, `Clients`, routers, relays, time limits | sockets, health checks, the table of commands |
+//! | `outages` | servers and proxies are killed and frozen, sometimes for longer than every time limit; in a second run, shared connections also break and stall | groups of three replicas, `Clients`, routers, relays, time limits, multiplexers | sockets, health checks, the table of commands |
 //! | `scenario` | applications use two proxies, while groups crash and return | routers, the keyspaces of the groups | the servers with their relays |
 //! | `packages` | a client library uses sessions, while groups and proxies crash | the library's relay, routers, state machines | how a server numbers commands |
 //! | `restores` | backups are restored beside running groups | the decisions of servers and proxies | everything else |
@@ -35,8 +35,8 @@ pub type Scenario = fn(u64) -> Result<u64, String>;
 
 pub(crate) const ROUTING: Scenario = |seed| scenario::Scenario::new(seed, false).run();
 pub(crate) const PARALLEL_ROUTING: Scenario = |seed| scenario::Scenario::new(seed, true).run();
-const SCENARIOS: [Scenario; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
-const PARALLEL_SCENARIOS: [Scenario; 3] = [outages::run_parallel, PARALLEL_ROUTING, packages::run_parallel];
+const SCENARIOS: [Scenario; 6] = [outages::run, outages::run_shared, ROUTING, packages::run, restores::run, import::run];
+const PARALLEL_SCENARIOS: [Scenario; 4] = [outages::run_parallel, outages::run_parallel_and_shared, PARALLEL_ROUTING, packages::run_parallel];
 
 /// Runs one seed. Returns the number of writes that have run in each scenario.
 ///

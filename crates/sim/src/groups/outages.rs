@@ -5,15 +5,18 @@
 //! | module | content |
 //! |---|---|
 //! | `network` | the clock and the connections |
+//! | `sharing` | shared connections, with the real multiplexers |
 //! | `faults` | the outages, and what "healthy" means |
 //! | `server`, `dispatch` | a real replica with the real `Clients` |
 //! | `uplink`, `health` | a real relay with its connection, and health checks |
 //! | `proxy`, `group_connection` | a proxy with real routers, and a router's connection to one group |
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
+//! | `deserter` | the promise that a worker which has left takes no job |
 //! | `workload` | the commands, and the check that each write runs once, in order and in the right database |
 
 mod application;
+mod deserter;
 mod dispatch;
 mod faults;
 mod group_connection;
@@ -22,6 +25,7 @@ mod network;
 mod package;
 mod proxy;
 mod server;
+mod sharing;
 mod uplink;
 mod workload;
 
@@ -34,7 +38,8 @@ use crate::migrations::cluster::numbers_in;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use application::Application;
-use faults::{Fault, Record, State};
+use deserter::Deserter;
+use faults::{BREAKS_FOR, Fault, Record, State};
 use network::{Happening, Network, Process};
 use proxy::Proxy;
 use server::{GROUP_SIZE, Server, TICK};
@@ -56,6 +61,8 @@ struct Settings {
     is_parallel: bool,
     /// The last group refuses `SESSION USE … STORED`, as it does until its upgrade is finished.
     has_older_group: bool,
+    /// The most bytes of replies that a router holds before it stops reading.
+    held_bytes_max: usize,
 }
 
 impl Settings {
@@ -73,29 +80,48 @@ struct Scenario {
     servers: Vec<Server>,
     proxies: [Option<Proxy>; PROXIES],
     applications: Vec<Application>,
+    /// Only in runs with shared connections.
+    deserter: Option<Deserter>,
     /// The applications send nothing after this time.
     end: Micros,
 }
 
+/// Each client of a proxy has its own connections to the servers, as with servers of version 0.3.
 pub(crate) fn run(seed: u64) -> Result<u64, String> {
-    Scenario::new(seed, false, false).run()
+    Scenario::new(seed, false, false, false).run()
 }
 
 pub(super) fn run_parallel(seed: u64) -> Result<u64, String> {
-    Scenario::new(seed, true, false).run()
+    Scenario::new(seed, true, false, false).run()
+}
+
+/// The clients of a proxy share its connections to the servers.
+pub(crate) fn run_shared(seed: u64) -> Result<u64, String> {
+    Scenario::new(seed, false, true, false).run()
+}
+
+pub(crate) fn run_parallel_and_shared(seed: u64) -> Result<u64, String> {
+    Scenario::new(seed, true, true, false).run()
 }
 
 /// Everything that the processes send each other during this seed, except health checks and messages between
-/// servers.
+/// servers. The run with shared connections comes second, unless the first run fails.
 pub(super) fn trace(seed: u64, is_parallel: bool) -> String {
-    let mut scenario = Scenario::new(seed, is_parallel, true);
-    // Only the trace matters here. To learn whether the seed fails, the caller runs it without a trace.
-    let _ = scenario.run();
-    scenario.network.trace.unwrap_or_default()
+    let mut trace = String::new();
+    for is_shared in [false, true] {
+        let mut scenario = Scenario::new(seed, is_parallel, is_shared, true);
+        // To learn why the seed fails, the caller runs it without a trace.
+        let has_failed = scenario.run().is_err();
+        trace.extend(scenario.network.trace);
+        if has_failed {
+            break;
+        }
+    }
+    trace
 }
 
 impl Scenario {
-    fn new(seed: u64, is_parallel: bool, is_traced: bool) -> Self {
+    fn new(seed: u64, is_parallel: bool, is_shared: bool, is_traced: bool) -> Self {
         let mut prng = Prng::new(seed);
         let settings = Settings {
             groups: if is_parallel { [2, 2, 2, 3, 3] } else { [1, 1, 2, 2, 3] }[prng.below(5) as usize],
@@ -103,6 +129,7 @@ impl Scenario {
             retry_for: prng.between(5, 10) * SECOND,
             is_parallel,
             has_older_group: prng.chance(0.15),
+            held_bytes_max: if is_shared { prng.index(300) } else { usize::MAX },
         };
         let placements = (1..=settings.groups).filter_map(|group| Placement::new(group, settings.groups));
         let servers = placements.flat_map(|placement| [placement; GROUP_SIZE]).enumerate();
@@ -116,6 +143,10 @@ impl Scenario {
         let mut network = Network::new(prng, is_traced);
         network.note(format_args!("{settings:?}"));
         let end = faults::plan(settings, &mut network) + LAST_COMMANDS;
+        if is_shared {
+            network.sharing.limits = Some((64 << network.prng.below(5), 32 << network.prng.below(6)));
+            faults::plan_for_shared_connections(&mut network);
+        }
         let applications =
             (0..APPLICATIONS).map(|place| Application::new(place, settings, &mut network)).collect();
         Self {
@@ -125,6 +156,7 @@ impl Scenario {
             servers,
             proxies: Default::default(),
             applications,
+            deserter: is_shared.then(|| Deserter::new(Process::Application(APPLICATIONS), Process::Proxy(0))),
             end,
         }
     }
@@ -160,6 +192,7 @@ impl Scenario {
                 server.give(Event::Tick);
             }
         }
+        self.deserter.iter_mut().try_for_each(|deserter| deserter.work(&self.record, &mut self.network))?;
         self.processes()
             .chain((0..APPLICATIONS).map(Process::Application))
             .try_for_each(|process| self.wake(process))
@@ -168,6 +201,8 @@ impl Scenario {
     fn wake(&mut self, process: Process) -> Result<(), String> {
         let network = &mut self.network;
         match process {
+            // The deserter looks at its connection only at its next step.
+            Process::Application(APPLICATIONS) => Ok(()),
             Process::Application(place) => {
                 let result = self.applications[place].work(network.now() < self.end, &self.record, network);
                 result.map_err(|violation| format!("{process:?} at {} ms: {violation}", network.now() / MS))
@@ -193,6 +228,14 @@ impl Scenario {
             Fault::Rush => {
                 self.applications.iter_mut().for_each(|application| application.hurry(now));
                 (0..APPLICATIONS).try_for_each(|place| self.wake(Process::Application(place)))?;
+            }
+            Fault::Break(proxy, times) => {
+                self.record.disturb(proxy, now);
+                self.network.sharing.breaks.insert(proxy, (times, now + BREAKS_FOR));
+            }
+            Fault::Stall(proxy) => {
+                self.record.disturb(proxy, now);
+                self.network.stall(proxy);
             }
             // The process is already in such a state, because outages can overlap.
             Fault::Kill(_) | Fault::Freeze(_) | Fault::Repair(_) => {}

@@ -141,3 +141,8 @@ fn json() {
 fn archive() {
     smoke("archive", fuzz::archive, 300);
 }
+
+#[test]
+fn multiplex() {
+    smoke("multiplex", fuzz::multiplex, 2_000);
+}

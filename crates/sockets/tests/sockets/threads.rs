@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::{Part, SentCommand};
-use quorate_sockets::{ClientSocket, ClientStream, Pace, Reading, Receiver, Sockets};
+use quorate_sockets::{ClientSocket, ClientStream, Pace, Reading, Receiver, Sockets, Transport};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{spawn_local, yield_now};
@@ -50,7 +50,7 @@ fn with_clients(count: usize, test: impl AsyncFnOnce(Clients)) {
             let (accepted, _) = port.accept().unwrap();
             accepted.set_nonblocking(true).unwrap();
             let stream = ClientStream::new(accepted.try_into().unwrap(), None);
-            let socket = sockets.open(sockets.assign(stream).unwrap(), Reading::All);
+            let socket = sockets.open(Transport::Own(sockets.assign(stream).unwrap()), Reading::All);
             let (served, listener) = (socket.clone(), Listener(number, heard.clone()));
             spawn_local(async move { served.serve(listener).await });
             (client, socket)

@@ -171,7 +171,7 @@ impl Application {
     fn read(&mut self, record: &Record, network: &mut Network) -> Result<(), String> {
         let (mut replies, is_open) = match &mut self.connection {
             Some(Connection::Plain(socket, input)) => {
-                let is_open = network.receive(*socket, input);
+                let is_open = network.receive(*socket, input).is_ok();
                 (input.split(), is_open)
             }
             Some(Connection::Package(package)) if !self.unanswered.is_empty() => {

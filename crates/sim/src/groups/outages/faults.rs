@@ -17,6 +17,8 @@ const LAST_OUTAGE_AT: Micros = 45 * SECOND;
 /// After a fault or a repair, a group has elected a leader within this time, and the proxies have noticed the
 /// new leader.
 const SETTLING: Micros = 4 * SECOND;
+/// How long a series of broken connections can last.
+pub(super) const BREAKS_FOR: Micros = SECOND;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
@@ -28,6 +30,23 @@ pub(super) enum Fault {
     Repair(Process),
     /// The applications send commands, so that the next fault hits commands in flight.
     Rush,
+    /// The shared connections of this proxy break this many times in a row, whenever they carry a write.
+    Break(Process, u64),
+    /// One shared connection of this proxy carries nothing any more, and neither end is told.
+    Stall(Process),
+}
+
+/// Schedules the faults of shared connections.
+pub(super) fn plan_for_shared_connections(network: &mut Network) {
+    let mut prng = network.prng.fork();
+    let mut at = FIRST_FAULT_AT + prng.below(3 * SETTLING);
+    while at < LAST_OUTAGE_AT {
+        let proxy = *prng.pick(&proxies()).expect("there are proxies");
+        let fault = if prng.chance(0.5) { Fault::Break(proxy, prng.between(1, 5)) } else { Fault::Stall(proxy) };
+        network.schedule.at(at, Happening::Fault(fault));
+        network.schedule.at(at - network.latency_max + prng.below(2 * network.latency_max), Happening::Fault(Fault::Rush));
+        at += prng.below(5 * SETTLING);
+    }
 }
 
 /// Schedules the faults of a run. Returns the time of the last repair.
@@ -101,8 +120,10 @@ pub(super) enum State {
 pub(super) struct Record {
     /// The state of each process, and since when it has been in that state.
     states: BTreeMap<Process, (State, Micros)>,
-    /// The times at which processes were killed or frozen.
+    /// The times at which processes were killed or frozen, or shared connections of a proxy have failed.
     failures: Vec<(Micros, Process)>,
+    /// When the last fault of a shared connection has ended, or was noticed.
+    disturbed_until: Micros,
 }
 
 /// The processes that commands depend on.
@@ -130,10 +151,22 @@ impl Record {
         self.failures.extend((state != State::Running).then_some((now, process)));
     }
 
-    /// The time of the latest fault or repair of one of these processes.
+    /// Records a fault of the shared connections of this proxy. No command may fail because of it alone.
+    pub(super) fn disturb(&mut self, proxy: Process, now: Micros) {
+        self.failures.push((now, proxy));
+        self.disturbed_until = now + BREAKS_FOR;
+    }
+
+    /// Whether everything has been running, without any fault or repair, since well before this time.
+    pub(super) fn is_calm_since(&self, begin: Micros) -> bool {
+        let is_calm = |(state, since): &(State, Micros)| *state == State::Running && since + SETTLING < begin;
+        self.states.values().all(is_calm) && self.disturbed_until + SETTLING < begin
+    }
+
+    /// The time of the latest fault or repair of one of these processes, or of any shared connection.
     pub(super) fn last_change(&self, needs: Needs<'_>) -> Micros {
         let changes = self.states.iter().filter(|(process, _)| needs.contains(**process));
-        changes.map(|(_, (_, since))| *since).max().unwrap_or(0)
+        changes.map(|(_, (_, since))| *since).fold(self.disturbed_until, Micros::max)
     }
 
     /// Whether all these processes have been running without a break since this time.

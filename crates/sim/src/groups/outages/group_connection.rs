@@ -1,5 +1,5 @@
 //! A *group connection*: the connection through which a proxy passes the commands of one client to one group.
-//! This is a model of `client.rs` in `quorate-proxy`, around the real relay and the real time limit.
+//! This is a model of `group_connection.rs` in `quorate-proxy`, around the real relay and the real time limit.
 
 use bytes::Bytes;
 use quorate_client::relay::Answer;
@@ -12,6 +12,7 @@ use super::uplink::{End, Reading, Uplink};
 use crate::world::schedule::MS;
 
 pub(super) struct GroupConnection {
+    proxy: Process,
     uplink: Uplink,
     has_several_groups: bool,
     /// Commands that the proxy has not read, because it is still connecting for earlier commands.
@@ -25,7 +26,7 @@ impl GroupConnection {
         let has_several_groups = settings.groups > 1;
         let mut uplink = Uplink::new(proxy, settings.wait, network);
         uplink.relay = std::mem::take(&mut uplink.relay).behind_router(has_several_groups);
-        Self { uplink, has_several_groups, unread: Vec::new(), is_down: false }
+        Self { proxy, uplink, has_several_groups, unread: Vec::new(), is_down: false }
     }
 
     pub(super) fn command(&mut self, bytes: Bytes) {
@@ -40,9 +41,17 @@ impl GroupConnection {
         self.uplink.close(network);
     }
 
+    /// Tells the server that the client has left. Returns whether the group connection stays until the server has
+    /// closed it, because commands in a virtual connection have no answer.
+    pub(super) fn leave(&self, network: &mut Network) -> bool {
+        let link = self.uplink.virtual_link().filter(|_| !self.uplink.relay.is_idle());
+        link.map(|(at, id)| network.sharing.multiplexer(at).leave(id)).is_some()
+    }
+
     /// Reads, connects and sends as far as possible. Returns the replies for the client.
-    pub(super) fn work(&mut self, health: &mut Health, network: &mut Network) -> Vec<Bytes> {
-        let reading = self.uplink.read(network);
+    pub(super) fn work(&mut self, takes_replies: bool, health: &mut Health, network: &mut Network) -> Vec<Bytes> {
+        let is_held = !takes_replies && self.uplink.virtual_link().is_some() && !self.uplink.relay.is_idle();
+        let reading = if is_held { Reading::Nothing } else { self.uplink.read(network) };
         if self.uplink.out.client.iter().any(|answer| matches!(answer, Answer::Reply(_))) {
             self.uplink.restart();
         }
@@ -61,6 +70,7 @@ impl GroupConnection {
         self.check_time(health, network);
         if self.uplink.may_connect(network)
             && health.is_well()
+            && network.can_connect(self.proxy, health.server)
             && !self.uplink.connect(health.server, network)
         {
             health.hurry();

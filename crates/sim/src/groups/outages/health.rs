@@ -65,7 +65,7 @@ impl Probe {
     }
 
     fn result(&mut self, network: &mut Network) -> Option<Condition> {
-        let is_open = self.socket.is_some_and(|socket| network.receive(socket, &mut self.input));
+        let is_open = self.socket.is_some_and(|socket| network.receive(socket, &mut self.input).is_ok());
         let condition = match RawReplies::default().decode(&mut self.input) {
             Ok(Some(reply)) => match reply.error() {
                 Some(error) if error.starts_with(NEEDS_ALL_GROUPS) => Condition::LacksGroups,
@@ -97,6 +97,10 @@ pub(super) struct Health {
     probes: Vec<Probe>,
     asks_all: bool,
     next_check_at: Micros,
+    /// When the check in progress has begun.
+    begun_at: Micros,
+    /// When the last check that the server in use has passed has begun, and when it has ended.
+    passed: (Micros, Micros),
     /// Whether the first check has ended.
     pub(super) is_checked: bool,
 }
@@ -114,12 +118,19 @@ impl Health {
             probes: Vec::new(),
             asks_all: false,
             next_check_at: 0,
+            begun_at: 0,
+            passed: (0, 0),
             is_checked: false,
         }
     }
 
     pub(super) fn is_well(&self) -> bool {
         self.down_since.is_none()
+    }
+
+    /// Whether the server in use has passed a check within this period.
+    pub(super) fn has_passed_between(&self, begin: Micros, end: Micros) -> bool {
+        self.is_well() && begin <= self.passed.0 && self.passed.1 <= end
     }
 
     /// Makes the next check begin at once, because a client has lost its connection.
@@ -130,6 +141,7 @@ impl Health {
     pub(super) fn work(&mut self, network: &mut Network) {
         let (now, proxy) = (network.now(), self.proxy);
         if self.probes.is_empty() && now >= self.next_check_at {
+            self.begun_at = now;
             self.probes.push(Probe::new((proxy, self.server), QUESTION, PATIENCE, network));
         }
         match Probe::best(&mut self.probes, network) {
@@ -152,6 +164,7 @@ impl Health {
         }
         self.probes.drain(..).for_each(|mut probe| probe.cancel(network));
         (self.server, self.down_since, self.is_checked) = (server, down_since, true);
+        self.passed = (self.begun_at, network.now());
         (self.asks_all, self.next_check_at) = (false, network.now() + CHECK_EVERY);
     }
 }

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write as _};
 
 use bytes::{Bytes, BytesMut};
+use quorate_multiplex::{Ending, VirtualId};
 use quorate_replica::Event;
 
 use super::faults::Fault;
+use super::sharing::Sharing;
 use crate::world::prng::Prng;
 use crate::world::schedule::{Micros, SECOND, Schedule};
 
@@ -35,14 +37,20 @@ pub(super) enum Happening {
 
 /// One end of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Socket(usize);
+pub(super) enum Socket {
+    Tcp(usize),
+    /// A virtual connection in the shared connection of this TCP socket.
+    Virtual(usize, VirtualId),
+}
 
 struct End {
     owner: Process,
     is_closed: bool,
+    /// Nothing arrives any more, not even the end of the connection.
+    is_stalled: bool,
     /// What the other end has sent, with the time of arrival. `None` is the end of the connection.
     incoming: VecDeque<(Micros, Option<Bytes>)>,
-    /// Health checks are left out of the trace.
+    /// Health checks and the frames of shared connections are left out of the trace.
     is_traced: bool,
 }
 
@@ -54,6 +62,7 @@ pub(super) struct Network {
     ends: Vec<End>,
     /// The processes that listen, and the connections that they have not accepted yet.
     backlogs: BTreeMap<Process, Vec<Socket>>,
+    pub(super) sharing: Sharing,
     pub(super) trace: Option<String>,
 }
 
@@ -65,6 +74,7 @@ impl Network {
             prng,
             ends: Vec::new(),
             backlogs: BTreeMap::new(),
+            sharing: Sharing::default(),
             trace: is_traced.then(String::new),
         }
     }
@@ -93,9 +103,10 @@ impl Network {
     /// Closes all sockets of a process that has died, as the kernel does.
     pub(super) fn close_all(&mut self, process: Process) {
         self.backlogs.remove(&process);
+        self.sharing.forget(process);
         for at in 0..self.ends.len() {
             if self.ends[at].owner == process {
-                self.close(Socket(at));
+                self.close(Socket::Tcp(at));
             }
         }
     }
@@ -103,38 +114,69 @@ impl Network {
     /// Returns `None` if the connection is refused.
     pub(super) fn connect(&mut self, from: Process, to: Process, is_traced: bool) -> Option<Socket> {
         let own = self.ends.len();
-        self.backlogs.get_mut(&to)?.push(Socket(own + 1));
-        let end = |owner| End { owner, is_closed: false, incoming: VecDeque::new(), is_traced };
+        self.backlogs.get_mut(&to)?.push(Socket::Tcp(own + 1));
+        let end = |owner| End { owner, is_closed: false, is_stalled: false, incoming: VecDeque::new(), is_traced };
         self.ends.extend([from, to].map(end));
-        Some(Socket(own))
+        Some(Socket::Tcp(own))
     }
 
     pub(super) fn accept(&mut self, process: Process) -> Vec<Socket> {
         self.backlogs.get_mut(&process).map(std::mem::take).unwrap_or_default()
     }
 
-    /// Sends and removes these bytes. As with TCP, sending succeeds even if the other end is closed.
+    /// Keeps the newest connection to this process from being accepted as a client.
+    pub(super) fn withdraw(&mut self, process: Process) {
+        self.backlogs.get_mut(&process).and_then(Vec::pop);
+    }
+
+    /// The owner of this TCP socket, and the process at the other end.
+    pub(super) fn peers(&self, at: usize) -> (Process, Process) {
+        (self.ends[at].owner, self.ends[at ^ 1].owner)
+    }
+
+    pub(super) fn drop_everything(&mut self, at: usize) {
+        [at, at ^ 1].into_iter().for_each(|at| self.ends[at].is_stalled = true);
+    }
+
+    /// Sends these bytes, and removes those that were sent. As with TCP, sending succeeds even if the other end is
+    /// closed. Only a virtual connection has flow control.
     pub(super) fn send(&mut self, socket: Socket, bytes: &mut BytesMut) {
-        if !bytes.is_empty() {
-            self.transmit(socket, Some(bytes.split().freeze()));
+        match socket {
+            _ if bytes.is_empty() => {}
+            Socket::Tcp(at) => self.transmit(at, Some(bytes.split().freeze())),
+            Socket::Virtual(at, id) => self.send_virtual(at, id, bytes),
         }
     }
 
     pub(super) fn close(&mut self, socket: Socket) {
-        if !std::mem::replace(&mut self.ends[socket.0].is_closed, true) {
-            self.ends[socket.0].incoming = VecDeque::new();
-            self.transmit(socket, None);
+        match socket {
+            Socket::Tcp(at) if self.ends[at].is_closed => {}
+            Socket::Tcp(at) => {
+                (self.ends[at].is_closed, self.ends[at].incoming) = (true, VecDeque::new());
+                self.transmit(at, None);
+            }
+            Socket::Virtual(at, id) => {
+                self.note_bytes(at, format_args!("#{} {id:?}", at / 2), None);
+                self.sharing.multiplexer(at).close(id);
+            }
         }
     }
 
-    fn transmit(&mut self, Socket(from): Socket, bytes: Option<Bytes>) {
-        let (sender, receiver) = (self.ends[from].owner, self.ends[from ^ 1].owner);
-        if self.trace.is_some() && self.ends[from].is_traced {
-            let text = bytes.as_deref().map_or_else(|| "(closes)".to_owned(), readable);
-            self.note(format_args!("#{} {sender:?} → {receiver:?}: {text}", from / 2));
+    /// Traces what is sent from this TCP socket. `None` is the end of the connection.
+    pub(super) fn note_bytes(&mut self, from: usize, name: fmt::Arguments<'_>, bytes: Option<&[u8]>) {
+        if self.trace.is_some() {
+            let ((sender, receiver), text) = (self.peers(from), bytes.map_or_else(|| "(closes)".to_owned(), readable));
+            self.note(format_args!("{name} {sender:?} → {receiver:?}: {text}"));
+        }
+    }
+
+    fn transmit(&mut self, from: usize, bytes: Option<Bytes>) {
+        let (_, receiver) = self.peers(from);
+        if self.ends[from].is_traced {
+            self.note_bytes(from, format_args!("#{}", from / 2), bytes.as_deref());
         }
         let to = &mut self.ends[from ^ 1];
-        if !to.is_closed {
+        if !to.is_closed && !to.is_stalled {
             let earliest = to.incoming.back().map_or(0, |(arrival, _)| *arrival);
             let arrival =
                 earliest.max(self.schedule.now() + self.prng.between(LATENCY_MIN, self.latency_max));
@@ -143,15 +185,22 @@ impl Network {
         }
     }
 
-    /// Appends what has arrived. Returns false if the connection ends after these bytes.
-    pub(super) fn receive(&mut self, socket: Socket, input: &mut BytesMut) -> bool {
-        let (now, incoming) = (self.schedule.now(), &mut self.ends[socket.0].incoming);
+    /// Appends what has arrived. Fails if the connection ends after these bytes.
+    pub(super) fn receive(&mut self, socket: Socket, input: &mut BytesMut) -> Result<(), Ending> {
+        let at = match socket {
+            Socket::Tcp(at) => at,
+            Socket::Virtual(at, id) => {
+                while self.sharing.multiplexer(at).take(id, input)? > 0 {}
+                return Ok(());
+            }
+        };
+        let (now, incoming) = (self.schedule.now(), &mut self.ends[at].incoming);
         while let Some((_, bytes)) = incoming.front().filter(|(arrival, _)| *arrival <= now) {
-            let Some(bytes) = bytes else { return false };
+            let Some(bytes) = bytes else { return Err(Ending::Closed) };
             input.extend_from_slice(bytes);
             incoming.pop_front();
         }
-        true
+        Ok(())
     }
 }
 

@@ -1,5 +1,5 @@
 //! A proxy. Each client has a connection to each group that it uses, and in a sharded cluster also the real
-//! [`Router`]. This is a model of `routed.rs` in `quorate-proxy`.
+//! [`Router`]. This is a model of `client.rs` in `quorate-proxy`.
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
@@ -10,9 +10,12 @@ use super::dispatch::SESSION_FACTOR;
 use super::group_connection::GroupConnection;
 use super::health::Health;
 use super::network::{Network, Process, Socket};
-use crate::world::schedule::{MS, Micros};
+use super::server::servers_of;
+use crate::world::schedule::{MS, Micros, SECOND};
 
 const EXTEND_EVERY: Micros = EXTEND_EVERY_MS * MS / SESSION_FACTOR;
+/// How long a client that has left is kept while one of its commands has no answer.
+const CLOSED_WAIT: Micros = 10 * SECOND;
 
 pub(super) struct Proxy {
     own: Process,
@@ -35,6 +38,7 @@ struct Client {
     extended_at: Micros,
     /// The client has no router, and its only group connection has ended.
     is_over: bool,
+    left_at: Option<Micros>,
 }
 
 impl Proxy {
@@ -51,7 +55,11 @@ impl Proxy {
     }
 
     pub(super) fn work(&mut self, network: &mut Network) {
-        self.health.iter_mut().for_each(|health| health.work(network));
+        network.receive_frames(self.own);
+        for (group, health) in (1..).zip(&mut self.health) {
+            health.work(network);
+            network.watch_shared(self.own, &servers_of(group), health);
+        }
         // Like the real proxy, the model accepts clients only after the first health check of each group.
         if !self.health.iter().all(|health| health.is_checked) {
             return;
@@ -79,13 +87,14 @@ impl Proxy {
             let is_open = client.read_commands(network);
             while client.work_on_connections(self.own, &mut self.health, self.settings, network) {}
             network.send(client.socket, &mut client.out.client);
-            let stays = is_open && !client.is_over && !client.router.as_ref().is_some_and(Router::is_over);
+            let stays = (is_open || client.lingers(network)) && !client.is_over && !client.router.as_ref().is_some_and(Router::is_over);
             if !stays {
                 client.connections.iter_mut().flatten().for_each(|connection| connection.close(network));
                 network.close(client.socket);
             }
             stays
         });
+        network.send_frames(self.own);
     }
 }
 
@@ -100,6 +109,7 @@ impl Client {
             connections: (0..groups).map(|_| None).collect(),
             extended_at: now,
             is_over: false,
+            left_at: None,
         }
     }
 
@@ -111,9 +121,16 @@ impl Client {
         }
     }
 
+    /// Tells the servers that the client has left. Returns whether the proxy still waits for answers.
+    fn lingers(&mut self, network: &mut Network) -> bool {
+        let is_blocked = self.router.as_ref().is_none_or(Router::is_blocked);
+        let waiting = self.connections.iter().flatten().filter(|it| is_blocked && it.leave(network)).count();
+        waiting > 0 && network.now() < *self.left_at.get_or_insert(network.now()) + CLOSED_WAIT
+    }
+
     /// Reads the commands of the client. Returns false if the client has disconnected.
     fn read_commands(&mut self, network: &mut Network) -> bool {
-        let is_open = network.receive(self.socket, &mut self.input);
+        let is_open = network.receive(self.socket, &mut self.input).is_ok();
         while !self.input.is_empty()
             && let Some(Incoming::Command(command)) =
                 self.decoder.decode(&mut self.input).expect("valid commands")
@@ -142,7 +159,9 @@ impl Client {
         let mut has_replies = false;
         for (at, health) in health.iter_mut().enumerate() {
             let Some(connection) = &mut self.connections[at] else { continue };
-            let (replies, group) = (connection.work(health, network), at as u8 + 1);
+            let group = at as u8 + 1;
+            let takes_replies = self.router.as_ref().is_none_or(|it| it.takes_replies(group, settings.held_bytes_max));
+            let replies = connection.work(takes_replies, health, network);
             let mut has_ended = connection.is_over();
             for reply in replies {
                 has_replies = true;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_frontend::{ClientCommand, Clients, Input, Look, Output, Page, SentCommand, bytes_of};
+use quorate_frontend::{Backlog, ClientCommand, Clients, Input, Look, Output, Page, SentCommand, bytes_of};
 use quorate_keyspace::Placement;
 use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
 use quorate_raft::{Limits, NodeId, Restored};
@@ -40,7 +40,7 @@ pub(super) fn servers_of(group: u8) -> [Process; GROUP_SIZE] {
 pub(super) struct Server {
     place: usize,
     placement: Placement,
-    /// The server refuses `SESSION USE … STORED`.
+    /// The server refuses `SESSION USE … STORED`, and shares no connections.
     is_older: bool,
     // These three fields stand for the disk, and survive a crash.
     identity: Identity,
@@ -51,6 +51,7 @@ pub(super) struct Server {
 
 /// Everything that a crash destroys.
 struct Running {
+    own: Process,
     replica: Replica,
     /// Events that the replica has not seen. They pile up while the process is frozen.
     inbox: Vec<Event>,
@@ -66,6 +67,10 @@ struct Connection {
     socket: Socket,
     input: BytesMut,
     decoder: CommandDecoder,
+    /// Answers that wait for the flow control of a virtual connection.
+    output: BytesMut,
+    /// Commands of this client are queued. A virtual connection is not read meanwhile.
+    has_backlog: bool,
 }
 
 impl Server {
@@ -110,6 +115,7 @@ impl Server {
         let (identity, boots, log) = (self.identity.clone(), self.boots.clone(), self.log.clone());
         let (replica, actions) = Replica::new(config, identity, boots, log, None, clocks(network));
         self.running = Some(Running {
+            own: Process::Server(self.place),
             replica,
             inbox: Vec::new(),
             unsynced: VecDeque::new(),
@@ -119,6 +125,7 @@ impl Server {
             is_older: self.is_older,
         });
         network.listen(Process::Server(self.place));
+        network.sharing.older.extend(self.is_older.then_some(Process::Server(self.place)));
         self.perform(actions, network)
     }
 
@@ -153,13 +160,17 @@ impl Server {
     pub(super) fn work(&mut self, network: &mut Network) -> Result<(), String> {
         self.finish_writes(network);
         let Some(running) = &mut self.running else { return Ok(()) };
-        running.read_connections(self.place, network);
+        running.read_connections(network);
         let mut has_more_work = false;
         while let Some(running) = self.running.as_mut().filter(|it| has_more_work || !it.inbox.is_empty()) {
             let actions = running.replica.step(clocks(network), &mut running.inbox);
             has_more_work = actions.has_more_work;
             self.perform(actions, network)?;
         }
+        for connection in self.running.iter_mut().flat_map(|it| it.connections.values_mut()) {
+            network.send(connection.socket, &mut connection.output);
+        }
+        network.send_frames(Process::Server(self.place));
         Ok(())
     }
 
@@ -236,16 +247,19 @@ fn clocks(network: &Network) -> Now {
 }
 
 impl Running {
-    fn read_connections(&mut self, place: usize, network: &mut Network) {
-        for socket in network.accept(Process::Server(place)) {
+    fn read_connections(&mut self, network: &mut Network) {
+        let accepted = [network.accept(self.own), network.receive_frames(self.own)];
+        for socket in accepted.into_iter().flatten() {
             self.accepted += 1;
             let (input, decoder) = (BytesMut::new(), CommandDecoder::new(CommandLimits::default()));
-            self.connections.insert(ConnectionId(self.accepted), Connection { socket, input, decoder });
+            let connection = Connection { socket, input, decoder, output: BytesMut::new(), has_backlog: false };
+            self.connections.insert(ConnectionId(self.accepted), connection);
             self.step_clients(Input::Connected(ConnectionId(self.accepted)), network);
         }
         let (mut commands, mut ended) = (Vec::new(), Vec::new());
-        for (id, Connection { socket, input, decoder }) in &mut self.connections {
-            if !network.receive(*socket, input) {
+        for (id, Connection { socket, input, decoder, has_backlog, .. }) in &mut self.connections {
+            let is_read = !*has_backlog || matches!(socket, Socket::Tcp(_));
+            if is_read && network.receive(*socket, input).is_err() {
                 ended.push(*id);
             }
             while !input.is_empty()
@@ -261,6 +275,9 @@ impl Running {
             self.clients.keep(id, SentCommand { words: Ok(words), arrived });
         }
         self.take_turns(network);
+        for (id, connection) in self.connections.iter_mut().filter(|(_, it)| matches!(it.socket, Socket::Virtual(..))) {
+            connection.has_backlog = self.clients.end_turn(*id) != Backlog::None;
+        }
         ended.into_iter().for_each(|id| self.disconnect(id, network));
     }
 
@@ -277,7 +294,11 @@ impl Running {
             while let Some(SentCommand { words: Ok(words), arrived }) = self.clients.next_command(id) {
                 self.execute(id, &words, arrived, network);
             }
-            self.clients.end_turn(id);
+            if self.clients.end_turn(id) == Backlog::None
+                && self.connections.get_mut(&id).is_some_and(|it| std::mem::take(&mut it.has_backlog))
+            {
+                network.schedule.after(1, Happening::Wake(self.own));
+            }
         }
     }
 
@@ -307,7 +328,11 @@ impl Running {
         let machine = self.replica.machine().filter(|_| self.replica.standing() == Standing::Member);
         let (keyspace, sessions) = (machine.map(Machine::keyspace), machine.map(Machine::sessions));
         let now = Duration::from_micros(network.now());
-        let look = Look { keyspace, sessions, changed, now, is_leaving: false, is_connected: &|_| true };
+        let is_connected = &|id| match self.connections.get(&id).map(|connection| connection.socket) {
+            Some(Socket::Virtual(at, id)) => !network.sharing.has_left(at, id),
+            Some(Socket::Tcp(_)) | None => true,
+        };
+        let look = Look { keyspace, sessions, changed, now, is_leaving: false, is_connected };
         let mut output = Output::default();
         self.clients.step(Input::Look(look), &mut output);
         self.carry_out(output, network);
@@ -324,11 +349,12 @@ impl Running {
         self.inbox.extend(output.wanted.map(Event::Want));
         self.inbox.extend(output.requests.into_iter().map(Event::Request));
         for id in output.answered {
-            let Some(connection) = self.connections.get(&id) else { continue };
+            let Some(connection) = self.connections.get_mut(&id) else { continue };
             let mut page = Page::default();
             // The result matters only for a client that has closed one direction of its connection.
             let _ = self.clients.send(id, |part| page.put(part));
-            network.send(connection.socket, &mut BytesMut::from(&page.read()[..]));
+            connection.output.extend_from_slice(&page.read());
+            network.send(connection.socket, &mut connection.output);
         }
         output.closed.into_iter().for_each(|(id, _)| self.disconnect(id, network));
     }

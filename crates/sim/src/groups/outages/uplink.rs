@@ -5,6 +5,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, UNSENT};
 use quorate_client::time_limit::TimeLimit;
 use quorate_client::upstream::IDLE_AFTER;
+use quorate_multiplex::{Ending, VirtualId};
 
 use super::dispatch::SESSION_FACTOR;
 use super::network::{Network, Process, Socket};
@@ -14,7 +15,8 @@ use crate::world::schedule::{MS, Micros, SECOND};
 const PAUSE_MIN: Micros = 20 * MS;
 const PAUSE_MAX: Micros = 500 * MS;
 /// The relay suspects its unanswered commands of crashing a server. A blocking command is suspected only if
-/// the crash comes within this time after the connection began.
+/// the crash comes within this time after the connection began. The same time applies if a server closes a virtual
+/// connection.
 const CRASHED_SOON: Micros = SECOND;
 
 pub(super) struct Uplink {
@@ -36,6 +38,8 @@ struct Link {
     replies: RawReplies,
     peer: Process,
     since: Micros,
+    /// The server has closed this virtual connection, perhaps because of a command.
+    is_rejected: bool,
 }
 
 /// The result of [`Uplink::read`].
@@ -102,6 +106,11 @@ impl Uplink {
         self.link.as_ref().map(|link| link.peer)
     }
 
+    /// The shared connection and the id, if the link is a virtual connection.
+    pub(super) fn virtual_link(&self) -> Option<(usize, VirtualId)> {
+        if let Socket::Virtual(at, id) = self.link.as_ref()?.socket { Some((at, id)) } else { None }
+    }
+
     pub(super) fn link_age(&self, network: &Network) -> Option<Micros> {
         self.link.as_ref().map(|link| network.now() - link.since)
     }
@@ -129,13 +138,14 @@ impl Uplink {
 
     /// Returns false if the connection is refused.
     pub(super) fn connect(&mut self, peer: Process, network: &mut Network) -> bool {
-        let Some(socket) = network.connect(self.owner, peer, true) else {
+        let socket = network.open_virtual(self.owner, peer);
+        let Some(socket) = socket.or_else(|| network.connect(self.owner, peer, true)) else {
             self.limit.server_failed(network.now() / MS);
             self.pause(network);
             return false;
         };
         let (input, replies) = (BytesMut::new(), RawReplies::default());
-        self.link = Some(Link { socket, input, replies, peer, since: network.now() });
+        self.link = Some(Link { socket, input, replies, peer, since: network.now(), is_rejected: false });
         self.limit.connected(network.now() / MS);
         self.relay.connected(&[], &mut self.out);
         true
@@ -151,15 +161,16 @@ impl Uplink {
 
     /// Gives the relay what has arrived.
     pub(super) fn read(&mut self, network: &mut Network) -> Reading {
-        let Some(Link { socket, input, replies, .. }) = &mut self.link else { return Reading::Nothing };
-        let (is_open, mut reading) = (network.receive(*socket, input), Reading::Nothing);
+        let Some(Link { socket, input, replies, is_rejected, .. }) = &mut self.link else { return Reading::Nothing };
+        let (received, mut reading) = (network.receive(*socket, input), Reading::Nothing);
+        *is_rejected = received == Err(Ending::Closed) && matches!(socket, Socket::Virtual(..));
         while let Some(reply) = replies.decode(input).expect("servers and proxies send valid replies") {
             if self.relay.received(reply, &mut self.out).is_err() {
                 return Reading::Unusable;
             }
             reading = Reading::Replies;
         }
-        if is_open { reading } else { Reading::Closed }
+        if received.is_ok() { reading } else { Reading::Closed }
     }
 
     pub(super) fn close(&mut self, network: &mut Network) {
@@ -168,7 +179,7 @@ impl Uplink {
     }
 
     pub(super) fn end_link(&mut self, end: End, network: &mut Network) {
-        let Some(Link { peer, since, .. }) = self.link else { return };
+        let Some(Link { peer, since, is_rejected, .. }) = self.link else { return };
         let (now, has_crashed) = (network.now(), end == End::Closed && !network.is_listening(peer));
         self.close(network);
         if end == End::Left || has_crashed {
@@ -182,7 +193,7 @@ impl Uplink {
         if has_crashed && self.relay.is_waiting() {
             self.relay.crashed(now - since < CRASHED_SOON, &mut self.out);
         } else {
-            self.relay.lost(false, &mut self.out);
+            self.relay.lost(end == End::Closed && is_rejected && now - since < CRASHED_SOON, &mut self.out);
         }
     }
 }

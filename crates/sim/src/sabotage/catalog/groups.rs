@@ -35,6 +35,18 @@ bugs! {
     "stored-not-passed-on": Groups(outages::run), seed 58;
     /// a write to all groups runs only in those whose upgrade is finished
     "flush-before-stored": Groups(outages::run), seed 6;
+    /// commands hang on a shared connection that a firewall has forgotten
+    "stall-unnoticed": Groups(outages::run_shared), seed 1;
+    /// a client is disconnected because a shared connection has broken three times
+    "loss-blamed-on-command": Groups(outages::run_shared), seed 1;
+    /// a worker that has left takes a job, because that news waits behind its commands
+    "leaving-waits-for-credit": Groups(outages::run_shared), seed 1;
+    /// a worker that has left takes a job, because the server has not read all its commands
+    "present-while-unread": Groups(outages::run_shared), seed 1;
+    /// a virtual connection hangs after some time
+    "credit-leaks": Groups(outages::run_shared), seed 1;
+    /// a pipeline hangs, because the proxy does not read the reply that it waits for
+    "held-replies-stop-all-groups": Groups(outages::run_parallel_and_shared), seed 1;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it

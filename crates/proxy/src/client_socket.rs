@@ -1,0 +1,139 @@
+//! The socket of one client: decodes its commands, writes its answers, and notices whether it reads them.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use quorate_client::upstream::Socket;
+use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
+use quorate_routing::Words;
+use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
+use tokio::time::{Sleep, sleep, timeout};
+
+use crate::input::Input;
+
+/// No further command of a client begins while it has this many bytes of answers to read.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// A client that takes no answers for this long, while the proxy takes none of its commands, may want to send all
+/// its commands before it reads. Its answers are then kept without [`ANSWER_BYTES_MAX`], or both sides would wait
+/// forever.
+const NOT_READING_AFTER: Duration = Duration::from_millis(200);
+/// How long writing the last answers may take before the client is disconnected.
+const LAST_WAIT: Duration = Duration::from_secs(3);
+/// The most memory that the buffer for answers keeps while it is empty.
+const KEPT_BYTES_MAX: usize = 512;
+
+#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub(crate) struct ClientSocket {
+    socket: Box<dyn Socket>,
+    input: Input,
+    commands: CommandDecoder,
+    /// With TLS, written bytes may stay in a buffer until they are flushed.
+    is_flushed: bool,
+    /// The client will send nothing more.
+    pub(crate) is_leaving: bool,
+    /// The client no longer reads. The commands that it has sent still run.
+    pub(crate) is_deaf: bool,
+    /// The bytes of answers that the client has taken.
+    pub(crate) written_bytes: u64,
+    /// Runs for [`NOT_READING_AFTER`] while neither side takes what the other sends.
+    patience: Option<Pin<Box<Sleep>>>,
+    sends_all_first: bool,
+    /// The error for a client that has violated the protocol. The error follows the client's answers.
+    last_words: Option<String>,
+}
+
+impl ClientSocket {
+    pub(crate) fn new(socket: Box<dyn Socket>) -> Self {
+        Self {
+            socket,
+            input: Input::default(),
+            commands: CommandDecoder::new(CommandLimits::default()),
+            is_flushed: true,
+            is_leaving: false,
+            is_deaf: false,
+            written_bytes: 0,
+            patience: None,
+            sends_all_first: false,
+            last_words: None,
+        }
+    }
+
+    /// Reads once. Returns whether bytes have arrived. If not, the task is woken when some arrive.
+    pub(crate) fn read(&mut self, context: &mut Context<'_>) -> bool {
+        let read = self.input.poll_read(&mut self.socket, context);
+        self.is_leaving |= matches!(read, Poll::Ready(Ok(0) | Err(_)));
+        matches!(read, Poll::Ready(Ok(1..)))
+    }
+
+    /// The next complete command that was read, or the error that the client gets for a command that is too large.
+    pub(crate) fn next_command(&mut self) -> Option<Result<Words, String>> {
+        if self.input.bytes.is_empty() {
+            return None;
+        }
+        match self.commands.decode(&mut self.input.bytes) {
+            Ok(Some(Incoming::Command(command))) => Some(Ok(command.into_arguments())),
+            Ok(Some(Incoming::TooLarge(refusal))) => Some(Err(refusal.to_string())),
+            Ok(None) => None,
+            Err(error) => {
+                (self.is_leaving, self.last_words) = (true, Some(error.to_string()));
+                None
+            }
+        }
+    }
+
+    /// Writes once, and removes from `answers` what was written. Returns whether the socket may take more.
+    pub(crate) fn write(&mut self, answers: &mut BytesMut, context: &mut Context<'_>) -> bool {
+        if !answers.is_empty() && !self.is_deaf {
+            match Pin::new(&mut self.socket).poll_write(context, answers) {
+                Poll::Pending => return false,
+                Poll::Ready(Ok(0) | Err(_)) => self.is_deaf = true,
+                Poll::Ready(Ok(bytes)) => {
+                    answers.advance(bytes);
+                    self.written_bytes += bytes as u64;
+                    (self.is_flushed, self.sends_all_first, self.patience) = (false, false, None);
+                }
+            }
+        }
+        if self.is_deaf {
+            (*answers, self.is_flushed) = (BytesMut::new(), true);
+        }
+        if answers.is_empty() && !self.is_flushed {
+            if answers.try_reclaim(KEPT_BYTES_MAX + 1) {
+                *answers = BytesMut::new();
+            }
+            let flushed = Pin::new(&mut self.socket).poll_flush(context);
+            (self.is_flushed, self.is_deaf) = (flushed.is_ready(), matches!(flushed, Poll::Ready(Err(_))));
+        }
+        !answers.is_empty()
+    }
+
+    /// Whether the client may get further answers, if it has not read `answer_bytes` yet.
+    pub(crate) fn takes_answers(&self, answer_bytes: usize) -> bool {
+        answer_bytes < ANSWER_BYTES_MAX || self.sends_all_first
+    }
+
+    /// Finds out whether the client reads at all. `is_read` says whether the proxy reads its commands.
+    pub(crate) fn prevent_deadlock(&mut self, answer_bytes: usize, is_read: bool, context: &mut Context<'_>) {
+        if is_read || self.is_leaving || self.takes_answers(answer_bytes) {
+            self.patience = None;
+            return;
+        }
+        let patience = self.patience.get_or_insert_with(|| Box::pin(sleep(NOT_READING_AFTER)));
+        self.sends_all_first = patience.as_mut().poll(context).is_ready();
+    }
+
+    /// The memory of the incomplete command.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.input.bytes.capacity() + self.commands.memory_bytes()
+    }
+
+    /// Writes the last answers, and closes the connection.
+    pub(crate) async fn close(mut self, mut answers: BytesMut) {
+        answers.extend(self.last_words.iter().flat_map(|text| format!("-{text}\r\n").into_bytes()));
+        let last = async { self.socket.write_all_buf(&mut answers).await.and(self.socket.shutdown().await) };
+        // An error means that the client is gone.
+        let _ = timeout(LAST_WAIT, last).await;
+    }
+}

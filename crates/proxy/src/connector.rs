@@ -1,0 +1,99 @@
+//! Opens the connection of one client to a server: a virtual connection if the server shares connections, and a
+//! TCP connection otherwise. Each thread has its own shared connections, so that a reply wakes no other thread.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use quorate_client::upstream::Upstream;
+use tokio::time::Instant;
+
+use crate::link::Transport;
+use crate::shared_connection::{SharedConnection, VirtualConnection};
+use crate::{Group, questions};
+
+/// After a server has refused to share a connection, it is not asked again for this time. The time is short,
+/// because the server may be upgraded, or may only have been full.
+const UNSHARED_FOR: Duration = Duration::from_secs(5);
+
+/// What one thread knows about one server.
+#[derive(Default)]
+enum Sharing {
+    #[default]
+    Unknown,
+    Shared {
+        connection: Weak<SharedConnection>,
+        /// The certificates with which the connection was opened. New clients must use the current ones.
+        upstream: Weak<Upstream>,
+    },
+    RefusedAt(Instant),
+}
+
+impl Sharing {
+    fn is_current(&self) -> bool {
+        match self {
+            Self::Unknown => false,
+            Self::Shared { connection, .. } => connection.strong_count() > 0,
+            Self::RefusedAt(time) => time.elapsed() < UNSHARED_FOR,
+        }
+    }
+}
+
+/// The lock is held while a shared connection is opened, so that all waiting clients use that connection.
+type Slot = Arc<tokio::sync::Mutex<Sharing>>;
+
+/// The shared connections of one thread to the servers of one group, by the address of the server.
+#[derive(Default)]
+pub(crate) struct Connector(Mutex<HashMap<Arc<str>, Slot>>);
+
+impl Connector {
+    fn slot(&self, address: Arc<str>) -> Slot {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|it| it.is_current()));
+        all.entry(address).or_default().clone()
+    }
+}
+
+/// Connects to a server and logs in. The inner error is the server's refusal of the login.
+pub(crate) async fn connect(group: &Arc<Group>, server: usize) -> io::Result<Result<Transport, String>> {
+    let Some(mut connection) = open_virtual(group, server).await? else {
+        let connected = Box::pin(group.health.connect(server)).await?;
+        return Ok(connected.map(Transport::Own).map_err(|refusal| refusal.text));
+    };
+    if let Some(login) = &group.health.upstream().login
+        && let Some(refusal) = questions::log_in(&mut connection, login).await?
+    {
+        return Ok(Err(refusal));
+    }
+    if let Some(known) = group.health.group() {
+        known.verify(&mut connection).await?;
+    }
+    Ok(Ok(Transport::Virtual(connection)))
+}
+
+/// `None` if the server does not share connections.
+async fn open_virtual(group: &Arc<Group>, server: usize) -> io::Result<Option<VirtualConnection>> {
+    let slot = group.connectors.own().slot(group.health.server(server));
+    let mut sharing = slot.lock().await;
+    let upstream = Arc::downgrade(&group.health.upstream());
+    match &*sharing {
+        Sharing::Shared { connection, upstream: opened_with } if opened_with.ptr_eq(&upstream) => {
+            if let Some(opened) = connection.upgrade().and_then(|connection| connection.open()) {
+                return Ok(Some(opened));
+            }
+        }
+        Sharing::RefusedAt(_) if sharing.is_current() => return Ok(None),
+        Sharing::Unknown | Sharing::Shared { .. } | Sharing::RefusedAt(_) => {}
+    }
+    // The box keeps the state of a TLS handshake out of the attempts of all other clients.
+    let begin = Box::pin(async {
+        SharedConnection::begin(group, server, group.health.connect_as_stranger(server).await?).await
+    });
+    let Some(connection) = begin.await? else {
+        *sharing = Sharing::RefusedAt(Instant::now());
+        return Ok(None);
+    };
+    *sharing = Sharing::Shared { connection: Arc::downgrade(&connection), upstream };
+    connection.open().map(Some).ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
+}
