@@ -454,6 +454,9 @@ impl Relay {
         }
         let requested = if let Role::ClientReply(mode) = request.role { Some(mode) } else { None };
         let is_silent = self.reply_mode.advance(requested);
+        if self.commands.is_empty() {
+            self.commands.reserve_exact(1);
+        }
         self.commands.push_back(Command { is_silent, refusal, ..Command::new(request) });
         self.send(out);
     }

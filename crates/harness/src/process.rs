@@ -67,6 +67,13 @@ impl Process {
         Pid::from_child(&self.child)
     }
 
+    /// The most memory that the process has had, in bytes.
+    pub fn peak_bytes(&self) -> usize {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
+    }
+
     /// Sends a signal. The process must not have been waited for.
     pub fn signal(&self, signal: Signal) {
         kill_process(self.pid(), signal).unwrap();

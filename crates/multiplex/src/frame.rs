@@ -10,9 +10,9 @@
 /// The first byte of a shared connection: a vertical tab, with which no client begins a command.
 pub const FIRST_BYTE: u8 = 0x0b;
 
-/// To a server or proxy that cannot share connections, this is an inline command that changes nothing and gets
-/// an error. A proxy encodes each command again before it passes it on, so no client of a proxy can greet a
-/// server. The number is the version of the format.
+/// To a server or proxy that cannot share connections, this is an inline command that changes nothing and
+/// gets an error. A proxy encodes each command again before it passes it on, so no client of a proxy can
+/// greet a server. The number is the version of the format.
 pub(crate) const GREETING: &[u8] = b"\x0bGROUP SHARE 1\r\n";
 pub(crate) const WELCOME: &[u8] = b"+SHARED 1\r\n";
 
@@ -20,8 +20,8 @@ pub(crate) const HEADER_BYTES: usize = 8;
 /// The largest amount that a header can hold.
 pub(crate) const AMOUNT_MAX: usize = (1 << 24) - 1;
 
-/// Identifies a virtual connection within its shared connection. The ids count from 1, and none is used twice.
-/// Otherwise a late reply could reach another client.
+/// Identifies a virtual connection within its shared connection. The ids count from 1, and none is used
+/// twice. Otherwise a late reply could reach another client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VirtualId(pub(crate) u32);
 

@@ -1,12 +1,12 @@
 //! Carries the connections of many clients over one connection from a proxy to a server. One system call then
 //! moves the commands of many clients, and one TLS handshake serves them all.
 //!
-//! The TCP connection is called the *shared connection*. Each client has a *virtual connection* in it: a stream
-//! of bytes in both directions, with its own flow control. To the server, a virtual connection is a client like
-//! any other, with its own login, session, transaction and subscriptions.
+//! The TCP connection is called the *shared connection*. Each client has a *virtual connection* in it: a
+//! stream of bytes in both directions, with its own flow control. To the server, a virtual connection is a
+//! client like any other, with its own login, session, transaction and subscriptions.
 //!
-//! A [`Multiplexer`] is one end of a shared connection. It has no socket and no clock, so the proxy, the server
-//! and the simulator all run the same code.
+//! A [`Multiplexer`] is one end of a shared connection. It has no socket and no clock, so the proxy, the
+//! server and the simulator all run the same code.
 //!
 //! | module | content |
 //! |---|---|

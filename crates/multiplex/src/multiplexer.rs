@@ -1,16 +1,17 @@
 //! One end of a shared connection.
 //!
 //! Invariants:
-//! - A virtual connection holds at most [`WINDOW_BYTES`] that its owner has not read. So an end can always read
-//!   its socket, and a client that does not read never stops another client.
+//! - A virtual connection holds at most [`WINDOW_BYTES`] that its owner has not read. So an end can always
+//!   read its socket, and a client that does not read never stops another client.
 //! - Only data waits for credit or for room in the output. The news that a client has left never waits.
 //! - Whenever the result of a call for a virtual connection may have changed, its waker is woken.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::task::Waker;
 
 use bytes::{Buf as _, BufMut, BytesMut};
 use foldhash::fast::RandomState;
+use hashbrown::HashMap;
 
 use crate::frame::{AMOUNT_MAX, FrameKind, GREETING, HEADER_BYTES, Header, Violation, VirtualId, WELCOME};
 use crate::output::{Output, Ticket};
@@ -22,12 +23,14 @@ pub const WINDOW_BYTES: usize = 512 << 10;
 const CREDIT_PART: usize = 4;
 /// The most data that waits for the socket at a server, which has many shared connections, and at a proxy.
 const OUTPUT_BYTES_MAX: (usize, usize) = (64 << 10, 256 << 10);
+/// A larger output is worth a system call of its own.
+const DELAYABLE_BYTES_MAX: usize = 32 << 10;
 /// The most output, including the frames without data, at which a server still takes frames.
 const FLOOD_BYTES: usize = 4 << 20;
 /// The most virtual connections that may wait for [`Multiplexer::accept`].
 const UNACCEPTED_MAX: usize = 1 << 16;
-/// A server shows that it is alive after receiving this many bytes. On a slow network, a `Ping` would wait too
-/// long behind them.
+/// A server shows that it is alive after receiving this many bytes. On a slow network, a `Ping` would wait
+/// too long behind them.
 const UNCONFIRMED_BYTES_MAX: usize = 64 << 10;
 
 const _: () = assert!(WINDOW_BYTES <= AMOUNT_MAX && 2 * OUTPUT_BYTES_MAX.0 < FLOOD_BYTES);
@@ -46,8 +49,8 @@ pub enum Side {
 pub enum Ending {
     /// The other end has ended or closed this virtual connection.
     Closed,
-    /// The shared connection has ended, or the server has refused the virtual connection before reading from it.
-    /// So no command of this virtual connection is to blame.
+    /// The shared connection has ended, or the server has refused the virtual connection before reading from
+    /// it. So no command of this virtual connection is to blame.
     Lost,
 }
 
@@ -114,7 +117,8 @@ const NEXT_HEADER: Expect = Expect::Header { bytes: [0; HEADER_BYTES], filled: 0
 pub struct Multiplexer {
     side: Side,
     window_bytes: usize,
-    /// The hasher is random, because the other end chooses which ids stay open.
+    /// The hasher is random, because the other end chooses which ids stay open. Only the order of wakeups
+    /// after a loss depends on it.
     open: HashMap<VirtualId, Virtual, RandomState>,
     last_id: VirtualId,
     unaccepted: VecDeque<VirtualId>,
@@ -156,8 +160,8 @@ impl Multiplexer {
         }
     }
 
-    /// Like [`Self::new`], with a smaller window and output. Tests reach these limits with few bytes. Both ends
-    /// must have the same window.
+    /// Like [`Self::new`], with a smaller window and output. Tests reach these limits with few bytes. Both
+    /// ends must have the same window.
     pub fn with_limits(side: Side, window_bytes: usize, output_bytes_max: usize) -> Self {
         let usual = Self::new(side);
         let mut output = Output::new(output_bytes_max);
@@ -184,6 +188,14 @@ impl Multiplexer {
         if self.output.room() > 0 {
             self.output.waiting().for_each(|id| self.open[&id].wake());
         }
+    }
+
+    /// The number of writes in the output, if it may wait for more. `None` if it must be sent at once: it is
+    /// large, or contains other news, for example that a client has left.
+    pub fn delayable_writes(&self) -> Option<usize> {
+        self.output
+            .data_frames
+            .filter(|_| self.output().len() <= DELAYABLE_BYTES_MAX && !self.is_output_full())
     }
 
     /// Whether no data can be written until the socket takes some of the output.
@@ -328,9 +340,9 @@ impl Multiplexer {
         self.is_lost
     }
 
-    /// A proxy calls this after each [`TICK`](crate::TICK). Returns whether the server has not answered a ping
-    /// within a tick. If the server then passes a health check while [`Self::is_silent`] stays true, only this
-    /// connection has stalled, and the caller must close it.
+    /// A proxy calls this after each [`TICK`](crate::TICK). Returns whether the server has not answered a
+    /// ping within a tick. If the server then passes a health check while [`Self::is_silent`] stays true,
+    /// only this connection has stalled, and the caller must close it.
     pub fn tick(&mut self) -> bool {
         sabotage!(tick());
         if std::mem::take(&mut self.has_heard) {
@@ -504,8 +516,8 @@ impl Multiplexer {
         (open.remote == Remote::Refused || self.is_lost).then(lost)
     }
 
-    /// Writes as much of the two pieces as the flow control allows, and returns the number of bytes. After 0, the
-    /// caller must wait until it is woken.
+    /// Writes as much of the two pieces as the flow control allows, and returns the number of bytes. After 0,
+    /// the caller must wait until it is woken.
     ///
     /// # Errors
     /// If the other end reads no more.

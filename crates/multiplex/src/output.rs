@@ -14,16 +14,26 @@ pub(crate) struct Output {
     bytes: Vec<u8>,
     /// No data is added beyond this size. Other frames are always added.
     data_bytes_max: usize,
-    /// A writer keeps its place until it has written something, so that a large value cannot starve the others.
+    /// A writer keeps its place until it has written something, so that a large value cannot starve the
+    /// others.
     waiting: BTreeMap<Ticket, VirtualId>,
     last_ticket: Ticket,
+    /// The number of frames in `bytes`, if they all carry data, and none is partly sent.
+    pub(crate) data_frames: Option<usize>,
     /// The task that writes to the socket. It is woken when the output stops being empty.
     pub(crate) sender: Option<Waker>,
 }
 
 impl Output {
     pub(crate) fn new(data_bytes_max: usize) -> Self {
-        Self { bytes: Vec::new(), data_bytes_max, waiting: BTreeMap::new(), last_ticket: 0, sender: None }
+        Self {
+            bytes: Vec::new(),
+            data_bytes_max,
+            waiting: BTreeMap::new(),
+            last_ticket: 0,
+            data_frames: Some(0),
+            sender: None,
+        }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -48,12 +58,14 @@ impl Output {
     }
 
     pub(crate) fn put_header(&mut self, kind: FrameKind, amount: usize, id: VirtualId) {
+        self.data_frames = self.data_frames.filter(|_| kind == FrameKind::Data).map(|count| count + 1);
         self.put(&Header { kind, amount, id }.encode());
     }
 
     /// Removes the first `count` bytes.
     pub(crate) fn sent(&mut self, count: usize) {
         self.bytes.drain(..count);
+        self.data_frames = self.bytes.is_empty().then_some(0);
         if self.bytes.is_empty() {
             self.bytes.shrink_to(2 * self.data_bytes_max);
         }

@@ -1,5 +1,5 @@
-//! Serves one client. Its task passes bytes between the client's socket and its group connections. In a sharded
-//! cluster, a [`Router`] stands in between. Without sharding, all commands go to the only group.
+//! Serves one client. Its task passes bytes between the client's socket and its group connections. In a
+//! sharded cluster, a [`Router`] stands in between. Without sharding, all commands go to the only group.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -15,6 +15,7 @@ use quorate_routing::{Activity, EXTEND_EVERY_MS, HELD_BYTES_MAX, Output, Router,
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
+use crate::batching;
 use crate::client_socket::ClientSocket;
 use crate::group_connection::{Command, GroupConnection, Room};
 use crate::group_waits::Stopwatch;
@@ -26,8 +27,8 @@ use crate::wakeups::Wakeups;
 /// The most bytes of commands that may wait for an answer. Above this limit, the proxy stops reading from the
 /// client.
 const COMMAND_BYTES_MAX: usize = 64 << 20;
-/// How long a client of a sharded cluster that has closed its side of the connection is kept without an answer. A
-/// healthy group answers within this time.
+/// How long a client of a sharded cluster that has closed its side of the connection is kept without an
+/// answer. A healthy group answers within this time.
 const CLOSED_WAIT: Duration = Duration::from_secs(10);
 /// How often a client reads and writes in one poll, before the other clients of its thread run.
 const STEPS_PER_TURN: usize = 4;
@@ -46,10 +47,10 @@ struct Client {
     groups: Arc<Groups>,
     socket: ClientSocket,
     /// `None` without sharding.
-    router: Option<Box<Router>>,
+    router: Option<Router>,
     out: Output,
     /// The connection to each group, which is opened for the first command to that group.
-    slots: Vec<Option<Box<Slot>>>,
+    slots: [Option<Box<Slot>>; GROUPS_MAX as usize],
     /// The sums of [`Slot::bytes`].
     slot_bytes: (usize, usize),
     wakeups: Arc<Wakeups>,
@@ -57,13 +58,11 @@ struct Client {
     due: u32,
     /// The groups whose replies were not read in their last poll.
     held: u32,
-    /// The answers of one poll of a group connection. It is a field, so that its memory is reused.
-    answers: Vec<Bytes>,
-    share: Arc<Share>,
+    share: Share,
     stopwatch: Stopwatch,
     /// The client is disconnected as soon as it has all answers.
     is_stopping: bool,
-    /// The only group connection has ended.
+    /// The client is evicted, or its only group connection has ended.
     is_over: bool,
     /// For a client that has closed its side: its progress, and the timer for further progress.
     patience: Option<(Progress, Pin<Box<Sleep>>)>,
@@ -125,12 +124,11 @@ impl Client {
             socket: ClientSocket::new(socket),
             router: None,
             out: Output::default(),
-            slots: groups.all.iter().map(|_| None).collect(),
+            slots: Default::default(),
             slot_bytes: (0, 0),
             wakeups,
             due: 0,
             held: 0,
-            answers: Vec::new(),
             share: groups.memory.share(),
             stopwatch: None,
             is_stopping: false,
@@ -140,8 +138,8 @@ impl Client {
         }
     }
 
-    /// Serves the client until something needs the caller. `rare` is polled only when it has woken `waker`, because
-    /// polling it takes a lock that all threads share.
+    /// Serves the client until something needs the caller. `rare` is polled only when it has woken `waker`,
+    /// because polling it takes a lock that all threads share.
     async fn next_event(&mut self, rare: impl Future<Output = Event>, waker: &Waker) -> Event {
         let mut rare = pin!(rare);
         self.due |= RARE_EVENT;
@@ -163,6 +161,7 @@ impl Client {
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+        batching::count_turn();
         for _ in 0..STEPS_PER_TURN {
             let had_room = self.has_room();
             // The second read usually finds nothing, and registers the task.
@@ -185,6 +184,7 @@ impl Client {
 
     /// Follows a change of the groups' health, or of the proxy.
     fn hear(&mut self, news: &News, port: Option<&NodePort>) {
+        self.is_over |= self.share.is_evicted();
         self.is_stopping = news.is_stopping || port.is_some() && news.is_removed;
         for (at, slot) in self.slots.iter_mut().enumerate() {
             if let Some(slot) = slot {
@@ -216,8 +216,7 @@ impl Client {
 
     /// Whether further commands may be read.
     fn has_room(&self) -> bool {
-        let waiting_bytes =
-            self.router.as_ref().map_or(0, |router| router.waiting_bytes()) + self.slot_bytes.1;
+        let waiting_bytes = self.router.as_ref().map_or(0, Router::waiting_bytes) + self.slot_bytes.1;
         !self.socket.is_leaving && waiting_bytes < self.command_bytes_max()
     }
 
@@ -239,8 +238,8 @@ impl Client {
         !self.socket.is_leaving
     }
 
-    /// Performs the router's output, apart from writing to the client. Returns the groups whose connections it has
-    /// closed.
+    /// Performs the router's output, apart from writing to the client. Returns the groups whose connections
+    /// it has closed.
     fn follow(&mut self) -> u32 {
         if !self.out.cross_slots.is_empty() {
             self.out.cross_slots.drain(..).for_each(|name| self.groups.cross_slots.note(&name));
@@ -251,8 +250,8 @@ impl Client {
         if self.out.to_groups.is_empty() {
             return 0;
         }
-        let (mut orders, mut closed) = (std::mem::take(&mut self.out.to_groups), 0);
-        for order in orders.drain(..) {
+        let mut closed = 0;
+        for order in std::mem::take(&mut self.out.to_groups) {
             match order {
                 ToGroups::Send(group, command) => self.push(usize::from(group - 1), Ok(command)),
                 ToGroups::Close(group) => {
@@ -261,7 +260,6 @@ impl Client {
                 }
             }
         }
-        self.out.to_groups = orders;
         closed
     }
 
@@ -283,7 +281,8 @@ impl Client {
 
     // ---- replies ----
 
-    /// Whether the replies of this group may be read. If not, its server holds back the client's later commands.
+    /// Whether the replies of this group may be read. If not, its server holds back the client's later
+    /// commands.
     fn takes_replies(&self, at: usize) -> bool {
         self.socket.takes_answers(self.out.client.len())
             && self.router.as_ref().is_none_or(|router| router.takes_replies(at as u8 + 1, HELD_BYTES_MAX))
@@ -300,7 +299,8 @@ impl Client {
                 Room { command_bytes: self.command_bytes_max(), takes_replies: self.takes_replies(at) };
             let Some(slot) = &mut self.slots[at] else { continue };
             let Slot { connection, waker, bytes } = &mut **slot;
-            let has_more = connection.poll(room, &mut self.answers, &mut Context::from_waker(waker));
+            let mut answers = Vec::new();
+            let has_more = connection.poll(room, &mut answers, &mut Context::from_waker(waker));
             self.due |= u32::from(has_more) << at;
             self.held |= u32::from(!room.takes_replies) << at;
             // A router has its own limit for the commands that wait before it.
@@ -309,7 +309,7 @@ impl Client {
             let before = std::mem::replace(bytes, now);
             self.slot_bytes = (self.slot_bytes.0 + now.0 - before.0, self.slot_bytes.1 + now.1 - before.1);
             let is_over = connection.is_over();
-            if self.pass_answers(at) && is_over {
+            if self.pass_answers(at, answers) && is_over {
                 self.close(at);
                 match &mut self.router {
                     Some(router) => router.lost(at as u8 + 1),
@@ -319,28 +319,26 @@ impl Client {
         }
     }
 
-    /// Passes on the answers of this group. Returns false if the router has closed the group connection meanwhile.
-    fn pass_answers(&mut self, at: usize) -> bool {
-        let mut answers = std::mem::take(&mut self.answers);
-        let is_open = answers.drain(..).all(|answer| {
+    /// Passes on the answers of this group. Returns false if the router has closed the group connection
+    /// meanwhile.
+    fn pass_answers(&mut self, at: usize, answers: Vec<Bytes>) -> bool {
+        answers.into_iter().all(|answer| {
             match &mut self.router {
                 Some(router) => router.received(at as u8 + 1, answer, &mut self.out),
                 None => self.out.client.extend_from_slice(&answer),
             }
             self.follow() & 1 << at == 0
-        });
-        self.answers = answers;
-        is_open
+        })
     }
 
     // ---- the end ----
 
-    /// Accounts for the memory that the proxy uses for this client. Returns whether the client is evicted.
-    fn is_evicted(&self) -> bool {
-        let routed = self.router.as_ref().map_or(0, |router| router.memory_bytes());
+    /// Accounts for the memory that the proxy uses for this client. Returns whether that has evicted the
+    /// client. If another client causes the eviction, [`News`] follows.
+    fn is_evicted(&mut self) -> bool {
+        let routed = self.router.as_ref().map_or(0, Router::memory_bytes);
         let bytes = routed + self.slot_bytes.0 + self.socket.memory_bytes() + self.out.client.len();
-        self.groups.memory.count(&self.share, bytes);
-        self.share.is_evicted()
+        self.groups.memory.count(&mut self.share, bytes) && self.share.is_evicted()
     }
 
     fn is_done(&self) -> bool {
@@ -348,7 +346,7 @@ impl Client {
             Some(router) => router.is_idle(),
             None => self.slots.iter().flatten().all(|slot| slot.connection.is_idle()),
         };
-        let is_over = self.is_over || self.router.as_ref().is_some_and(|router| router.is_over());
+        let is_over = self.is_over || self.router.as_ref().is_some_and(Router::is_over);
         is_over || (self.socket.is_leaving || self.is_stopping) && is_idle()
     }
 
@@ -382,11 +380,11 @@ impl Client {
     async fn leave(mut self) {
         self.groups.waits.count(&mut self.stopwatch, Activity::Idle);
         let is_evicted = self.share.is_evicted();
-        // If the client has all its answers, only the router's own commands can be left, such as those that tell
-        // the other groups about a script.
-        let has_answers = !is_evicted && self.router.as_ref().is_some_and(|router| router.is_idle());
+        // If the client has all its answers, only the router's own commands can be left, such as those that
+        // tell the other groups about a script.
+        let has_answers = !is_evicted && self.router.as_ref().is_some_and(Router::is_idle);
         // Close the group connections first, so that no blocking command takes an element for this client.
-        for Slot { connection, .. } in self.slots.drain(..).flatten().map(|slot| *slot) {
+        for Slot { connection, .. } in self.slots.into_iter().flatten().map(|slot| *slot) {
             if has_answers && !connection.is_idle() {
                 tokio::spawn(finish(connection));
             } else {
@@ -398,7 +396,7 @@ impl Client {
         } else {
             self.socket.close(self.out.client).await;
         }
-        self.groups.memory.count(&self.share, 0);
+        self.groups.memory.count(&mut self.share, 0);
     }
 }
 

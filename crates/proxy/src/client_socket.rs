@@ -15,14 +15,12 @@ use crate::input::Input;
 
 /// No further command of a client begins while it has this many bytes of answers to read.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// A client that takes no answers for this long, while the proxy takes none of its commands, may want to send all
-/// its commands before it reads. Its answers are then kept without [`ANSWER_BYTES_MAX`], or both sides would wait
-/// forever.
+/// A client that takes no answers for this long, while the proxy takes none of its commands, may want to send
+/// all its commands before it reads. Its answers are then kept without [`ANSWER_BYTES_MAX`], or both sides
+/// would wait forever.
 const NOT_READING_AFTER: Duration = Duration::from_millis(200);
 /// How long writing the last answers may take before the client is disconnected.
 const LAST_WAIT: Duration = Duration::from_secs(3);
-/// The most memory that the buffer for answers keeps while it is empty.
-const KEPT_BYTES_MAX: usize = 512;
 
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct ClientSocket {
@@ -64,10 +62,14 @@ impl ClientSocket {
     pub(crate) fn read(&mut self, context: &mut Context<'_>) -> bool {
         let read = self.input.poll_read(&mut self.socket, context);
         self.is_leaving |= matches!(read, Poll::Ready(Ok(0) | Err(_)));
+        if self.input.bytes.is_empty() {
+            self.input.bytes = BytesMut::new();
+        }
         matches!(read, Poll::Ready(Ok(1..)))
     }
 
-    /// The next complete command that was read, or the error that the client gets for a command that is too large.
+    /// The next complete command that was read, or the error that the client gets for a command that is too
+    /// large.
     pub(crate) fn next_command(&mut self) -> Option<Result<Words, String>> {
         if self.input.bytes.is_empty() {
             return None;
@@ -100,9 +102,7 @@ impl ClientSocket {
             (*answers, self.is_flushed) = (BytesMut::new(), true);
         }
         if answers.is_empty() && !self.is_flushed {
-            if answers.try_reclaim(KEPT_BYTES_MAX + 1) {
-                *answers = BytesMut::new();
-            }
+            *answers = BytesMut::new();
             let flushed = Pin::new(&mut self.socket).poll_flush(context);
             (self.is_flushed, self.is_deaf) = (flushed.is_ready(), matches!(flushed, Poll::Ready(Err(_))));
         }

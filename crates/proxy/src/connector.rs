@@ -1,13 +1,15 @@
-//! Opens the connection of one client to a server: a virtual connection if the server shares connections, and a
-//! TCP connection otherwise. Each thread has its own shared connections, so that a reply wakes no other thread.
+//! Opens the connection of one client to a server: a virtual connection if the server shares connections, and
+//! a TCP connection otherwise. Each thread has its own shared connections, so that a reply wakes no other
+//! thread.
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use quorate_client::upstream::Upstream;
-use tokio::time::Instant;
+use quorate_client::upstream::{SILENCE, Upstream};
+use tokio::time::{Instant, timeout};
 
 use crate::link::Transport;
 use crate::shared_connection::{SharedConnection, VirtualConnection};
@@ -72,6 +74,16 @@ pub(crate) async fn connect(group: &Arc<Group>, server: usize) -> io::Result<Res
     Ok(Ok(Transport::Virtual(connection)))
 }
 
+/// Whether a client may need a TCP connection of its own to the server that the group uses at present.
+pub(crate) async fn needs_own_connections(group: &Arc<Group>) -> bool {
+    let choice = group.health.chosen();
+    if choice.is_well && !group.is_sharing.load(Ordering::Relaxed) {
+        // The attempt updates `is_sharing`.
+        let _ = timeout(SILENCE, open_virtual(group, choice.server)).await;
+    }
+    choice.is_well && !group.is_sharing.load(Ordering::Relaxed)
+}
+
 /// `None` if the server does not share connections.
 async fn open_virtual(group: &Arc<Group>, server: usize) -> io::Result<Option<VirtualConnection>> {
     let slot = group.connectors.own().slot(group.health.server(server));
@@ -90,7 +102,9 @@ async fn open_virtual(group: &Arc<Group>, server: usize) -> io::Result<Option<Vi
     let begin = Box::pin(async {
         SharedConnection::begin(group, server, group.health.connect_as_stranger(server).await?).await
     });
-    let Some(connection) = begin.await? else {
+    let begun = begin.await?;
+    group.is_sharing.store(begun.is_some(), Ordering::Relaxed);
+    let Some(connection) = begun else {
         *sharing = Sharing::RefusedAt(Instant::now());
         return Ok(None);
     };

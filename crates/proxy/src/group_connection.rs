@@ -1,5 +1,9 @@
-//! A *group connection* passes the commands of one client to one group. It drives the client's [`Relay`] for that
-//! group: it connects to a server, fails over to another, and ends the wait when `--wait` is over.
+//! A *group connection* passes the commands of one client to one group. It drives the client's [`Relay`] for
+//! that group: it connects to a server, fails over to another, and ends the wait when `--wait` is over.
+//!
+//! Empty buffers are freed at once. With 16 groups, 10,000 clients would otherwise keep 160,000 of each. It
+//! is also faster, because the allocator hands out the memory that was freed last, which is still in the
+//! processor's cache.
 
 mod loss;
 
@@ -27,10 +31,6 @@ use loss::{End, Inquiry};
 const COMMAND_OVERHEAD_BYTES: usize = 256;
 /// The most bytes of commands that the relay gets in one poll. Other clients run in between.
 const PIPELINE_BYTES_MAX: usize = 1 << 20;
-/// The most memory that an idle group connection keeps in each of its buffers.
-const KEPT_BYTES_MAX: usize = 256;
-/// The most items for which an idle group connection keeps room in each of its queues.
-const KEPT_ITEMS_MAX: usize = 16;
 
 /// A command in the form that a server reads, or the error that the client gets instead of an answer.
 pub(crate) type Command = Result<Bytes, Bytes>;
@@ -62,7 +62,8 @@ pub(crate) struct GroupConnection {
     is_down: bool,
     /// The client sends nothing after the commands in `inbox`.
     pub(crate) has_client_left: bool,
-    /// The client has left, and its last commands have had their chance to reach a server. They are not retried.
+    /// The client has left, and its last commands have had their chance to reach a server. They are not
+    /// retried.
     is_ending: bool,
     /// The client has asked for `CLIENT TRACKING`. The relay does not notice that command while it only
     /// forwards commands.
@@ -139,8 +140,8 @@ impl GroupConnection {
         self.link.iter().for_each(|link| link.follow_task(context));
     }
 
-    /// Reads, connects and writes, and appends the answers for the client to `answers`. Returns whether the caller
-    /// must poll again without being woken. The waker of `context` must be the same in all calls.
+    /// Reads, connects and writes, and appends the answers for the client to `answers`. Returns whether the
+    /// caller must poll again without being woken. The waker of `context` must be the same in all calls.
     pub(crate) fn poll(&mut self, room: Room, answers: &mut Vec<Bytes>, context: &mut Context<'_>) -> bool {
         if self.poll_inquiry(context).is_pending() {
             return false;
@@ -160,6 +161,12 @@ impl GroupConnection {
             self.write(has_more, context);
         }
         self.answer(answers);
+        if self.inbox.is_empty() {
+            self.inbox = VecDeque::new();
+        }
+        if self.out.server.is_empty() {
+            self.out.server = BytesMut::new();
+        }
         has_more || self.inquiry.is_some()
     }
 
@@ -167,8 +174,8 @@ impl GroupConnection {
 
     /// Passes commands from the inbox to the relay. Returns whether it could pass more.
     fn take_commands(&mut self, room: Room) -> bool {
-        // While the relay waits for a connection, later commands stay here. If the time limit ends, they have not
-        // waited for a server yet.
+        // While the relay waits for a connection, later commands stay here. If the time limit ends, they have
+        // not waited for a server yet.
         let may_take = !self.relay.needs_connection() || self.relay.is_idle();
         if self.inbox.is_empty() || !may_take || self.pending_bytes >= room.command_bytes || self.is_over() {
             return false;
@@ -197,7 +204,7 @@ impl GroupConnection {
 
     /// Encodes the relay's answers for the client.
     fn answer(&mut self, answers: &mut Vec<Bytes>) {
-        for answer in self.out.client.drain(..) {
+        for answer in std::mem::take(&mut self.out.client) {
             let no_answer = |text| no_answer(text, &self.group, &self.reason);
             answers.push(match answer {
                 Answer::Reply(RawReply(bytes)) => {
@@ -223,12 +230,6 @@ impl GroupConnection {
         }
         if self.pending_bytes > 0 && self.relay.is_idle() {
             self.pending_bytes = 0;
-            // 10,000 clients of 16 groups must not each keep the memory of their longest pipeline.
-            self.inbox.shrink_to(KEPT_ITEMS_MAX);
-            self.out.client.shrink_to(KEPT_ITEMS_MAX);
-            if self.out.server.is_empty() && self.out.server.try_reclaim(KEPT_BYTES_MAX + 1) {
-                self.out.server = BytesMut::new();
-            }
         }
     }
 
@@ -283,8 +284,9 @@ impl GroupConnection {
     /// Gives the relay what has arrived. Returns whether more may have arrived.
     fn read(&mut self, room: Room, context: &mut Context<'_>) -> bool {
         let Some(link) = &mut self.link else { return false };
-        // While a virtual connection is not read, the server holds back its later commands. On a TCP connection,
-        // the server would only keep the replies instead of the proxy. Messages cannot be held back.
+        // While a virtual connection is not read, the server holds back its later commands. On a TCP
+        // connection, the server would only keep the replies instead of the proxy. Messages cannot be held
+        // back.
         if !room.takes_replies && link.shared().is_some() && !self.relay.is_idle() {
             return false;
         }
@@ -316,8 +318,8 @@ impl GroupConnection {
         Ok(())
     }
 
-    /// Sends what the relay wants to send. With `has_more`, a failure waits for the next poll, so that the replies
-    /// before it are read first.
+    /// Sends what the relay wants to send. With `has_more`, a failure waits for the next poll, so that the
+    /// replies before it are read first.
     fn write(&mut self, has_more: bool, context: &mut Context<'_>) {
         let is_last = self.has_client_left && self.inbox.is_empty();
         self.is_ending |= is_last && (self.link.is_some() || self.relay.is_idle());
@@ -338,7 +340,8 @@ impl GroupConnection {
         }
     }
 
-    /// Begins or continues an attempt, if the relay needs a connection. Returns whether the attempt has ended.
+    /// Begins or continues an attempt, if the relay needs a connection. Returns whether the attempt has
+    /// ended.
     fn connect(&mut self, context: &mut Context<'_>) -> bool {
         if !self.relay.needs_connection() || self.is_over() {
             self.attempt = None;
@@ -381,7 +384,8 @@ impl GroupConnection {
         commands
     }
 
-    /// Closes the group connection, and keeps its session and its link for the next client if they can be reused.
+    /// Closes the group connection, and keeps its session and its link for the next client if they can be
+    /// reused.
     pub(crate) fn close(mut self) {
         if let (Some(session), Some(link)) = (self.relay.leave_session(), self.link.take()) {
             let (server, since_ms) = (link.server, self.relay.session_since_ms());

@@ -1,6 +1,7 @@
 //! The groups behind this proxy. Each group is served as if it were the only group, and a router makes them
 //! look like one server.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_client::upstream::Upstream;
@@ -28,7 +29,8 @@ use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 // A group is asked for its format level only until it accepts scripts for the whole group.
 const _: () = assert!(LEVEL_OF_SPLIT_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
 
-/// The changing state that all clients watch. They are also woken whenever a health check chooses another server.
+/// The changing state that all clients watch. They are also woken whenever a health check chooses another
+/// server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct News {
     pub(crate) serving: GroupSet,
@@ -80,6 +82,7 @@ impl Groups {
                 health,
                 spares: PerThread::new(threads, || Spare::new(threads)),
                 connectors: PerThread::new(threads, Connector::default),
+                is_sharing: AtomicBool::new(false),
                 metrics: metrics.clone(),
                 connecting: Semaphore::new(CONNECTING_MAX),
                 started_at: Instant::now(),
@@ -211,10 +214,10 @@ impl Groups {
     }
 
     /// The router for a new client of a sharded cluster.
-    pub(crate) fn router(&self, news: &News, port: Option<&NodePort>) -> Box<Router> {
+    pub(crate) fn router(&self, news: &News, port: Option<&NodePort>) -> Router {
         let description = if news.is_removed { "" } else { &self.description };
         let node = port.map(|port| port.node(self, news));
-        let mut router = Box::new(Router::new(self.count(), news.serving, description, node));
+        let mut router = Router::new(self.count(), news.serving, description, node);
         router.share_ids(self.client_ids.clone());
         router.share_map(self.discovery.reply.clone());
         router.share_scripts(self.scripts.clone());

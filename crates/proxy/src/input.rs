@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// The least and the most free space for one read. The buffer stays small while little arrives, because most
 /// clients are idle.
-const READ_BYTES: (usize, usize) = (512, 64 << 10);
+const READ_BYTES: (usize, usize) = (256, 64 << 10);
 
 /// A read buffer. `room` is the free space that the next read gets.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Input {
         self.room = self.room.clamp(READ_BYTES.0, READ_BYTES.1);
         self.bytes.reserve(self.room);
         let count = ready!(pin!(reader.read_buf(&mut self.bytes)).poll(context))?;
-        self.room = if count >= self.room { self.room * 4 } else { count };
+        self.room = if count >= self.room { self.room * 4 } else { count + 1 };
         Poll::Ready(Ok(count))
     }
 }

@@ -13,6 +13,7 @@
 //! | `link` | the connection of one relay to one server |
 //! | `attempt`, `connector` | connect to a server for one client |
 //! | `shared_connection` | one connection to a server, which the clients of a thread share |
+//! | `batching` | decides when a shared connection sends |
 //! | `input`, `wakeups` | a read buffer, and the reasons for which the task of a client is woken |
 //! | `health` | checks the servers, and chooses the server to use |
 //! | `discovery` | learns where the groups are, and follows them when they move |
@@ -35,6 +36,7 @@
 #![forbid(unsafe_code)]
 
 mod attempt;
+mod batching;
 mod client;
 mod client_socket;
 mod connector;
@@ -64,7 +66,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -83,6 +85,7 @@ pub use cross_slots::ADVICE as CROSS_SLOT_ADVICE;
 pub use discovery::{ProxyReport, Supervisor};
 use groups::Groups;
 use health::Health;
+pub use listener::ClientLimit;
 use listener::Listener;
 use metrics::Metrics;
 use nodes::NodePort;
@@ -150,8 +153,8 @@ pub struct Settings {
     pub avoids_loopback: bool,
     /// How long a command is retried if no server answers.
     pub wait: Duration,
-    /// The most clients that may be connected at once. Further clients wait until a client leaves.
-    pub clients_max: usize,
+    /// How many clients may be connected at once. Further clients wait until a client leaves.
+    pub clients_max: ClientLimit,
     /// The number of threads that serve clients, including the thread that calls [`run`].
     pub threads: usize,
     /// The most memory for the commands and answers of all clients, in bytes. 0 means no limit.
@@ -166,6 +169,8 @@ struct Group {
     health: Health,
     spares: PerThread<Spare>,
     connectors: PerThread<Connector>,
+    /// Whether the server that was asked last shares connections.
+    is_sharing: AtomicBool,
     metrics: Metrics,
     /// Limits how many clients connect to a server at the same time. Connections beyond what the server
     /// accepts at once would wait for a second or longer.
@@ -256,7 +261,7 @@ async fn serve(
     };
     let threads = Threads::start(settings.threads).await.context("the threads for clients cannot start")?;
     let threads = Arc::new(threads);
-    let places = Arc::new(Semaphore::new(settings.clients_max));
+    let places = Arc::new(Semaphore::new(settings.clients_max.with_sharing));
     let groups = Arc::new(Groups::new(&settings));
     let is_supervised = supervisor.is_some();
     let released = discovery::obey(groups.clone(), supervisor).await;
@@ -288,7 +293,7 @@ async fn serve(
     accepting.abort_all();
     groups.stop();
     // All permits are free when the last client has left.
-    let all = u32::try_from(settings.clients_max).unwrap_or(u32::MAX);
+    let all = u32::try_from(settings.clients_max.with_sharing).unwrap_or(u32::MAX);
     let is_outdated = groups.discovery.is_outdated.load(Ordering::Relaxed);
     let wait = if is_outdated { OUTDATED_STOP_WAIT } else { STOP_WAIT };
     if timeout(wait, places.acquire_many(all)).await.is_err() {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_basis::open_files;
 use quorate_client::upstream::Socket;
 use rustix::fs::Mode;
 use rustix::process::umask;
@@ -21,7 +22,7 @@ use tracing::warn;
 use crate::groups::Groups;
 use crate::nodes::NodePort;
 use crate::threads::Threads;
-use crate::{Address, PlainClients, client};
+use crate::{Address, PlainClients, client, connector};
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -34,6 +35,35 @@ const HANDSHAKE: u8 = 0x16;
 const NOT_ENCRYPTED: &[u8] =
     b"-ERR this proxy has a certificate, so clients on other machines must use TLS\r\n";
 const ONLY_ENCRYPTED: &[u8] = b"-ERR this proxy accepts only encrypted connections: use TLS (rediss://)\r\n";
+
+/// The most clients that a proxy serves at once.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientLimit {
+    pub(crate) with_sharing: usize,
+    /// Before servers that share no connections, each client also needs a file descriptor for each group.
+    without_sharing: usize,
+}
+
+impl ClientLimit {
+    /// Raises the limit of open files for `wanted` clients, and returns how many clients that limit allows.
+    pub fn up_to(wanted: usize, groups: u8) -> Self {
+        let sockets = 1 + usize::from(groups);
+        let files = open_files::raise_limit(sockets.saturating_mul(wanted));
+        Self { with_sharing: files.min(wanted), without_sharing: files.div_ceil(sockets) }
+    }
+}
+
+/// Waits while another client could leave too few file descriptors for the connections to servers.
+async fn wait_for_files(groups: &Groups, places: &Semaphore) {
+    let limit = groups.all[0].settings.clients_max;
+    for group in &groups.all {
+        while limit.with_sharing - places.available_permits() >= limit.without_sharing
+            && connector::needs_own_connections(group).await
+        {
+            sleep(PAUSE).await;
+        }
+    }
+}
 
 pub(crate) enum Listener {
     Tcp(TcpListener),
@@ -65,8 +95,9 @@ impl Listener {
         places: Arc<Semaphore>,
         node: Option<NodePort>,
     ) {
-        // The semaphore is never closed.
-        while let Ok(place) = places.clone().acquire_owned().await {
+        loop {
+            wait_for_files(&groups, &places).await;
+            let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
             match self.next().await {
                 Ok(arrival) => {
                     let (groups, node) = (groups.clone(), node.clone());

@@ -12,21 +12,35 @@ use tracing::warn;
 /// The least time between two lines about evictions in the proxy's log output.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// The memory of a client is rounded down to a multiple of this size. So a small command does not change the sum,
-/// for which all threads would compete.
+/// The memory of a client is rounded down to a multiple of this size. So a small command does not change the
+/// sum, for which all threads would compete.
 const UNIT_BYTES: usize = 4 << 10;
 
-/// The memory of one client.
+/// The memory of one client, as other threads see it.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
+struct Account {
     bytes: AtomicUsize,
     /// The client uses the most memory, and must be disconnected.
     is_evicted: AtomicBool,
 }
 
+impl Account {
+    fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Ordering::Relaxed)
+    }
+}
+
+/// The memory of one client.
+#[derive(Debug, Default)]
+pub(crate) struct Share {
+    account: Arc<Account>,
+    /// A copy of [`Account::bytes`]. Reading the account for each command would often miss the cache.
+    bytes: usize,
+}
+
 impl Share {
     pub(crate) fn is_evicted(&self) -> bool {
-        self.is_evicted.load(Ordering::Relaxed)
+        self.account.is_evicted()
     }
 }
 
@@ -35,7 +49,7 @@ impl Share {
 pub(crate) struct Memory {
     bytes_max: usize,
     bytes: AtomicUsize,
-    shares: Mutex<Vec<Weak<Share>>>,
+    shares: Mutex<Vec<Weak<Account>>>,
     /// When an eviction was last logged.
     logged_at: Mutex<Option<Instant>>,
     /// Signals that clients were evicted, and must be disconnected.
@@ -56,33 +70,36 @@ impl Memory {
     }
 
     /// Registers a new client.
-    pub(crate) fn share(&self) -> Arc<Share> {
-        let share = Arc::new(Share::default());
+    pub(crate) fn share(&self) -> Share {
+        let share = Share::default();
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         if shares.len() == shares.capacity() {
             shares.retain(|share| share.strong_count() > 0);
         }
-        shares.push(Arc::downgrade(&share));
+        shares.push(Arc::downgrade(&share.account));
         share
     }
 
-    /// Records that a client uses `bytes`, and evicts clients if all together use too much.
-    pub(crate) fn count(&self, share: &Share, bytes: usize) {
+    /// Records that a client uses `bytes`, and evicts clients if all together use too much. Returns whether
+    /// any were evicted.
+    pub(crate) fn count(&self, share: &mut Share, bytes: usize) -> bool {
         let bytes = bytes & !(UNIT_BYTES - 1);
-        let before = share.bytes.load(Ordering::Relaxed);
+        let before = std::mem::replace(&mut share.bytes, bytes);
         if bytes == before {
             // The usual case.
-            return;
+            return false;
         }
-        share.bytes.store(bytes, Ordering::Relaxed);
+        share.account.bytes.store(bytes, Ordering::Relaxed);
         if bytes < before {
             self.bytes.fetch_sub(before - bytes, Ordering::Relaxed);
-            return;
+            return false;
         }
         let total = self.bytes.fetch_add(bytes - before, Ordering::Relaxed) + bytes - before;
-        if total > self.bytes_max && self.evict() {
+        let must_leave = total > self.bytes_max && self.evict();
+        if must_leave {
             self.has_evicted.notify_one();
         }
+        must_leave
     }
 
     /// Whether more than half of the limit is in use. The proxy then reads from a client only while that
@@ -94,7 +111,7 @@ impl Memory {
     /// Marks the largest clients as evicted until the remaining clients are within the limit.
     fn evict(&self) -> bool {
         let shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut others: Vec<(usize, Arc<Share>)> = shares
+        let mut others: Vec<(usize, Arc<Account>)> = shares
             .iter()
             .filter_map(Weak::upgrade)
             // Clients that are already evicted free their memory soon.
@@ -139,18 +156,18 @@ mod tests {
     #[test]
     fn the_largest_clients_leave() {
         let memory = Memory::new(100 * UNIT_BYTES as u64);
-        let shares: Vec<_> = (0..4).map(|_| memory.share()).collect();
-        let evicted_after = |at: usize, units: usize| {
-            memory.count(&shares[at], units * UNIT_BYTES);
+        let mut shares: Vec<_> = (0..4).map(|_| memory.share()).collect();
+        let mut evicted_after = |at: usize, units: usize| {
+            memory.count(&mut shares[at], units * UNIT_BYTES);
             Vec::from_iter((0..4).filter(|at| shares[*at].is_evicted()))
         };
         assert_eq!((evicted_after(0, 20), memory.is_scarce()), (vec![], false));
         assert_eq!((evicted_after(1, 50), memory.is_scarce()), (vec![], true));
-        assert_eq!(evicted_after(2, 30), []);
+        assert!(evicted_after(2, 30).is_empty());
         assert_eq!(evicted_after(3, 10), [1]);
         // The evicted client has not left yet, but no other client is evicted in its place.
         assert_eq!(evicted_after(3, 40), [1]);
-        (0..3).for_each(|at| memory.count(&shares[at], 0));
+        (0..3).for_each(|at| drop(evicted_after(at, 0)));
         assert!(!memory.is_scarce());
     }
 }

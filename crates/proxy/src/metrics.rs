@@ -49,8 +49,8 @@ impl Metrics {
         self.tallies.own().commands.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Adds a time for which a client has waited. Returns whether the sum of this thread has reached another whole
-    /// second.
+    /// Adds a time for which a client has waited. Returns whether the sum of this thread has reached another
+    /// whole second.
     pub(crate) fn count_wait(&self, time: Duration, is_between_groups: bool) -> bool {
         let (tally, time_us) = (self.tallies.own(), time.as_micros() as u64);
         let before_us = tally.busy_us.fetch_add(time_us, Ordering::Relaxed);

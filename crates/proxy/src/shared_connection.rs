@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::Group;
+use crate::batching::Batching;
 use crate::input::Input;
 
 /// A shared connection without virtual connections is closed after this time.
@@ -37,8 +38,8 @@ pub(crate) struct SharedConnection {
 }
 
 impl SharedConnection {
-    /// Greets the server on a new socket, and starts the task of the shared connection. `None` if the other end
-    /// does not share connections, for example because its version is older.
+    /// Greets the server on a new socket, and starts the task of the shared connection. `None` if the other
+    /// end does not share connections, for example because its version is older.
     pub(crate) async fn begin(
         group: &Arc<Group>,
         server: usize,
@@ -71,9 +72,11 @@ impl SharedConnection {
     async fn run(self: Arc<Self>, group: Arc<Group>, server: usize, mut socket: Box<dyn Socket>) {
         let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         self.lock().wake_for_output(task);
-        let (mut input, mut is_flushed) = (Input::default(), true);
+        let (mut input, mut batching, mut is_flushed) = (Input::default(), Batching::default(), true);
         let transfer = poll_fn(|context| {
-            if let Poll::Ready(Err(error)) = self.poll_write(&mut socket, &mut is_flushed, context) {
+            if let Poll::Ready(Err(error)) =
+                self.poll_write(&mut socket, &mut batching, &mut is_flushed, context)
+            {
                 return Poll::Ready(error);
             }
             self.poll_read(&mut socket, &mut input, context)
@@ -91,10 +94,14 @@ impl SharedConnection {
     fn poll_write(
         &self,
         socket: &mut Box<dyn Socket>,
+        batching: &mut Batching,
         is_flushed: &mut bool,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         let mut multiplexer = self.lock();
+        if !multiplexer.output().is_empty() && batching.waits(multiplexer.delayable_writes(), context) {
+            return Poll::Pending;
+        }
         while !multiplexer.output().is_empty() {
             *is_flushed = false;
             match ready!(Pin::new(&mut *socket).poll_write(context, multiplexer.output()))? {

@@ -30,8 +30,8 @@ thread_local! {
     static NUMBER: Cell<usize> = const { Cell::new(0) };
 }
 
-/// A value for each thread. Each value has its own cache lines, so a thread that changes its value does not slow
-/// down the others.
+/// A value for each thread. Each value has its own cache lines, so a thread that changes its value does not
+/// slow down the others.
 #[derive(Debug)]
 pub(crate) struct PerThread<T>(Box<[Padded<T>]>);
 

@@ -1,5 +1,5 @@
-//! Tells the task of a client why it was woken. A client has a connection to each of up to 16 groups, and polling
-//! them all for each reply would cost more than the command itself.
+//! Tells the task of a client why it was woken. A client has a connection to each of up to 16 groups, and
+//! polling them all for each reply would cost more than the command itself.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -84,7 +84,7 @@ async fn proxy(servers: Vec<Arc<str>>) -> Client {
         upstream: Upstream { servers, tls: None, login: None },
         listen: vec![Address::Tcp(address.clone())],
         wait: Duration::from_secs(10),
-        clients_max: 1_000,
+        clients_max: quorate_proxy::ClientLimit::up_to(1_000, 1),
         threads: 1,
         client_memory_max: CLIENT_MEMORY_MAX,
         http_listen: None,

@@ -98,8 +98,9 @@ impl ReplyOrder {
         self.commands.len() < COMMANDS_MAX && self.held_bytes <= HELD_BYTES_MAX
     }
 
-    /// Whether further replies of this group should be read. While the held replies need more than `bytes_max`,
-    /// only the groups without a held reply are read, because the oldest command may wait for one of those.
+    /// Whether further replies of this group should be read. While the held replies need more than
+    /// `bytes_max`, only the groups without a held reply are read, because the oldest command may wait for
+    /// one of those.
     pub(crate) fn takes_replies(&self, group: u8, bytes_max: usize) -> bool {
         sabotage!(takes_replies(self.held_bytes <= bytes_max));
         self.held_bytes <= bytes_max || self.of_group(group).is_none_or(|it| it.held.is_empty())

@@ -315,6 +315,11 @@ impl Router {
         }
         self.tell_parallel_answers(out);
         self.advance(out);
+        if self.is_idle() {
+            // An idle client must not keep the memory of its longest pipeline. The next command also gets
+            // memory that is in the processor's cache.
+            (self.waiting, self.sent, self.names) = Default::default();
+        }
     }
 
     /// Handles a reply, and returns the answer for the client, if there is one.

@@ -19,8 +19,8 @@ use crate::stream::ClientStream;
 const READ_BYTES: usize = 64 << 10;
 /// The most bytes that are read in one poll, before the clients get their commands.
 const READ_BYTES_PER_TURN: usize = 256 << 10;
-/// The most bytes that [`SharedSocket::catch_up`] reads between two polls of the task. This is more than Linux
-/// holds for one socket by default.
+/// The most bytes that [`SharedSocket::catch_up`] reads between two polls of the task. This is more than
+/// Linux holds for one socket by default.
 const CATCH_UP_BYTES_MAX: usize = 8 << 20;
 
 /// The socket of a shared connection.
@@ -61,7 +61,8 @@ impl SharedSocket {
             // The proxy of a later version then uses separate connections. If this fails, it is gone already.
             let _ = self.stream.try_write(b"-ERR unknown version of shared connections\r\n", &[]);
         }
-        // The clients keep the socket until their last commands have ended, but the proxy must not wait for that.
+        // The clients keep the socket until their last commands have ended, but the proxy must not wait for
+        // that.
         let _ = rustix::net::shutdown(self.stream.socket(), rustix::net::Shutdown::Both);
         self.violation.get().map_or(Ok(()), Err)
     }
@@ -182,8 +183,8 @@ impl VirtualStream {
         self.is_refused = true;
     }
 
-    /// Writes as much of the two pieces as the flow control allows. The bytes leave together with those of other
-    /// clients.
+    /// Writes as much of the two pieces as the flow control allows. The bytes leave together with those of
+    /// other clients.
     pub fn try_write(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
         let shared = &self.shared;
         if !shared.is_listed.replace(true) {
@@ -237,8 +238,8 @@ impl VirtualStream {
         self.shared.multiplexer.borrow().has_left(self.id)
     }
 
-    /// Closes the sending side, and discards what arrives until the proxy closes its side. By then, the proxy has
-    /// all answers.
+    /// Closes the sending side, and discards what arrives until the proxy closes its side. By then, the proxy
+    /// has all answers.
     pub(crate) async fn linger(&self) {
         self.shared.multiplexer.borrow_mut().end(self.id);
         poll_fn(|_| {

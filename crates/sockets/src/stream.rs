@@ -86,8 +86,8 @@ pub(crate) fn is_gone(socket: &TcpStream) -> bool {
     polled.is_ok_and(|ready| ready > 0)
 }
 
-/// Moves decrypted bytes into the buffer, and reads from `socket` if there are none. Returns 0 at the end of the
-/// connection.
+/// Moves decrypted bytes into the buffer, and reads from `socket` if there are none. Returns 0 at the end of
+/// the connection.
 fn read_decrypted(
     tls: &mut ServerConnection,
     socket: &mut dyn Read,
@@ -227,8 +227,8 @@ impl ClientStream {
         Ok(read.len())
     }
 
-    /// Waits for the first decrypted byte, and leaves it unread. `None` if the client closes the connection first,
-    /// or uses no TLS.
+    /// Waits for the first decrypted byte, and leaves it unread. `None` if the client closes the connection
+    /// first, or uses no TLS.
     pub async fn first_decrypted_byte(&self) -> io::Result<Option<u8>> {
         let Some(tls) = &self.tls else { return Ok(None) };
         loop {

@@ -88,8 +88,9 @@ impl Transport {
         }
     }
 
-    /// Whether the other end may refuse to read answers until the server has read all its commands. A proxy never
-    /// does that: it stops reading a virtual connection only to hold back the later commands of its client.
+    /// Whether the other end may refuse to read answers until the server has read all its commands. A proxy
+    /// never does that: it stops reading a virtual connection only to hold back the later commands of its
+    /// client.
     pub(crate) fn may_send_all_first(&self) -> bool {
         matches!(self, Self::Own(_))
     }

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use quorate::{MachineSettings, MachineTls, ServeConfig};
 use quorate_basis::address::Address;
-use quorate_basis::open_files;
 use quorate_client::upstream::Upstream;
 use quorate_layout::map::Map;
-use quorate_proxy::{Address as Listen, PlainClients, ProxyReport, Secrets, Settings};
+use quorate_proxy::{Address as Listen, ClientLimit, PlainClients, ProxyReport, Secrets, Settings};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStdin, ChildStdout};
@@ -183,8 +182,6 @@ fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
             .map(|machine| Ok(machine.of_group(group).map_err(anyhow::Error::msg)?.to_string().into()));
         servers.collect::<anyhow::Result<Vec<Arc<str>>>>()
     };
-    // Each client may also need one connection to each group.
-    let sockets = 1 + usize::from(*groups);
     let share = Some(own.settings.memory_bytes / CLIENT_MEMORY_PART).filter(|share| *share > 0);
     let Secrets { tls, login, for_clients } = secrets(tls);
     Ok(Settings {
@@ -204,8 +201,7 @@ fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
         // The servers of a machine know that their proxy is open to other machines.
         avoids_loopback: false,
         wait: WAIT,
-        clients_max: open_files::raise_limit(sockets.saturating_mul(own.settings.max_connections))
-            .div_ceil(sockets),
+        clients_max: ClientLimit::up_to(own.settings.max_connections, *groups),
         threads: quorate_proxy::threads_beside_servers(),
         client_memory_max: own
             .settings

@@ -8,6 +8,8 @@
 //! - After `SESSIONEXPIRED`, a command moves to a new session only if no attempt can have run, neither
 //!   of that command nor of a later one. Otherwise, the client gets the error.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 
 use super::crashes::STOPPED;
@@ -255,6 +257,10 @@ impl Relay {
             if let Some(command) = self.commands.pop_front().filter(|_| has_run) {
                 self.remember(&command.request, is_transaction);
             }
+        }
+        if self.commands.is_empty() {
+            // A proxy has a relay for each client and group, and most of them are idle.
+            self.commands = VecDeque::new();
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Classifies the commands of the client by their role for the connection.
 
+use std::ops::Deref;
+
 use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
 
@@ -53,8 +55,39 @@ const DATABASES: u8 = 16;
 const FEED: &[u8] = b"__changes@";
 
 /// Common read-only commands. A client that sends only these needs no session.
-const READS: &str = "ping echo time info dbsize exists type ttl pttl scan get mget strlen getrange hget hmget hgetall \
-    hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen group";
+#[rustfmt::skip]
+const READS: [&str; 30] = [
+    "get", "mget", "strlen", "getrange", "ping", "echo", "time", "info", "dbsize", "exists", "type", "ttl", "pttl", "scan",
+    "hget", "hmget", "hgetall", "hexists", "hlen", "lrange", "llen", "smembers", "sismember", "scard", "zrange", "zscore",
+    "zcard", "xrange", "xlen", "group",
+];
+
+/// A word in lower case, which needs no allocation. It is empty if the word is longer than any name of a
+/// command.
+#[derive(Default)]
+struct Lowercase {
+    bytes: [u8; 24],
+    length: usize,
+}
+
+impl Lowercase {
+    fn of(word: &[u8]) -> Self {
+        let mut lowercase = Self::default();
+        if let Some(bytes) = lowercase.bytes.get_mut(..word.len()) {
+            bytes.iter_mut().zip(word).for_each(|(own, byte)| *own = byte.to_ascii_lowercase());
+            lowercase.length = word.len();
+        }
+        lowercase
+    }
+}
+
+impl Deref for Lowercase {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+}
 
 /// The bytes of a command, its role and its effect.
 #[derive(Debug, Clone)]
@@ -67,8 +100,15 @@ pub(super) struct Request {
 impl Request {
     pub(super) fn new(bytes: Bytes) -> Self {
         let mut request = Self { role: Role::Ordinary, effect: Effect::Neither, bytes };
-        let mut words = words(&request.bytes).take(3).map(<[u8]>::to_ascii_lowercase);
+        let mut words = words(&request.bytes).map(Lowercase::of);
         let name = words.next().unwrap_or_default();
+        // The other words matter only for a command with subcommands. For all others, they are a key and a
+        // value.
+        let mut words = words.take(if matches!(&*name, b"client" | b"session" | b"function" | b"script") {
+            2
+        } else {
+            0
+        });
         let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         drop(words);
         request.role = match &*name {
@@ -82,24 +122,24 @@ impl Request {
             b"auth" => Role::Setting { is_login: true },
             b"hello" => Role::Setting { is_login: request.has_word(b"auth") },
             b"select" => Role::Setting { is_login: false },
-            b"client" if first == b"reply" => match &*second {
+            b"client" if *first == *b"reply" => match &*second {
                 b"on" => Role::ClientReply(ReplyMode::On),
                 b"off" => Role::ClientReply(ReplyMode::Off),
                 b"skip" => Role::ClientReply(ReplyMode::Skip),
                 _ => Role::Ordinary,
             },
-            b"client" if first == b"maint_notifications" => Role::Refused(NO_NOTIFICATIONS),
+            b"client" if *first == *b"maint_notifications" => Role::Refused(NO_NOTIFICATIONS),
             b"client" if CLIENT_SETTINGS.contains(&&*first) => Role::Setting { is_login: false },
             b"subscribe" | b"psubscribe" | b"ssubscribe" | b"unsubscribe" | b"punsubscribe"
             | b"sunsubscribe" | b"monitor" => Role::Listen,
-            b"session" if first == b"use" => Role::Listen,
-            b"session" if first == b"at" => Role::Refused(OWN_NUMBERS),
+            b"session" if *first == *b"use" => Role::Listen,
+            b"session" if *first == *b"at" => Role::Refused(OWN_NUMBERS),
             b"reset" => Role::Reset,
             b"quit" => Role::Quit,
             b"xread" if request.has_word(b"block") => Role::ReadNew,
             _ => Role::Ordinary,
         };
-        if matches!(request.role, Role::Ordinary | Role::ReadNew) || name == b"once" {
+        if matches!(request.role, Role::Ordinary | Role::ReadNew) || *name == *b"once" {
             request.effect = Effect::of(&name, &first);
         }
         request
@@ -107,7 +147,7 @@ impl Request {
 
     /// Whether the command certainly changes nothing.
     pub(super) fn is_read(&self) -> bool {
-        let is_read = |name: &[u8]| READS.split(' ').any(|read| name.eq_ignore_ascii_case(read.as_bytes()));
+        let is_read = |name: &[u8]| READS.iter().any(|read| name.eq_ignore_ascii_case(read.as_bytes()));
         self.role == Role::Ordinary && words(&self.bytes).next().is_some_and(is_read)
     }
 

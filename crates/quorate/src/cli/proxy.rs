@@ -14,10 +14,10 @@ use quorate_basis::address::{Address, unreachable_ports};
 use quorate_basis::certificates::{self, CERTIFICATE_FILE, KEY_FILE};
 use quorate_basis::log_output::{self, LogFormat};
 use quorate_basis::settings::{Notes, Switch as _};
+use quorate_basis::text_file;
 use quorate_basis::units::{parse_bytes, parse_duration};
-use quorate_basis::{open_files, text_file};
 use quorate_client::upstream::Upstream;
-use quorate_proxy::{Address as Listen, PlainClients, Secrets, Settings, THREADS_MAX};
+use quorate_proxy::{Address as Listen, ClientLimit, PlainClients, Secrets, Settings, THREADS_MAX};
 use rustls::ServerConfig;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::warn;
@@ -153,10 +153,8 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
     if let Some(warning) = check_for_groups(&args, groups)? {
         warn!(name: "setting", "{warning}");
     }
-    // Each client may also need one connection to each group.
-    let sockets = 1 + usize::from(groups);
     let wanted = if args.clients_max == 0 { CLIENTS_MAX } else { args.clients_max.min(CLIENTS_MAX) };
-    let clients_max = open_files::raise_limit(sockets * wanted).div_ceil(sockets);
+    let clients_max = ClientLimit::up_to(wanted, groups);
     let names = |servers: &[Address]| servers.iter().map(|server| server.to_string().into()).collect();
     let several =
         (1..=groups).filter(|_| groups > 1).map(|group| Ok(names(&args.access.of_group(group)?.servers)));

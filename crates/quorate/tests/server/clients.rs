@@ -11,3 +11,4 @@ pub(crate) mod relays;
 mod retried_pipelines;
 pub(crate) mod rust_client;
 pub(crate) mod sentinel;
+mod shared_connections;

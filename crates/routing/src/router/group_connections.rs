@@ -43,6 +43,9 @@ impl Router {
         if expected.0.holds_other_groups() {
             self.holding = self.sent.len() + 1;
         }
+        if self.sent.is_empty() {
+            self.sent.reserve_exact(1);
+        }
         self.sent.push_back(expected);
         self.put(group, command, out);
     }

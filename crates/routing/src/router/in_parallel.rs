@@ -65,8 +65,8 @@ impl Router {
         }
     }
 
-    /// Whether the caller should read further replies of this group. If not, more than `held_bytes_max` of replies
-    /// wait for the replies of other groups.
+    /// Whether the caller should read further replies of this group. If not, more than `held_bytes_max` of
+    /// replies wait for the replies of other groups.
     pub fn takes_replies(&self, group: u8, held_bytes_max: usize) -> bool {
         self.parallel.takes_replies(group, held_bytes_max)
     }

@@ -22,8 +22,8 @@ const NOT_ENCRYPTED: &[u8] = b"-ERR this server accepts only encrypted connectio
 /// The answer to a client beyond `--max-connections`.
 pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Whether another client with these addresses may connect. The clients of any single remote address get at most
-/// three quarters of the connections.
+/// Whether another client with these addresses may connect. The clients of any single remote address get at
+/// most three quarters of the connections.
 pub(super) fn has_place(server: &Server, (address, reached): (SocketAddr, SocketAddr)) -> bool {
     let (places, most) = (&server.clients.places, server.config.max_connections);
     // Clients on this machine are exempt, because a local load balancer may need all connections.
@@ -62,8 +62,8 @@ pub(crate) async fn accept(server: Rc<Server>, (kind, listener): (PortKind, TcpL
     }
 }
 
-/// Serves a client. Its first byte says whether it uses TLS, and its first byte after decryption says whether it
-/// is a proxy that shares the connection among its clients.
+/// Serves a client. Its first byte says whether it uses TLS, and its first byte after decryption says whether
+/// it is a proxy that shares the connection among its clients.
 async fn welcome(server: Rc<Server>, stream: TcpStream, addresses: (SocketAddr, SocketAddr), kind: PortKind) {
     let (address, _) = addresses;
     let mut first = [0];

@@ -1,7 +1,7 @@
 //! Accepts the virtual connections in a shared connection of a proxy.
 //!
-//! Anyone may open a shared connection, because it grants nothing: each virtual connection passes the checks of a
-//! new TCP connection from the same address, counts towards the same limits, and must log in by itself.
+//! Anyone may open a shared connection, because it grants nothing: each virtual connection passes the checks
+//! of a new TCP connection from the same address, counts towards the same limits, and must log in by itself.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -15,8 +15,8 @@ use crate::config::PortKind;
 use crate::figures::counters::Counters;
 use crate::server::Server;
 
-/// How long the certificate of a proxy counts as valid before it is verified again. Verifying takes as long as
-/// many commands, and thousands of virtual connections are opened at once after a failover.
+/// How long the certificate of a proxy counts as valid before it is verified again. Verifying takes as long
+/// as many commands, and thousands of virtual connections are opened at once after a failover.
 const VERIFIED_FOR: Duration = Duration::from_secs(1);
 
 /// Serves a shared connection until it ends.

@@ -12,8 +12,8 @@ use rustls::{RootCertStore, ServerConfig};
 use super::certificates::Certificates;
 use super::proxies::{ClientsOrProxies, Proxies};
 
-/// Builds the verifier for the certificates of clients. If `client_ca` is given, each client needs a certificate
-/// from an authority in that file, unless it is one of `proxies`.
+/// Builds the verifier for the certificates of clients. If `client_ca` is given, each client needs a
+/// certificate from an authority in that file, unless it is one of `proxies`.
 pub(super) fn verifier(
     client_ca: Option<&Path>,
     proxies: Option<Proxies>,

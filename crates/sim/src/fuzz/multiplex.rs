@@ -11,17 +11,24 @@ use quorate_multiplex::{Ending, Multiplexer, Side, VirtualId};
 const WINDOW_BYTES: usize = 32;
 const OUTPUT_BYTES_MAX: usize = 48;
 
-/// The first byte selects what the others mean: bytes from a hostile proxy, bytes from a hostile server, or the
-/// actions of two correct ends.
+/// The first byte selects what the others mean: bytes from a hostile proxy, bytes from a hostile server, or
+/// the actions of two correct ends.
 pub fn multiplex(data: &[u8]) {
     let Some((&control, rest)) = data.split_first() else { return };
-    let Some(victim) = [Side::Server, Side::Proxy].get(usize::from(control % 4)) else { return correct(rest) };
+    let Some(victim) = [Side::Server, Side::Proxy].get(usize::from(control % 4)) else {
+        return correct(rest);
+    };
     let whole = hostile(*victim, rest, rest.len());
-    assert_eq!(whole, hostile(*victim, rest, 1 + usize::from(control >> 2)), "the result depends on the pieces");
+    assert_eq!(
+        whole,
+        hostile(*victim, rest, 1 + usize::from(control >> 2)),
+        "the result depends on the pieces"
+    );
 }
 
 fn greeted_pair() -> [Multiplexer; 2] {
-    let mut ends = [Side::Proxy, Side::Server].map(|it| Multiplexer::with_limits(it, WINDOW_BYTES, OUTPUT_BYTES_MAX));
+    let mut ends =
+        [Side::Proxy, Side::Server].map(|it| Multiplexer::with_limits(it, WINDOW_BYTES, OUTPUT_BYTES_MAX));
     (0..2).for_each(|from| carry(&mut ends, from, usize::MAX));
     ends
 }
@@ -37,7 +44,8 @@ fn carry(ends: &mut [Multiplexer; 2], from: usize, count: usize) {
 fn hostile(victim: Side, wire: &[u8], piece_bytes: usize) -> Option<Vec<BytesMut>> {
     let [proxy, server] = greeted_pair();
     let mut end = if victim == Side::Proxy { proxy } else { server };
-    let mut ids: Vec<VirtualId> = (0..3).filter(|_| victim == Side::Proxy).filter_map(|_| end.open()).collect();
+    let mut ids: Vec<VirtualId> =
+        (0..3).filter(|_| victim == Side::Proxy).filter_map(|_| end.open()).collect();
     for piece in wire.chunks(piece_bytes.max(1)) {
         end.receive(piece).ok()?;
         ids.extend(std::iter::from_fn(|| end.accept()));
@@ -100,7 +108,8 @@ impl Owner {
         assert!(bytes.iter().copied().eq(expected.take(bytes.len())), "{id:?} has read other bytes");
         self.read += bytes.len();
         while self.written < self.wanted {
-            let bytes: Vec<u8> = (self.written..self.wanted).take(20).map(|offset| byte_at(id, offset)).collect();
+            let bytes: Vec<u8> =
+                (self.written..self.wanted).take(20).map(|offset| byte_at(id, offset)).collect();
             let (first, second) = bytes.split_at(bytes.len() / 2);
             match end.write(id, first, second) {
                 Ok(0) | Err(Ending::Closed) => return,
@@ -111,8 +120,8 @@ impl Owner {
     }
 }
 
-/// In the end, each owner that reads must have all bytes, whatever the owners of other virtual connections do. And
-/// the server must know of each client that has left.
+/// In the end, each owner that reads must have all bytes, whatever the owners of other virtual connections
+/// do. And the server must know of each client that has left.
 fn correct(actions: &[u8]) {
     let (mut ends, mut owners) = (greeted_pair(), [BTreeMap::new(), BTreeMap::new()]);
     let mut left = Vec::new();

@@ -35,8 +35,10 @@ pub type Scenario = fn(u64) -> Result<u64, String>;
 
 pub(crate) const ROUTING: Scenario = |seed| scenario::Scenario::new(seed, false).run();
 pub(crate) const PARALLEL_ROUTING: Scenario = |seed| scenario::Scenario::new(seed, true).run();
-const SCENARIOS: [Scenario; 6] = [outages::run, outages::run_shared, ROUTING, packages::run, restores::run, import::run];
-const PARALLEL_SCENARIOS: [Scenario; 4] = [outages::run_parallel, outages::run_parallel_and_shared, PARALLEL_ROUTING, packages::run_parallel];
+const SCENARIOS: [Scenario; 6] =
+    [outages::run, outages::run_shared, ROUTING, packages::run, restores::run, import::run];
+const PARALLEL_SCENARIOS: [Scenario; 4] =
+    [outages::run_parallel, outages::run_parallel_and_shared, PARALLEL_ROUTING, packages::run_parallel];
 
 /// Runs one seed. Returns the number of writes that have run in each scenario.
 ///

@@ -25,14 +25,6 @@ fn snapshot(cluster: &Cluster, at: usize) {
     succeeds(&["snapshot", "--servers", &server, "--timeout", "60s"]);
 }
 
-/// The most memory that a server has had, in bytes.
-fn peak_bytes(cluster: &Cluster, at: usize) -> usize {
-    let status =
-        fs::read_to_string(format!("/proc/{}/status", cluster.server(at).pid().as_raw_nonzero())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
-}
-
 #[test]
 fn a_server_and_an_archiver_that_were_away_continue_from_the_log_on_disk() {
     let (directory, archive) = directory();
@@ -73,7 +65,7 @@ fn a_start_needs_little_memory_for_a_long_log_and_frees_its_snapshot() {
     cluster.kill_and_restart(0);
     cluster.server(0).serving();
     // The data has 10 MB.
-    assert!(peak_bytes(&cluster, 0) < 112_000_000, "{}", peak_bytes(&cluster, 0));
+    assert!(cluster.server(0).peak_bytes() < 112_000_000, "{}", cluster.server(0).peak_bytes());
     snapshot(&cluster, 0);
     let files = fs::read_dir(format!("/proc/{}/fd", cluster.server(0).pid().as_raw_nonzero())).unwrap();
     let open: Vec<_> = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect();

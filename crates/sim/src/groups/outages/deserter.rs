@@ -1,5 +1,5 @@
-//! A worker that leaves while it waits for a job, with so many further commands behind its `BLPOP` that they exhaust
-//! the flow control. A job that is added afterwards must stay in its list.
+//! A worker that leaves while it waits for a job, with so many further commands behind its `BLPOP` that they
+//! exhaust the flow control. A job that is added afterwards must stay in its list.
 
 use bytes::BytesMut;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
@@ -10,7 +10,8 @@ use crate::world::schedule::{MS, Micros, SECOND};
 
 /// The time between two steps. It is enough for everything that a healthy cluster does after a step.
 const STEP: Micros = 600 * MS;
-/// The number of commands behind the `BLPOP`, which arrive in two parts. The server stops reading after the first.
+/// The number of commands behind the `BLPOP`, which arrive in two parts. The server stops reading after the
+/// first.
 const FILLERS: usize = 40;
 
 pub(super) struct Deserter {
@@ -54,7 +55,8 @@ impl Deserter {
                     return Err(format!("a worker that has left takes the job in {list}"));
                 }
                 self.disconnect(network);
-                (self.job, self.step, self.begun_at) = (self.job + 1, 0, network.now() + network.prng.below(3 * SECOND));
+                (self.job, self.step, self.begun_at) =
+                    (self.job + 1, 0, network.now() + network.prng.below(3 * SECOND));
             }
         }
         Ok(())

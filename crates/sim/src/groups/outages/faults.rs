@@ -42,9 +42,13 @@ pub(super) fn plan_for_shared_connections(network: &mut Network) {
     let mut at = FIRST_FAULT_AT + prng.below(3 * SETTLING);
     while at < LAST_OUTAGE_AT {
         let proxy = *prng.pick(&proxies()).expect("there are proxies");
-        let fault = if prng.chance(0.5) { Fault::Break(proxy, prng.between(1, 5)) } else { Fault::Stall(proxy) };
+        let fault =
+            if prng.chance(0.5) { Fault::Break(proxy, prng.between(1, 5)) } else { Fault::Stall(proxy) };
         network.schedule.at(at, Happening::Fault(fault));
-        network.schedule.at(at - network.latency_max + prng.below(2 * network.latency_max), Happening::Fault(Fault::Rush));
+        network.schedule.at(
+            at - network.latency_max + prng.below(2 * network.latency_max),
+            Happening::Fault(Fault::Rush),
+        );
         at += prng.below(5 * SETTLING);
     }
 }

@@ -1,5 +1,6 @@
 //! A *group connection*: the connection through which a proxy passes the commands of one client to one group.
-//! This is a model of `group_connection.rs` in `quorate-proxy`, around the real relay and the real time limit.
+//! This is a model of `group_connection.rs` in `quorate-proxy`, around the real relay and the real time
+//! limit.
 
 use bytes::Bytes;
 use quorate_client::relay::Answer;
@@ -41,15 +42,20 @@ impl GroupConnection {
         self.uplink.close(network);
     }
 
-    /// Tells the server that the client has left. Returns whether the group connection stays until the server has
-    /// closed it, because commands in a virtual connection have no answer.
+    /// Tells the server that the client has left. Returns whether the group connection stays until the server
+    /// has closed it, because commands in a virtual connection have no answer.
     pub(super) fn leave(&self, network: &mut Network) -> bool {
         let link = self.uplink.virtual_link().filter(|_| !self.uplink.relay.is_idle());
         link.map(|(at, id)| network.sharing.multiplexer(at).leave(id)).is_some()
     }
 
     /// Reads, connects and sends as far as possible. Returns the replies for the client.
-    pub(super) fn work(&mut self, takes_replies: bool, health: &mut Health, network: &mut Network) -> Vec<Bytes> {
+    pub(super) fn work(
+        &mut self,
+        takes_replies: bool,
+        health: &mut Health,
+        network: &mut Network,
+    ) -> Vec<Bytes> {
         let is_held = !takes_replies && self.uplink.virtual_link().is_some() && !self.uplink.relay.is_idle();
         let reading = if is_held { Reading::Nothing } else { self.uplink.read(network) };
         if self.uplink.out.client.iter().any(|answer| matches!(answer, Answer::Reply(_))) {

@@ -115,7 +115,8 @@ impl Network {
     pub(super) fn connect(&mut self, from: Process, to: Process, is_traced: bool) -> Option<Socket> {
         let own = self.ends.len();
         self.backlogs.get_mut(&to)?.push(Socket::Tcp(own + 1));
-        let end = |owner| End { owner, is_closed: false, is_stalled: false, incoming: VecDeque::new(), is_traced };
+        let end =
+            |owner| End { owner, is_closed: false, is_stalled: false, incoming: VecDeque::new(), is_traced };
         self.ends.extend([from, to].map(end));
         Some(Socket::Tcp(own))
     }
@@ -138,8 +139,8 @@ impl Network {
         [at, at ^ 1].into_iter().for_each(|at| self.ends[at].is_stalled = true);
     }
 
-    /// Sends these bytes, and removes those that were sent. As with TCP, sending succeeds even if the other end is
-    /// closed. Only a virtual connection has flow control.
+    /// Sends these bytes, and removes those that were sent. As with TCP, sending succeeds even if the other
+    /// end is closed. Only a virtual connection has flow control.
     pub(super) fn send(&mut self, socket: Socket, bytes: &mut BytesMut) {
         match socket {
             _ if bytes.is_empty() => {}
@@ -165,7 +166,8 @@ impl Network {
     /// Traces what is sent from this TCP socket. `None` is the end of the connection.
     pub(super) fn note_bytes(&mut self, from: usize, name: fmt::Arguments<'_>, bytes: Option<&[u8]>) {
         if self.trace.is_some() {
-            let ((sender, receiver), text) = (self.peers(from), bytes.map_or_else(|| "(closes)".to_owned(), readable));
+            let ((sender, receiver), text) =
+                (self.peers(from), bytes.map_or_else(|| "(closes)".to_owned(), readable));
             self.note(format_args!("{name} {sender:?} → {receiver:?}: {text}"));
         }
     }

@@ -87,7 +87,9 @@ impl Proxy {
             let is_open = client.read_commands(network);
             while client.work_on_connections(self.own, &mut self.health, self.settings, network) {}
             network.send(client.socket, &mut client.out.client);
-            let stays = (is_open || client.lingers(network)) && !client.is_over && !client.router.as_ref().is_some_and(Router::is_over);
+            let stays = (is_open || client.lingers(network))
+                && !client.is_over
+                && !client.router.as_ref().is_some_and(Router::is_over);
             if !stays {
                 client.connections.iter_mut().flatten().for_each(|connection| connection.close(network));
                 network.close(client.socket);
@@ -160,7 +162,8 @@ impl Client {
         for (at, health) in health.iter_mut().enumerate() {
             let Some(connection) = &mut self.connections[at] else { continue };
             let group = at as u8 + 1;
-            let takes_replies = self.router.as_ref().is_none_or(|it| it.takes_replies(group, settings.held_bytes_max));
+            let takes_replies =
+                self.router.as_ref().is_none_or(|it| it.takes_replies(group, settings.held_bytes_max));
             let replies = connection.work(takes_replies, health, network);
             let mut has_ended = connection.is_over();
             for reply in replies {

@@ -252,7 +252,8 @@ impl Running {
         for socket in accepted.into_iter().flatten() {
             self.accepted += 1;
             let (input, decoder) = (BytesMut::new(), CommandDecoder::new(CommandLimits::default()));
-            let connection = Connection { socket, input, decoder, output: BytesMut::new(), has_backlog: false };
+            let connection =
+                Connection { socket, input, decoder, output: BytesMut::new(), has_backlog: false };
             self.connections.insert(ConnectionId(self.accepted), connection);
             self.step_clients(Input::Connected(ConnectionId(self.accepted)), network);
         }
@@ -275,7 +276,9 @@ impl Running {
             self.clients.keep(id, SentCommand { words: Ok(words), arrived });
         }
         self.take_turns(network);
-        for (id, connection) in self.connections.iter_mut().filter(|(_, it)| matches!(it.socket, Socket::Virtual(..))) {
+        for (id, connection) in
+            self.connections.iter_mut().filter(|(_, it)| matches!(it.socket, Socket::Virtual(..)))
+        {
             connection.has_backlog = self.clients.end_turn(*id) != Backlog::None;
         }
         ended.into_iter().for_each(|id| self.disconnect(id, network));

@@ -1,5 +1,5 @@
-//! Shared connections between proxies and servers, with the real [`Multiplexer`] at both ends. Their windows are
-//! tiny, so that ordinary commands meet the flow control. This is a model of `shared_connection.rs` and
+//! Shared connections between proxies and servers, with the real [`Multiplexer`] at both ends. Their windows
+//! are tiny, so that ordinary commands meet the flow control. This is a model of `shared_connection.rs` and
 //! `connector.rs` in `quorate-proxy`, and of `shared.rs` in `quorate-sockets`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,8 @@ const LAST_CHANCE: Micros = 100 * MS;
 /// All shared connections of a run.
 #[derive(Default)]
 pub(super) struct Sharing {
-    /// The window and the most output of each multiplexer, in bytes. `None` if no connection is shared in this run.
+    /// The window and the most output of each multiplexer, in bytes. `None` if no connection is shared in
+    /// this run.
     pub(super) limits: Option<(usize, usize)>,
     /// The servers that treat the greeting as an unknown command.
     pub(super) older: BTreeSet<Process>,
@@ -61,7 +62,8 @@ impl Sharing {
 }
 
 impl Network {
-    /// Whether this proxy can connect a client to this server at once. If not, a shared connection is being opened.
+    /// Whether this proxy can connect a client to this server at once. If not, a shared connection is being
+    /// opened.
     pub(super) fn can_connect(&mut self, proxy: Process, server: Process) -> bool {
         let Some((window, output)) = self.sharing.limits else { return true };
         match self.sharing.by_peers.get(&(proxy, server)) {
@@ -87,7 +89,9 @@ impl Network {
 
     /// Opens a virtual connection, if there is a shared connection between these processes.
     pub(super) fn open_virtual(&mut self, from: Process, to: Process) -> Option<Socket> {
-        let Some(Use::Shared { at, .. }) = self.sharing.by_peers.get(&(from, to)).copied() else { return None };
+        let Some(Use::Shared { at, .. }) = self.sharing.by_peers.get(&(from, to)).copied() else {
+            return None;
+        };
         Some(Socket::Virtual(at, self.sharing.multiplexer(at).open()?))
     }
 
@@ -124,7 +128,8 @@ impl Network {
             let (mut bytes, was_full) = (BytesMut::from(multiplexer.output()), multiplexer.is_output_full());
             multiplexer.sent(bytes.len());
             let now = self.now();
-            let breaks = self.sharing.breaks.get_mut(&process).filter(|(count, until)| *count > 0 && now < *until);
+            let breaks =
+                self.sharing.breaks.get_mut(&process).filter(|(count, until)| *count > 0 && now < *until);
             let breaks = breaks.filter(|_| bytes.windows(5).any(|word| word == b"RPUSH"));
             let is_broken = breaks.map(|(count, _)| *count -= 1).is_some();
             if is_broken {
@@ -158,7 +163,8 @@ impl Network {
         self.close(Socket::Tcp(at));
     }
 
-    /// Makes one shared connection of this proxy drop everything from now on, as a firewall does that has forgotten it.
+    /// Makes one shared connection of this proxy drop everything from now on, as a firewall does that has
+    /// forgotten it.
     pub(super) fn stall(&mut self, proxy: Process) {
         let mut used = self.sharing.sockets_of(proxy);
         used.retain(|at| !self.sharing.multiplexers[at].is_unused());

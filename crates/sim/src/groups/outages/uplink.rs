@@ -15,8 +15,8 @@ use crate::world::schedule::{MS, Micros, SECOND};
 const PAUSE_MIN: Micros = 20 * MS;
 const PAUSE_MAX: Micros = 500 * MS;
 /// The relay suspects its unanswered commands of crashing a server. A blocking command is suspected only if
-/// the crash comes within this time after the connection began. The same time applies if a server closes a virtual
-/// connection.
+/// the crash comes within this time after the connection began. The same time applies if a server closes a
+/// virtual connection.
 const CRASHED_SOON: Micros = SECOND;
 
 pub(super) struct Uplink {
@@ -161,7 +161,9 @@ impl Uplink {
 
     /// Gives the relay what has arrived.
     pub(super) fn read(&mut self, network: &mut Network) -> Reading {
-        let Some(Link { socket, input, replies, is_rejected, .. }) = &mut self.link else { return Reading::Nothing };
+        let Some(Link { socket, input, replies, is_rejected, .. }) = &mut self.link else {
+            return Reading::Nothing;
+        };
         let (received, mut reading) = (network.receive(*socket, input), Reading::Nothing);
         *is_rejected = received == Err(Ending::Closed) && matches!(socket, Socket::Virtual(..));
         while let Some(reply) = replies.decode(input).expect("servers and proxies send valid replies") {
