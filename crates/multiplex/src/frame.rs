@@ -46,7 +46,7 @@ pub(crate) enum FrameKind {
     Close = 6,
     /// The server accepts neither this virtual connection nor later ones. The earlier ones continue.
     Refuse = 7,
-    /// The proxy asks for a sign of life. Any frame is one.
+    /// The proxy asks whether the connection still works. Any frame answers that.
     Ping = 8,
     Pong = 9,
 }
@@ -100,7 +100,7 @@ pub enum Violation {
     /// A frame with this header is malformed, or not allowed at this point.
     #[error("it has sent the invalid frame {0:02x?}")]
     Frame([u8; HEADER_BYTES]),
-    /// A virtual connection has got more data than its flow control allows.
+    /// A virtual connection has received more data than its flow control allows.
     #[error("it has sent more data than it was allowed to")]
     Window,
     /// The other end opens virtual connections, or causes frames, much faster than they can be handled.

@@ -68,7 +68,7 @@ enum Remote {
 struct Virtual {
     /// Bytes that have arrived, and that the owner has not read.
     input: BytesMut,
-    /// Bytes that the owner has read, and for which the other end has got no credit yet.
+    /// Bytes that the owner has read, and for which the other end has received no credit yet.
     read_bytes: usize,
     /// Bytes that this end may still send.
     credit: usize,
@@ -243,7 +243,7 @@ impl Multiplexer {
             return Err(Violation::Flood);
         }
         if self.side == Side::Server && self.unconfirmed_bytes > UNCONFIRMED_BYTES_MAX {
-            self.show_life();
+            self.send_pong();
         }
         Ok(())
     }
@@ -275,7 +275,7 @@ impl Multiplexer {
                 self.add(id);
                 self.unaccepted.push_back(id);
             }
-            (FrameKind::Ping, Side::Server) => self.show_life(),
+            (FrameKind::Ping, Side::Server) => self.send_pong(),
             (FrameKind::Pong, Side::Proxy) => {}
             (FrameKind::Open | FrameKind::Ping | FrameKind::Pong, _)
             | (FrameKind::Leaving, Side::Proxy)
@@ -317,7 +317,7 @@ impl Multiplexer {
         }
     }
 
-    fn show_life(&mut self) {
+    fn send_pong(&mut self) {
         if self.output().is_empty() {
             self.output.put_header(FrameKind::Pong, 0, VirtualId::NONE);
         }
@@ -328,7 +328,7 @@ impl Multiplexer {
         !matches!(self.expect, Expect::Greeting(_))
     }
 
-    /// Reports that the socket is closed. What has arrived can still be read.
+    /// Reports that the socket is closed. The data that has arrived can still be read.
     pub fn lose(&mut self) {
         self.is_lost = true;
         self.output.sent(self.output().len());

@@ -40,10 +40,10 @@ pub(crate) struct GroupConnection {
     group: Arc<Group>,
     relay: Relay,
     out: Output<RawReply>,
-    /// The commands that the relay has not got yet.
+    /// The commands that the relay has not received yet.
     inbox: VecDeque<Command>,
     pub(crate) inbox_bytes: usize,
-    /// The bytes of the commands that the relay has got since it was last idle.
+    /// The bytes of the commands that the relay has received since it was last idle.
     pub(crate) pending_bytes: usize,
     link: Option<Link>,
     attempt: Option<Attempt>,

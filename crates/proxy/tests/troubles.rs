@@ -50,6 +50,7 @@ async fn serve(mut stream: TcpStream, received: Received) -> bool {
             let reply = match &*words[0] {
                 "SESSION" if words[1] == "OPEN" => "$2\r\ns1\r\n",
                 "SESSION" => "+OK\r\n",
+                "GROUP" if words.get(1).is_some_and(|word| word == "SHARE") => "-ERR unknown subcommand\r\n",
                 "DBSIZE" | "ONCE" => ":0\r\n",
                 _ => {
                     received.lock().unwrap().push(words.join(" "));

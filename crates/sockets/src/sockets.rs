@@ -42,7 +42,7 @@ pub struct Sockets {
     /// The received and sent bytes of all threads at the last [`Sockets::reset_counts`].
     uncounted: Cell<(u64, u64)>,
     threads: OnceCell<Vec<Rc<SocketThread>>>,
-    /// The shared connections that have got output in this loop iteration.
+    /// The shared connections that have received output in this loop iteration.
     pub(crate) unflushed: RefCell<Vec<Rc<SharedSocket>>>,
 }
 

@@ -87,7 +87,8 @@ fn each_client_of_a_shared_connection_has_its_own_state_and_address() {
     assert_eq!(BTreeSet::from_iter(&addresses).len(), 4, "{addresses:?}");
     subscriber.call(&["SUBSCRIBE", "news"]);
     worker.send(&["BLPOP", "jobs", "0"]);
-    in_transaction.call_all(&["SELECT 1", "MULTI", "SET a 1"]);
+    in_transaction.call_all(&["SELECT 1", "MULTI"]);
+    assert_eq!(text(&in_transaction.call(&["SET", "a", "1"])), "QUEUED");
     assert_eq!(other.call(&["CLIENT", "KILL", "ADDR", &addresses[1]]), Frame::Integer(1));
     assert_eq!(other.call(&["PUBLISH", "news", "still there"]), Frame::Integer(1));
     assert!(format!("{:?}", subscriber.receive()).contains("still there"));

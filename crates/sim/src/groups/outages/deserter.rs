@@ -1,5 +1,5 @@
-//! A worker that leaves while it waits for a job, with so many further commands behind its `BLPOP` that they
-//! exhaust the flow control. A job that is added afterwards must stay in its list.
+//! A worker that leaves while it waits for a job. The commands behind its `BLPOP` exhaust the flow control. A
+//! job that is added afterwards must stay in its list.
 
 use bytes::BytesMut;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};

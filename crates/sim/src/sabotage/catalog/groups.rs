@@ -36,9 +36,9 @@ bugs! {
     /// a write to all groups runs only in those whose upgrade is finished
     "flush-before-stored": Groups(outages::run), seed 6;
     /// commands hang on a shared connection that a firewall has forgotten
-    "stall-unnoticed": Groups(outages::run_shared), seed 1;
+    "stall-unnoticed": Groups(outages::run_shared), seed 2;
     /// a client is disconnected because a shared connection has broken three times
-    "loss-blamed-on-command": Groups(outages::run_shared), seed 1;
+    "loss-blamed-on-command": Groups(outages::run_shared), seed 12;
     /// a worker that has left takes a job, because that news waits behind its commands
     "leaving-waits-for-credit": Groups(outages::run_shared), seed 1;
     /// a worker that has left takes a job, because the server has not read all its commands
