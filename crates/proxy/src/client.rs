@@ -168,11 +168,11 @@ impl Client {
             let mut has_more = had_room && self.read_commands(context) && self.read_commands(context);
             self.poll_connections();
             has_more |= self.socket.write(&mut self.out.client, context);
+            let has_room = self.has_room();
+            self.socket.prevent_deadlock(self.out.client.len(), has_room, context);
             if self.is_evicted() || self.is_done() || self.is_out_of_patience(context) {
                 return Poll::Ready(Event::End);
             }
-            let has_room = self.has_room();
-            self.socket.prevent_deadlock(self.out.client.len(), has_room, context);
             self.release_held();
             self.tell_of_leaving();
             if !has_more && self.due == 0 && (had_room || !has_room) {
@@ -381,8 +381,8 @@ impl Client {
         self.groups.waits.count(&mut self.stopwatch, Activity::Idle);
         let is_evicted = self.share.is_evicted();
         // If the client has all its answers, only the router's own commands can be left, such as those that
-        // tell the other groups about a script.
-        let has_answers = !is_evicted && self.router.as_ref().is_some_and(Router::is_idle);
+        // tell the other groups about a script. A router that is over may have abandoned a blocking command.
+        let has_answers = !is_evicted && self.router.as_ref().is_some_and(|it| it.is_idle() && !it.is_over());
         // Close the group connections first, so that no blocking command takes an element for this client.
         for Slot { connection, .. } in self.slots.into_iter().flatten().map(|slot| *slot) {
             if has_answers && !connection.is_idle() {

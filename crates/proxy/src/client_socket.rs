@@ -37,6 +37,8 @@ pub(crate) struct ClientSocket {
     pub(crate) written_bytes: u64,
     /// Runs for [`NOT_READING_AFTER`] while neither side takes what the other sends.
     patience: Option<Pin<Box<Sleep>>>,
+    /// Bytes were read only to find out whether the client has more to send, and are not decoded yet.
+    has_read_ahead: bool,
     sends_all_first: bool,
     /// The error for a client that has violated the protocol. The error follows the client's answers.
     last_words: Option<String>,
@@ -53,6 +55,7 @@ impl ClientSocket {
             is_deaf: false,
             written_bytes: 0,
             patience: None,
+            has_read_ahead: false,
             sends_all_first: false,
             last_words: None,
         }
@@ -60,6 +63,9 @@ impl ClientSocket {
 
     /// Reads once. Returns whether bytes have arrived. If not, the task is woken when some arrive.
     pub(crate) fn read(&mut self, context: &mut Context<'_>) -> bool {
+        if std::mem::take(&mut self.has_read_ahead) {
+            return true;
+        }
         let read = self.input.poll_read(&mut self.socket, context);
         self.is_leaving |= matches!(read, Poll::Ready(Ok(0) | Err(_)));
         if self.input.bytes.is_empty() {
@@ -118,6 +124,11 @@ impl ClientSocket {
     pub(crate) fn prevent_deadlock(&mut self, answer_bytes: usize, is_read: bool, context: &mut Context<'_>) {
         if is_read || self.is_leaving || self.takes_answers(answer_bytes) {
             self.patience = None;
+            return;
+        }
+        self.has_read_ahead = self.read(context);
+        if !self.has_read_ahead {
+            // The client has sent all its commands.
             return;
         }
         let patience = self.patience.get_or_insert_with(|| Box::pin(sleep(NOT_READING_AFTER)));

@@ -271,3 +271,18 @@ fn a_client_may_send_its_whole_pipeline_before_it_reads() {
     let value = Some(bulk(&value));
     assert!((0..COUNT).all(|_| client.receive() == value));
 }
+
+#[test]
+fn a_worker_that_the_proxy_disconnects_takes_no_job() {
+    let machines = Machines::start(1, 2, &[]);
+    let (server, proxy) = (&machines.groups[0][0], machines.proxy(&[]));
+    let (mut worker, mut other) = (proxy.client(), proxy.client());
+    let Frame::Integer(id) = worker.call(&["CLIENT", "ID"]) else { panic!("no id") };
+    worker.send(&["BLPOP", "b", "0"]);
+    eventually("the worker", || server.info("blocked_clients") == "1");
+    assert_eq!(other.call(&["CLIENT", "KILL", "ID", &id.to_string()]), Frame::Integer(1));
+    assert_eq!(worker.receive(), None);
+    assert_eq!(other.call(&["RPUSH", "b", "job"]), Frame::Integer(1));
+    eventually("the end of the worker", || server.info("blocked_clients") == "0");
+    assert_eq!(other.call(&["LLEN", "b"]), Frame::Integer(1));
+}
