@@ -1,5 +1,6 @@
 //! The socket of one client: decodes its commands, writes its answers, and notices whether it reads them.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -19,6 +20,9 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// all its commands before it reads. Its answers are then kept without [`ANSWER_BYTES_MAX`], or both sides
 /// would wait forever.
 const NOT_READING_AFTER: Duration = Duration::from_millis(200);
+/// Answers of this size move to a queue. One growing buffer would need several times their memory, and
+/// copying it would delay other clients.
+const QUEUED_BYTES_MIN: usize = 64 << 10;
 /// How long writing the last answers may take before the client is disconnected.
 const LAST_WAIT: Duration = Duration::from_secs(3);
 
@@ -27,6 +31,9 @@ pub(crate) struct ClientSocket {
     socket: Box<dyn Socket>,
     input: Input,
     commands: CommandDecoder,
+    /// Answers that come before those which the caller holds.
+    queue: VecDeque<BytesMut>,
+    queued_bytes: usize,
     /// With TLS, written bytes may stay in a buffer until they are flushed.
     is_flushed: bool,
     /// The client will send nothing more.
@@ -50,6 +57,8 @@ impl ClientSocket {
             socket,
             input: Input::default(),
             commands: CommandDecoder::new(CommandLimits::default()),
+            queue: VecDeque::new(),
+            queued_bytes: 0,
             is_flushed: true,
             is_leaving: false,
             is_deaf: false,
@@ -91,33 +100,44 @@ impl ClientSocket {
         }
     }
 
-    /// Writes once, and removes from `answers` what was written. Returns whether the socket may take more.
+    /// Writes once, and takes from `answers` what was written or queued. Returns whether the socket may take
+    /// more.
     pub(crate) fn write(&mut self, answers: &mut BytesMut, context: &mut Context<'_>) -> bool {
-        if !answers.is_empty() && !self.is_deaf {
-            match Pin::new(&mut self.socket).poll_write(context, answers) {
+        if answers.len() >= QUEUED_BYTES_MIN {
+            self.queued_bytes += answers.len();
+            self.queue.push_back(std::mem::take(answers));
+        }
+        let is_queued = !self.queue.is_empty();
+        let next = self.queue.front_mut().unwrap_or(answers);
+        if !next.is_empty() && !self.is_deaf {
+            match Pin::new(&mut self.socket).poll_write(context, next) {
                 Poll::Pending => return false,
                 Poll::Ready(Ok(0) | Err(_)) => self.is_deaf = true,
                 Poll::Ready(Ok(bytes)) => {
-                    answers.advance(bytes);
+                    next.advance(bytes);
+                    self.queue.pop_front_if(|first| first.is_empty());
+                    self.queued_bytes -= if is_queued { bytes } else { 0 };
                     self.written_bytes += bytes as u64;
                     (self.is_flushed, self.sends_all_first, self.patience) = (false, false, None);
                 }
             }
         }
         if self.is_deaf {
-            (*answers, self.is_flushed) = (BytesMut::new(), true);
+            (*answers, self.queue, self.queued_bytes, self.is_flushed) =
+                (BytesMut::new(), VecDeque::new(), 0, true);
         }
-        if answers.is_empty() && !self.is_flushed {
+        let has_more = !answers.is_empty() || !self.queue.is_empty();
+        if !has_more && !self.is_flushed {
             *answers = BytesMut::new();
             let flushed = Pin::new(&mut self.socket).poll_flush(context);
             (self.is_flushed, self.is_deaf) = (flushed.is_ready(), matches!(flushed, Poll::Ready(Err(_))));
         }
-        !answers.is_empty()
+        has_more
     }
 
-    /// Whether the client may get further answers, if it has not read `answer_bytes` yet.
+    /// Whether the client may get further answers, if the caller holds `answer_bytes` for it.
     pub(crate) fn takes_answers(&self, answer_bytes: usize) -> bool {
-        answer_bytes < ANSWER_BYTES_MAX || self.sends_all_first
+        self.queued_bytes + answer_bytes < ANSWER_BYTES_MAX || self.sends_all_first
     }
 
     /// Finds out whether the client reads at all. `is_read` says whether the proxy reads its commands.
@@ -135,15 +155,20 @@ impl ClientSocket {
         self.sends_all_first = patience.as_mut().poll(context).is_ready();
     }
 
-    /// The memory of the incomplete command.
+    /// The memory of the incomplete command, and of the queued answers.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.input.bytes.capacity() + self.commands.memory_bytes()
+        self.queued_bytes + self.input.bytes.capacity() + self.commands.memory_bytes()
     }
 
     /// Writes the last answers, and closes the connection.
     pub(crate) async fn close(mut self, mut answers: BytesMut) {
         answers.extend(self.last_words.iter().flat_map(|text| format!("-{text}\r\n").into_bytes()));
-        let last = async { self.socket.write_all_buf(&mut answers).await.and(self.socket.shutdown().await) };
+        let last = async {
+            for bytes in self.queue.iter_mut().chain([&mut answers]) {
+                self.socket.write_all_buf(bytes).await?;
+            }
+            self.socket.shutdown().await
+        };
         // An error means that the client is gone.
         let _ = timeout(LAST_WAIT, last).await;
     }

@@ -257,7 +257,7 @@ fn replies_that_cannot_leave_hold_back_the_later_commands_of_their_client() {
     assert_eq!(client.receive(), Some(bulk("1")));
     assert!((0..COUNT).all(|_| client.receive() == value));
     let growth = [proxy.peak_bytes() - before[0], second.peak_bytes() - before[1]];
-    assert!(growth.iter().all(|bytes| *bytes < COUNT * MIB * 3 / 4), "{growth:?}");
+    assert!(growth.iter().all(|bytes| *bytes < COUNT * MIB / 2), "{growth:?}");
 }
 
 /// The commands exceed what the proxy reads ahead, and their answers exceed what it holds.
