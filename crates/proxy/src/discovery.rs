@@ -100,13 +100,13 @@ impl Discovery {
 /// Takes what these maps say about the known clusters, and tells the health checks the members.
 fn learn(groups: &Groups, heard: &[Heard]) {
     let mut map = groups.discovery.map();
-    for (group, shared) in (1..).zip(&groups.all) {
-        let awaits = shared.health.group().is_some_and(|it| it.awaits_supervisor.load(Ordering::Relaxed));
+    for (group, state) in (1..).zip(&groups.all) {
+        let awaits = state.health.group().is_some_and(|it| it.awaits_supervisor.load(Ordering::Relaxed));
         let may_name =
             |heard: &&Heard| heard.source == Source::Supervisor || heard.source == Source::Given && !awaits;
         let given = heard.iter().filter(may_name).filter_map(|heard| heard.map.cluster_of(group));
         let given: Vec<((), Bytes)> = given.map(|cluster| ((), cluster.to_owned().into())).collect();
-        let cluster = match shared.health.claim() {
+        let cluster = match state.health.claim() {
             Some(claim) => {
                 // If the maps disagree, no cluster id is adopted, and the health check reports the rivals.
                 let _ = claim.learn(&given);
@@ -124,7 +124,7 @@ fn learn(groups: &Groups, heard: &[Heard]) {
         {
             map.merge_group(group, other);
         }
-        map.groups.get(&group).inspect(|members| shared.health.follow(members));
+        map.groups.get(&group).inspect(|members| state.health.follow(members));
     }
     groups.discovery.reply.set(map.to_json());
 }
@@ -137,8 +137,8 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
         let is_due = asked.is_none_or(|asked| asked.elapsed() >= ASK_EVERY);
         // Each address, and whether the proxy has learned it.
         let mut addresses = BTreeSet::new();
-        for (group, shared) in (1..).zip(&groups.all) {
-            let (health, choice) = (&shared.health, *shared.health.choice().borrow());
+        for (group, state) in (1..).zip(&groups.all) {
+            let (health, choice) = (&state.health, *state.health.choice().borrow());
             let is_located = groups.discovery.map().groups.contains_key(&group);
             if !choice.is_well {
                 addresses.extend(health.addresses());
@@ -207,7 +207,7 @@ async fn answer(groups: &Groups, supervisor: &mut Supervisor) -> bool {
     let Some((map, is_removed)) = supervisor.maps.recv().await else { return false };
     groups.tell_removed(is_removed);
     let is_starting = groups.all[0].started_at.elapsed() < SUPERVISOR_WAIT;
-    for (number, group) in (1..).zip(groups.all.iter().filter_map(|shared| shared.health.group())) {
+    for (number, group) in (1..).zip(groups.all.iter().filter_map(|state| state.health.group())) {
         let named = map.cluster_of(number);
         let was_replaced = map.retired.values().any(|retired| *retired == number);
         group.awaits_supervisor.store(is_starting || was_replaced || named.is_some(), Ordering::Relaxed);

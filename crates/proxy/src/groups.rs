@@ -76,7 +76,7 @@ impl Groups {
     pub(crate) fn new(settings: &Settings) -> Self {
         let (threads, memory) = (settings.threads, Memory::new(settings.client_memory_max));
         let metrics = Metrics::new(threads);
-        let shared = |health| {
+        let state = |health| {
             Arc::new(Group {
                 settings: settings.clone(),
                 health,
@@ -93,10 +93,10 @@ impl Groups {
             let upstream = Upstream { servers: servers.clone(), ..settings.upstream.clone() };
             let mut health = Health::new(upstream, Some(KnownGroup::new(group, count)));
             health.avoids_loopback = settings.avoids_loopback;
-            shared(health)
+            state(health)
         };
         let all = match count {
-            0 => vec![shared(Health::new(settings.upstream.clone(), None))],
+            0 => vec![state(Health::new(settings.upstream.clone(), None))],
             _ => (1..).zip(&settings.groups).map(one_of_several).collect(),
         };
         let (id, tls) = (format!("{:032x}", fastrand::u128(..)), Mutex::new(settings.for_clients.clone()));
@@ -127,7 +127,7 @@ impl Groups {
     /// Makes future connections use these certificates and this password.
     pub(crate) fn renew(&self, secrets: &Secrets) {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&secrets.for_clients);
-        self.all.iter().for_each(|shared| shared.health.renew(secrets.clone()));
+        self.all.iter().for_each(|state| state.health.renew(secrets.clone()));
     }
 
     pub(crate) fn tell_proxies(&self, proxies: &Arc<[Option<Proxy>]>) {
@@ -163,7 +163,7 @@ impl Groups {
 
     /// For each group, whether a server answers.
     pub(crate) fn serving(&self) -> Vec<bool> {
-        self.all.iter().map(|shared| shared.health.choice().borrow().is_well).collect()
+        self.all.iter().map(|state| state.health.choice().borrow().is_well).collect()
     }
 
     pub(crate) fn count(&self) -> u8 {
@@ -177,10 +177,9 @@ impl Groups {
     /// Runs the first health check of all groups in parallel, with [`Health::begin`].
     pub(crate) async fn begin(&self) -> anyhow::Result<()> {
         let mut begun = JoinSet::new();
-        for shared in self.all.iter().cloned() {
-            begun.spawn(
-                async move { shared.health.begin(&shared.settings.listen, &shared.settings.zone).await },
-            );
+        for state in self.all.iter().cloned() {
+            begun
+                .spawn(async move { state.health.begin(&state.settings.listen, &state.settings.zone).await });
         }
         begun.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
         self.tell_serving();
@@ -195,11 +194,11 @@ impl Groups {
 
     /// Runs the health checks of all groups, and wakes the clients after an eviction. Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
-        for shared in self.all.iter().cloned() {
-            let (groups, mut choice) = (self.clone(), shared.health.choice());
+        for state in self.all.iter().cloned() {
+            let (groups, mut choice) = (self.clone(), state.health.choice());
             let clients = self.metrics.clients.clone();
-            tokio::spawn(zone::watch(shared.clone()));
-            tokio::spawn(async move { shared.health.watch(&shared, || clients.get() > 0).await });
+            tokio::spawn(zone::watch(state.clone()));
+            tokio::spawn(async move { state.health.watch(&state, || clients.get() > 0).await });
             tokio::spawn(async move {
                 while choice.changed().await.is_ok() {
                     groups.tell_serving();
@@ -234,7 +233,7 @@ impl Groups {
     /// otherwise the failure of one group would make a load balancer drop all proxies at once.
     pub(crate) fn readiness(&self) -> (bool, String) {
         let (mut is_ready, mut text) = (false, String::new());
-        for (group, Group { health, .. }) in (1..).zip(self.all.iter().map(|shared| &**shared)) {
+        for (group, Group { health, .. }) in (1..).zip(self.all.iter().map(|state| &**state)) {
             let trouble = health.trouble();
             is_ready |= trouble.is_empty();
             let name = if self.count() == 1 { String::new() } else { format!("group {group}: ") };

@@ -297,7 +297,7 @@ impl Health {
     }
 
     /// Repeats the health check for as long as the proxy runs, and logs each change.
-    pub(crate) async fn watch(&self, shared: &Group, has_clients: impl Fn() -> bool) {
+    pub(crate) async fn watch(&self, state: &Group, has_clients: impl Fn() -> bool) {
         loop {
             let is_unused = self.claim.is_some() && self.choice.borrow().is_well && !has_clients();
             tokio::select! {
@@ -311,7 +311,7 @@ impl Health {
             let server = self.server(now.server);
             match (before.is_well, now.is_well) {
                 (_, true) if before.server != now.server && !reason.is_empty() => {
-                    shared.metrics.server_changes.inc();
+                    state.metrics.server_changes.inc();
                     warn!("continuing on {server}: {reason}");
                 }
                 (false, true) => info!("{server} answers again"),
@@ -324,7 +324,7 @@ impl Health {
                 }
                 (true, true) | (false, false) => {}
             }
-            shared.spares.all().for_each(Spare::forget_old);
+            state.spares.all().for_each(Spare::forget_old);
         }
     }
 

@@ -140,12 +140,12 @@ pub(crate) async fn watch_levels(groups: Arc<Groups>) {
 /// Asks each available group for its format level. A format level never falls, so a group is asked only until
 /// it has the format level that nodes and split commands need.
 pub(crate) async fn learn_levels(groups: &Groups) {
-    for (group, shared) in (1..).zip(&groups.all) {
-        let choice = *shared.health.choice().borrow();
+    for (group, state) in (1..).zip(&groups.all) {
+        let choice = *state.health.choice().borrow();
         if !choice.is_well || groups.news().borrow().accepting_whole_group.contains(group) {
             continue;
         }
-        let (upstream, server) = (shared.health.upstream(), shared.health.server(choice.server));
+        let (upstream, server) = (state.health.upstream(), state.health.server(choice.server));
         let answer = questions::ask_one(&upstream, &server, [group, groups.count()]).await;
         if let Ok(said) = answer {
             groups.tell_level(group, said.level);

@@ -32,8 +32,8 @@ impl Overview {
             return page.clone();
         }
         let mut asked = JoinSet::new();
-        for (place, shared) in groups.all.iter().cloned().enumerate() {
-            asked.spawn(async move { (place, state(shared).await) });
+        for (place, known) in groups.all.iter().cloned().enumerate() {
+            asked.spawn(async move { (place, state(known).await) });
         }
         let mut states = asked.join_all().await;
         states.sort_by_key(|(place, _)| *place);
@@ -43,8 +43,8 @@ impl Overview {
 }
 
 /// Returns the beginning of a group's verdict, such as `Healthy`, and the address of the group's console.
-async fn state(shared: Arc<Group>) -> (String, Option<Address>) {
-    let (health, choice) = (&shared.health, *shared.health.choice().borrow());
+async fn state(known: Arc<Group>) -> (String, Option<Address>) {
+    let (health, choice) = (&known.health, *known.health.choice().borrow());
     if !choice.is_well {
         return (NOT_SERVING.to_owned(), None);
     }

@@ -30,8 +30,8 @@ const READS: usize = 3;
 const NOISE: Duration = Duration::from_millis(1);
 
 /// Returns the clients to the proxy's zone after each failover, as long as the proxy runs.
-pub(crate) async fn watch(shared: Arc<Group>) {
-    let (health, zone) = (&shared.health, &*shared.settings.zone);
+pub(crate) async fn watch(state: Arc<Group>) {
+    let (health, zone) = (&state.health, &*state.settings.zone);
     if zone.is_empty() {
         return;
     }
