@@ -135,6 +135,8 @@ fn a_worker_that_has_left_takes_no_job_although_its_commands_wait_for_credit() {
     let machines = Machines::start(1, 2, &[]);
     let (server, proxy) = (&machines.groups[0][0], machines.proxy(&[]));
     let (mut worker, mut producer) = (proxy.client(), server.client());
+    // The end of this idle connection to the other group lets the proxy disconnect the worker at once.
+    assert_eq!(worker.call(&["GET", "a"]), Frame::Null);
     worker.send(&["BLPOP", "b", "0"]);
     eventually("the worker", || producer.info("blocked_clients") == "1");
     server.signal(Signal::STOP);
