@@ -50,3 +50,10 @@ fn a_second_round_of_health_checks_fits_into_the_time_limit() {
 fn a_restarted_proxy_checks_all_groups_before_it_accepts_clients() {
     run(7_501_004_796).unwrap();
 }
+
+/// A blocking command finds a frozen proxy, and loses its connection to the other proxy four seconds later.
+/// By then, its `retry_for` is nearly over.
+#[test]
+fn a_proxy_that_is_down_already_is_the_first_failure_of_a_blocking_command() {
+    run_parallel(1_393_000_070).unwrap();
+}

@@ -46,6 +46,8 @@ pub(super) struct Application {
     /// When the connection was last idle, and the groups of all commands since then.
     busy_since: Micros,
     busy_groups: GroupSet,
+    /// One of the peers was down when the last commands were sent.
+    lacked_peer: bool,
     /// The groups of this simulation.
     all_groups: GroupSet,
     /// If the last answer was for a subscriber command: when the connection was last idle before that
@@ -85,6 +87,7 @@ impl Application {
             first_since: 0,
             busy_since: 0,
             busy_groups: GroupSet::default(),
+            lacked_peer: false,
             all_groups: (1..=settings.groups).collect(),
             subscribed_since: None,
             next_commands_at: prng.below(10 * SECOND),
@@ -121,6 +124,7 @@ impl Application {
             {
                 self.disconnect(record, network)?;
             }
+            self.lacked_peer = !record.all_run_since(network.now(), &self.peers);
             self.send(network);
             self.read(record, network)?;
         }
@@ -233,7 +237,12 @@ impl Application {
     }
 
     fn check_failure(&self, request: &Request, failure: &str, record: &Record) -> Result<(), String> {
-        if record.is_healthy_since(self.busy_since, self.needs()) {
+        // The time limit counts from the first failure that no answer has followed. For a blocking command,
+        // that can be a peer that was down already, so one further failure is the second one.
+        let has_failed_twice = matches!(request.expected, Expected::Timeout(_))
+            && self.lacked_peer
+            && record.last_change(self.needs()) > self.busy_since;
+        if !has_failed_twice && record.is_healthy_since(self.busy_since, self.needs()) {
             return Err(format!(
                 "{} on an idle connection fails with {failure}, although its group is healthy",
                 request.command
