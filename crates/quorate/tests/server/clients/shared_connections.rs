@@ -143,8 +143,9 @@ fn a_worker_that_has_left_takes_no_job_although_its_commands_wait_for_credit() {
     producer.send(&["RPUSH", "b", "job"]);
     worker.send(&["SET", "{b}.large", &"x".repeat(4 * WINDOW_BYTES)]);
     worker.sender().shutdown(Shutdown::Write).unwrap();
-    // The proxy disconnects the worker only when it has told the servers.
     assert_eq!(worker.receive(), None);
+    // After this round trip, the proxy's task for each shared connection has run.
+    assert_eq!(proxy.client().call(&["GET", "a"]), Frame::Null);
     server.signal(Signal::CONT);
     assert_eq!(producer.receive(), Some(Frame::Integer(1)));
     eventually("the end of the worker", || producer.info("blocked_clients") == "0");
