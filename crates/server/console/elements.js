@@ -23,7 +23,8 @@ function morph(old, next) {
     return undefined;
   }
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name) && name !== "open") old.removeAttribute(name);
-  for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  // The page's policy forbids setting `style` as an attribute, so the style is copied as a property below.
+  for (const { name, value } of next.attributes) if (name !== "style" && old.getAttribute(name) !== value) old.setAttribute(name, value);
   for (const handler of ["onclick", "onsubmit", "onpointermove", "onpointerleave"]) old[handler] = next[handler];
   if (old.style.cssText !== next.style.cssText) old.style.cssText = next.style.cssText;
   const before = [...old.childNodes];

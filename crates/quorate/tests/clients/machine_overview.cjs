@@ -61,6 +61,13 @@ const HOSTILE = "<img src=x onerror=alert(1)>";
   await page.evaluate(() => getSelection().removeAllRanges());
   await page.getByRole("heading", { name: "Problems" }).waitFor({ ...WAIT, state: "detached" });
 
+  // The page's policy allows a script to change a style, but not the attribute `style`.
+  for (const used of [25, 50]) {
+    Object.assign(real.machines[0].report, { memory_bytes: used, memory_bytes_max: 100 });
+    await say(`Healthy: ${used} bytes.`, []);
+    assert.strictEqual(await machines.locator(".meter span").first().evaluate((bar) => bar.style.width), `${used}%`);
+  }
+
   Object.assign(real.machines[1], { name: HOSTILE }).report.zone = HOSTILE;
   real.groups[0].move = HOSTILE;
   await say(`Degraded: ${HOSTILE}`, [`${HOSTILE} \`quorate ${HOSTILE}\``]);
