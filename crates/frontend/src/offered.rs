@@ -36,6 +36,9 @@ impl Offered {
 
     /// Removes the requests that must wait from `out.requests`, starting at the index `from`.
     pub(crate) fn hold(&mut self, from: usize, around: &Around<'_>, out: &mut Output) {
+        if self.clients.is_empty() && !around.waiting.has_queues() {
+            return;
+        }
         let mut writes = BTreeMap::new();
         let mut is_held = |request: &Request, clients: &BTreeSet<ConnectionId>| {
             clients.contains(&request.connection) || around.must_wait(request, &mut writes)

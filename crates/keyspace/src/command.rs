@@ -91,6 +91,7 @@ impl Command {
     }
 
     /// Whether the command must go through the log.
+    #[inline]
     pub fn is_write(&self) -> bool {
         self.calls().iter().any(|call| call.spec.is_write())
     }
@@ -111,11 +112,13 @@ impl Command {
     }
 
     /// Whether the command runs a script.
+    #[inline]
     pub fn runs_script(&self) -> bool {
         self.calls().iter().any(|call| call.spec.runs_script())
     }
 
     /// Whether the command can take much longer than other commands of its size.
+    #[inline]
     pub fn can_be_long(&self) -> bool {
         self.calls().iter().any(|call| call.spec.can_be_long())
     }
@@ -126,6 +129,7 @@ impl Command {
     }
 
     /// The size of the command in the log, in bytes.
+    #[inline]
     pub fn bytes(&self) -> usize {
         let calls: usize = self.calls().iter().map(|call| CALL_OVERHEAD_BYTES + call.arguments.len()).sum();
         let watched = match self {

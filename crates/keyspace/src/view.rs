@@ -108,6 +108,7 @@ pub struct Context {
 
 impl Context {
     /// A context for a command outside of the log. `seed` determines all random choices of the command.
+    #[inline]
     pub fn new(limits: Limits, clock_ms: u64, seed: u64) -> Self {
         Self {
             limits,
@@ -128,6 +129,7 @@ impl Context {
 
     /// This context for a command in a log of this format level.
     #[must_use]
+    #[inline]
     pub fn at_level(self, level: u16) -> Self {
         let (work_max, data_budget) = match level {
             LEVEL_OF_REAL_WORK.. => (ANY_WORK, DataBudget::of_write()),
@@ -160,6 +162,7 @@ impl Context {
     /// Sets the most bytes of the reply, if a session stores it for retries. From [`LEVEL_OF_LARGE_VALUES`]
     /// on, a write with a larger reply fails and changes nothing. Call this after [`Context::at_level`].
     #[must_use]
+    #[inline]
     pub fn storing(mut self, reply_bytes_max: Option<u64>) -> Self {
         self.reply_bytes_max = reply_bytes_max.filter(|_| self.has_level(LEVEL_OF_LARGE_VALUES));
         self
@@ -213,12 +216,14 @@ impl Context {
 
     /// This context with a lower limit for the work, in the units of [`WORK_MAX`].
     #[must_use]
+    #[inline]
     pub fn within(self, work_max: u64) -> Self {
         Self { work_max, data_budget: self.data_budget.within(work_max), ..self }
     }
 
     /// This context with the permissions of the user who runs a script; `None` if the user may do everything.
     #[must_use]
+    #[inline]
     pub fn permitted(self, permissions: Option<Arc<dyn Permissions>>) -> Self {
         Self { permissions, ..self }
     }
@@ -263,6 +268,7 @@ impl Context {
     }
 
     /// How much work the last command or transaction has done, in the units of [`WORK_MAX`].
+    #[inline]
     pub fn done(&self) -> u64 {
         let charged = self.charged().0;
         let estimated = if self.has_level(LEVEL_OF_REAL_WORK) { 0 } else { self.work() };

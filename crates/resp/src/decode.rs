@@ -4,3 +4,4 @@ pub(crate) mod command;
 pub(crate) mod inline;
 mod line;
 pub(crate) mod reply;
+mod whole;

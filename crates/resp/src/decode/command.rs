@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::inline;
 use super::line::{Line, LineScan};
+use super::{inline, whole};
 use crate::number::parse_integer;
 
 /// Limits of one command. The first three are those of Redis: beyond them, the stream is invalid and the
@@ -248,6 +248,12 @@ impl CommandDecoder {
     /// # Errors
     /// If the stream is invalid. All later calls return the same error.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Incoming>, ProtocolError> {
+        if self.is_at_start()
+            && self.authenticated
+            && let Some(arguments) = whole::take(buffer, &self.limits)
+        {
+            return Ok(Some(Incoming::Command(CommandWords { arguments, is_inline: false })));
+        }
         loop {
             match self.step(buffer) {
                 Ok(Step::On) => {}

@@ -155,6 +155,21 @@ proptest! {
         prop_assert_eq!(&commands(SMALL_COMMANDS, &bytes), &whole);
     }
 
+    /// A complete command takes a shortcut, and a command that arrives byte by byte does not.
+    #[test]
+    fn a_damaged_command_means_the_same_however_it_is_cut(
+        words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..24), 1..10),
+        (at, byte) in (0_usize..60, prop::sample::select(b"019-*$\r\n".to_vec())),
+    ) {
+        let mut stream = BytesMut::new();
+        encode_command(&mut stream, &words);
+        stream.get_mut(at).into_iter().for_each(|old| *old = byte);
+        for limits in [SMALL_COMMANDS, CommandLimits::DEFAULT] {
+            let bytes: Vec<&[u8]> = stream.chunks(1).collect();
+            prop_assert_eq!(commands(limits, &bytes), commands(limits, &[&stream]));
+        }
+    }
+
     #[test]
     fn a_stream_of_replies_means_the_same_however_it_is_cut(
         stream in plausible_stream(), cuts in prop::collection::vec(any::<usize>(), 0..8),
