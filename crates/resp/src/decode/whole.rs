@@ -1,5 +1,6 @@
-//! A shortcut for the usual command: one with few arguments, which has arrived completely. It is cut out of the
-//! buffer in one piece. The shortcut reports no errors. It leaves everything unusual to the incremental decoder.
+//! A shortcut for the usual command: one with few arguments, which has arrived completely. It is cut out of
+//! the buffer in one piece. The shortcut reports no errors, and leaves everything unusual to the incremental
+//! decoder.
 
 use bytes::{Bytes, BytesMut};
 
