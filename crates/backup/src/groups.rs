@@ -63,7 +63,7 @@ pub fn check(machine: &Machine, expected: (u8, u8)) -> anyhow::Result<()> {
 }
 
 pub(crate) fn check_placement(found: Placement, (group, groups): (u8, u8)) -> anyhow::Result<()> {
-    if Placement::new(group, groups) != Some(found) {
+    if (found.group(), found.groups()) != (group, groups) {
         bail!(
             "it is the state of {found}, not of group {group} of {groups}: a group is missing, or --groups is wrong"
         );

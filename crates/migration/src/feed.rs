@@ -25,9 +25,10 @@ pub(crate) enum Change {
 /// The id of a change in the feed. Ids increase in the order of the changes.
 pub(crate) type Position = (u64, u64);
 
-/// The command that asks for the position after the last change.
-pub(crate) fn question_for_end() -> Vec<String> {
-    ["XREAD", "STREAMS", &feed(0), "+"].map(str::to_owned).to_vec()
+/// The command that asks for the position after the last change in any database. The group must have keys
+/// in `database`.
+pub(crate) fn question_for_end(database: u8) -> Vec<String> {
+    ["XREAD", "STREAMS", &feed(database), "+"].map(str::to_owned).to_vec()
 }
 
 /// Parses the reply to [`question_for_end`].

@@ -103,7 +103,7 @@ impl RestoreKeys<'_> {
         if now.placement() != then.placement() {
             let (then, now) = (then.placement(), now.placement());
             return Err(Failed::not_executed(format!(
-                "the archive belongs to {then}, and the servers are {now}"
+                "the archive belongs to {then:#}, and the servers are {now:#}"
             )));
         }
         let is_match = |key: &[u8]| matches(self.pattern.as_bytes(), key);

@@ -192,11 +192,20 @@ impl Client {
                 self.due |= 1 << at;
             }
         }
+        self.learn_sharding();
         if let Some(router) = &mut self.router {
             router.set_parallel_groups(self.groups.parallel_groups(news));
             router.check_killed();
             router.serving(news.serving, &mut self.out);
             self.follow();
+        }
+    }
+
+    fn learn_sharding(&mut self) {
+        if let Some(router) = self.router.as_mut().filter(|router| router.awaits_sharding())
+            && let Some(sharding) = self.groups.sharding.get()
+        {
+            router.learn_sharding(*sharding);
         }
     }
 
@@ -323,6 +332,8 @@ impl Client {
     /// meanwhile.
     fn pass_answers(&mut self, at: usize, answers: Vec<Bytes>) -> bool {
         answers.into_iter().all(|answer| {
+            // A reply can overtake the news that its group serves.
+            self.learn_sharding();
             match &mut self.router {
                 Some(router) => router.received(at as u8 + 1, answer, &mut self.out),
                 None => self.out.client.extend_from_slice(&answer),

@@ -2,9 +2,10 @@
 //! look like one server.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use quorate_client::upstream::Upstream;
+use quorate_keyspace::Sharding;
 use quorate_keyspace::levels::{LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
 use quorate_routing::{ClientIds, GroupSet, ParallelGroups, Router, SharedScripts, SubscriberCounts};
 use rustls::ServerConfig;
@@ -68,6 +69,8 @@ pub(crate) struct Groups {
     pub(crate) description: String,
     /// The counts of subscribers. `None` unless there are ports for clients of Redis Cluster.
     pub(crate) subscriber_counts: Option<Arc<SubscriberCounts>>,
+    /// Known before any group of a sharded cluster counts as serving.
+    pub(crate) sharding: Arc<OnceLock<Sharding>>,
     tls: Mutex<Option<Arc<ServerConfig>>>,
     news: watch::Sender<News>,
 }
@@ -89,9 +92,11 @@ impl Groups {
             })
         };
         let count = u8::try_from(settings.groups.len()).expect("there are few groups");
+        let sharding = Arc::default();
         let one_of_several = |(group, servers): (u8, &Vec<Arc<str>>)| {
             let upstream = Upstream { servers: servers.clone(), ..settings.upstream.clone() };
-            let mut health = Health::new(upstream, Some(KnownGroup::new(group, count)));
+            let mut health =
+                Health::new(upstream, Some(KnownGroup::new([group, count], Arc::clone(&sharding))));
             health.avoids_loopback = settings.avoids_loopback;
             state(health)
         };
@@ -114,6 +119,7 @@ impl Groups {
             id,
             description,
             subscriber_counts: settings.cluster_listen.as_ref().map(|_| Arc::default()),
+            sharding,
             tls,
             news: watch::Sender::default(),
         }
@@ -170,6 +176,13 @@ impl Groups {
         self.all.len() as u8
     }
 
+    /// The sharding, with a spread database 0 until a server has answered.
+    pub(crate) fn likely_sharding(&self) -> Sharding {
+        let spread =
+            || Sharding::new(self.count(), false).expect("the settings have a valid number of groups");
+        self.sharding.get().copied().unwrap_or_else(spread)
+    }
+
     pub(crate) fn news(&self) -> watch::Receiver<News> {
         self.news.subscribe()
     }
@@ -216,7 +229,9 @@ impl Groups {
     pub(crate) fn router(&self, news: &News, port: Option<&NodePort>) -> Router {
         let description = if news.is_removed { "" } else { &self.description };
         let node = port.map(|port| port.node(self, news));
-        let mut router = Router::new(self.count(), news.serving, description, node);
+        let mut router = Router::new(self.likely_sharding(), news.serving, description, node);
+        // The client tells its router the sharding as soon as that is known.
+        router.await_sharding();
         router.share_ids(self.client_ids.clone());
         router.share_map(self.discovery.reply.clone());
         router.share_scripts(self.scripts.clone());

@@ -443,7 +443,7 @@ mod tests {
     #[tokio::test]
     async fn a_proxy_that_is_open_to_other_machines_uses_no_learned_loopback_address() {
         let upstream = Upstream { servers: vec!["host1:6389".into()], tls: None, login: None };
-        let mut health = Health::new(upstream, Some(KnownGroup::new(1, 2)));
+        let mut health = Health::new(upstream, Some(KnownGroup::new([1, 2], Arc::default())));
         health.avoids_loopback = true;
         let place = Place { client: "localhost:1".to_owned(), ..Place::default() };
         health.follow(&GroupMap { members: [(1, place)].into(), ..GroupMap::default() });

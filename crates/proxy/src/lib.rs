@@ -89,7 +89,6 @@ pub use listener::ClientLimit;
 use listener::Listener;
 use metrics::Metrics;
 use nodes::NodePort;
-pub use overview::databases_of;
 pub use questions::call_within;
 pub use secrets::{Renew, Secrets};
 use spare::Spare;

@@ -8,7 +8,7 @@ use quorate_basis::address::Address;
 use quorate_basis::groups::{NOT_SERVING, verdict};
 use quorate_basis::wording::{escaped, list};
 use quorate_client::upstream::SILENCE;
-use quorate_keyspace::{DATABASES, Home, Placement};
+use quorate_keyspace::{Placement, Sharding};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -38,7 +38,9 @@ impl Overview {
         let mut states = asked.join_all().await;
         states.sort_by_key(|(place, _)| *place);
         let states: Vec<_> = states.into_iter().map(|(_, state)| state).collect();
-        last.insert((Instant::now(), render(&states, &groups.cross_slots.counts()))).1.clone()
+        last.insert((Instant::now(), render(groups.likely_sharding(), &states, &groups.cross_slots.counts())))
+            .1
+            .clone()
     }
 }
 
@@ -53,11 +55,6 @@ async fn state(known: Arc<Group>) -> (String, Option<Address>) {
             .await
     };
     timeout(SILENCE, ask).await.ok().and_then(Result::ok).unwrap_or_else(|| ("Unknown".to_owned(), None))
-}
-
-/// The databases that this group holds as a whole.
-pub fn databases_of(group: u8, groups: u8) -> impl Iterator<Item = u8> {
-    (1..DATABASES as u8).filter(move |number| Home::Database(*number).group(groups) == group)
 }
 
 fn class(verdict: &str) -> &'static str {
@@ -82,21 +79,21 @@ fn refusals(cross_slots: &[(String, u64)]) -> String {
     )
 }
 
-fn render(states: &[(String, Option<Address>)], cross_slots: &[(String, u64)]) -> String {
-    let groups = states.len() as u8;
-    let row = |(group, (word, console)): (u8, &(String, Option<Address>))| {
-        let slots = Placement::new(group, groups).map(Placement::slots)?;
-        let databases = list(databases_of(group, groups));
+fn render(sharding: Sharding, states: &[(String, Option<Address>)], cross_slots: &[(String, u64)]) -> String {
+    let row = |(placement, (word, console)): (Placement, &(String, Option<Address>))| {
+        let (first, last) = placement.slots().into_inner();
+        let slots = if sharding.spreads(0) { format!("{first}–{last}") } else { "–".to_owned() };
+        let databases = list(placement.whole_databases());
         let link = console.as_ref().map_or_else(String::new, |console| {
             let scheme = if console.is_loopback() { "http" } else { "https" };
             format!("<a href=\"{scheme}://{0}/\">{0}</a>", escaped(&console.to_string()))
         });
-        let (class, word, first, last) = (class(word), escaped(word), slots.start(), slots.end());
-        Some(format!(
-            "<tr><th scope=\"row\">{group}<td class=\"{class}\">{word}<td>{first}–{last}<td>{databases}<td>{link}\n"
-        ))
+        let (group, class, word) = (placement.group(), class(word), escaped(word));
+        format!(
+            "<tr><th scope=\"row\">{group}<td class=\"{class}\">{word}<td>{slots}<td>{databases}<td>{link}\n"
+        )
     };
-    let rows: String = (1..).zip(states).filter_map(row).collect();
+    let rows: String = sharding.placements().zip(states).map(row).collect();
     let verdict = verdict(states.iter().map(|(word, _)| &**word));
     PAGE.replace("{refusals}", &refusals(cross_slots))
         .replace("{class}", class(&verdict))
@@ -111,6 +108,7 @@ mod tests {
     #[test]
     fn what_a_server_says_stays_text() {
         let page = render(
+            Sharding::new(2, false).unwrap(),
             &[
                 ("Degraded<script>".to_owned(), Some(Address { host: "\"><b".to_owned(), port: 1 })),
                 ("Healthy".to_owned(), None),

@@ -1,14 +1,15 @@
 //! Asks servers and other proxies to describe themselves, with the command `GROUP`, which needs no login.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use quorate_basis::address::Address;
 use quorate_basis::groups::NOT_SERVING;
 use quorate_client::Login;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
+use quorate_keyspace::Sharding;
 use quorate_layout::map::{MAP_BYTES_MAX, Map};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::Claim;
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 pub(crate) struct Said {
     /// The id of a server's cluster, or what a proxy says about itself.
     pub(crate) name: Bytes,
+    sharding: Sharding,
     leads: bool,
     /// The server's format level. 0 if the server's version is too old to report it.
     pub(crate) level: u16,
@@ -36,13 +38,15 @@ pub(crate) struct KnownGroup {
     /// The number of this group, and the number of groups.
     pub(crate) numbers: [u8; 2],
     pub(crate) claim: Claim,
+    /// The sharding that the first verified server of any group has reported.
+    sharding: Arc<OnceLock<Sharding>>,
     /// Only the supervisor's map may name the cluster id. A server that answers may be of a retired cluster.
     pub(crate) awaits_supervisor: AtomicBool,
 }
 
 impl KnownGroup {
-    pub(crate) fn new(group: u8, groups: u8) -> Self {
-        Self { numbers: [group, groups], claim: Claim::default(), awaits_supervisor: AtomicBool::new(false) }
+    pub(crate) fn new(numbers: [u8; 2], sharding: Arc<OnceLock<Sharding>>) -> Self {
+        Self { numbers, claim: Claim::default(), sharding, awaits_supervisor: AtomicBool::new(false) }
     }
 
     /// Learns the cluster id by asking all servers, unless the id is known. Fails if no server answers, or if
@@ -76,14 +80,22 @@ impl KnownGroup {
         ask_one(upstream, server, self.numbers).await.is_ok_and(|said| said.leads)
     }
 
-    /// Fails unless the server of this connection belongs to the known cluster.
+    /// Fails unless the server of this connection belongs to the known cluster, and agrees with the other
+    /// groups about the sharding.
     pub(crate) async fn verify(&self, socket: &mut dyn Socket) -> io::Result<()> {
-        if self.claim.accepts(&said_by(socket, self.numbers).await?.name) {
-            return Ok(());
+        let Said { name, sharding, .. } = said_by(socket, self.numbers).await?;
+        if !self.claim.accepts(&name) {
+            return Err(io::Error::other(
+                "it belongs to another cluster than before. If this group was restored, restart all proxies",
+            ));
         }
-        Err(io::Error::other(
-            "it belongs to another cluster than before. If this group was restored, restart all proxies",
-        ))
+        if *self.sharding.get_or_init(|| sharding) != sharding {
+            return Err(io::Error::other(format!(
+                "it has whole-database-0 = {}, unlike another group: all groups must be created with the same setting",
+                sharding.has_whole_database_0()
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -129,23 +141,25 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
 /// Sends `GROUP`, and fails unless the server reports this group and this number of groups. A proxy is group
 /// 0.
 async fn said_by(socket: &mut dyn Socket, [group, groups]: [u8; 2]) -> io::Result<Said> {
-    match &ask(socket, &["GROUP"]).await?[..] {
-        [Frame::Integer(own), Frame::Integer(all), Frame::Bulk(name), rest @ ..]
-            if [*own, *all] == [group, groups].map(i64::from) =>
-        {
-            let level = if let Some(Frame::Integer(level)) = rest.get(1) { *level } else { 0 };
-            Ok(Said {
-                name: Bytes::copy_from_slice(name),
-                leads: rest.first() == Some(&Frame::Integer(1)),
-                level: u16::try_from(level).unwrap_or(0),
-                zone: rest.get(2).and_then(Frame::as_text).cloned().unwrap_or_default(),
-            })
-        }
-        [Frame::Integer(own), Frame::Integer(all), ..] => Err(io::Error::other(format!(
-            "it is group {own} of {all}, not {group} of {groups}: check --groups and --servers"
-        ))),
-        _ => Err(io::Error::other("its answer to GROUP is not that of Quorate")),
+    let unknown = || io::Error::other("its answer to GROUP is not that of Quorate");
+    let items = ask(socket, &["GROUP"]).await?;
+    let [Frame::Integer(own), Frame::Integer(code), rest @ ..] = &items[..] else { return Err(unknown()) };
+    let sharding = Sharding::of_code(*code).ok_or_else(unknown)?;
+    if (*own, sharding.groups()) != (group.into(), groups) {
+        return Err(io::Error::other(format!(
+            "it is group {own} of {}, not {group} of {groups}: check --groups and --servers",
+            sharding.groups()
+        )));
     }
+    let [Frame::Bulk(name), rest @ ..] = rest else { return Err(unknown()) };
+    let level = if let Some(Frame::Integer(level)) = rest.get(1) { *level } else { 0 };
+    Ok(Said {
+        name: Bytes::copy_from_slice(name),
+        sharding,
+        leads: rest.first() == Some(&Frame::Integer(1)),
+        level: u16::try_from(level).unwrap_or(0),
+        zone: rest.get(2).and_then(Frame::as_text).cloned().unwrap_or_default(),
+    })
 }
 
 /// Returns the beginning of the server's verdict on its group's health, such as `Healthy`, and the address of

@@ -165,8 +165,13 @@ pub fn check_placement(wanted: Placement, found: Placement) -> Result<(), String
         true => "without --group and --groups".to_owned(),
         false => format!("with --group {} --groups {}", found.group(), found.groups()),
     };
+    let is_whole = found.sharding().has_whole_database_0();
+    let flags = match found.is_alone() || is_whole == wanted.sharding().has_whole_database_0() {
+        true => flags,
+        false => format!("{flags} --whole-database-0={is_whole}"),
+    };
     Err(format!(
-        "its data is that of {found}, and its settings say {wanted}: start it {flags}, or with the right \
+        "its data is that of {found:#}, and its settings say {wanted:#}: start it {flags}, or with the right \
          data directory"
     ))
 }

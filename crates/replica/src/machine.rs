@@ -214,7 +214,7 @@ impl Machine {
             ^ self.moves.digest()
             ^ self.archive.digest()
             ^ u64::from(placement.group() - 1) << 8
-            ^ u64::from(placement.groups() - 1);
+            ^ u64::from(placement.sharding().code() - 1);
         let state = data.wrapping_add(mix(limits ^ level << 48)).wrapping_add(self.users.digest() ^ moves);
         match &self.membership {
             None => state,

@@ -31,7 +31,8 @@ impl GroupSet {
         (1..=last).filter(move |group| self.contains(*group))
     }
 
-    pub(crate) fn is_empty(self) -> bool {
+    /// Whether the set has no group.
+    pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 

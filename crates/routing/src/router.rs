@@ -16,6 +16,7 @@ mod in_parallel;
 mod in_rounds;
 mod in_session;
 mod in_transaction;
+mod learning;
 mod outages;
 mod watching;
 mod with_id;
@@ -25,8 +26,8 @@ use std::cell::OnceCell;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::Home;
 use quorate_keyspace::commands::is_word;
+use quorate_keyspace::{Home, Sharding};
 
 use self::expected::Expected;
 pub use self::in_parallel::{Activity, ParallelGroups};
@@ -103,7 +104,9 @@ struct Aside {
 /// the caller passes in commands and replies, and performs the resulting [`Output`].
 #[derive(Debug)]
 pub struct Router {
-    groups: u8,
+    sharding: Sharding,
+    /// Only the number of groups in `sharding` is certain, because no group has served yet.
+    awaits_sharding: bool,
     serving: GroupSet,
     /// The answer to `GROUP`.
     description: Bytes,
@@ -155,17 +158,17 @@ pub struct Router {
 }
 
 impl Router {
-    /// Creates the router of a new client. The cluster has `groups` groups, and those in `serving` can serve.
+    /// Creates the router of a new client. The groups in `serving` can serve.
     /// `proxy` is the text with which the proxy describes itself in the answer to `GROUP`.
-    pub fn new(groups: u8, serving: GroupSet, proxy: &str, node: Option<Node>) -> Self {
+    pub fn new(sharding: Sharding, serving: GroupSet, proxy: &str, node: Option<Node>) -> Self {
         // A proxy is not a group, so it reports the group number 0.
         let description = encoded(|encoder| {
             encoder.array(3);
             encoder.integer(0);
-            encoder.integer(groups.into());
+            encoder.integer(sharding.groups().into());
             encoder.bulk(proxy.as_bytes());
         });
-        Self::described(groups, serving, description, node)
+        Self::described(sharding, serving, description, node)
     }
 
     /// Makes the router answer `GROUP MAP` with this map, which all routers of a proxy share.
@@ -173,9 +176,10 @@ impl Router {
         self.map = map;
     }
 
-    fn described(groups: u8, serving: GroupSet, description: Bytes, node: Option<Node>) -> Self {
+    fn described(sharding: Sharding, serving: GroupSet, description: Bytes, node: Option<Node>) -> Self {
         Self {
-            groups,
+            sharding,
+            awaits_sharding: false,
             serving,
             description,
             map: SharedMap::default(),
@@ -353,7 +357,7 @@ impl Router {
                 let reply = self.with_id(&words, reply, out);
                 return Some(self.as_node(&words, reply));
             }
-            Expected::Scan => return Some(scanned(reply, group, self.groups)),
+            Expected::Scan => return Some(scanned(reply, group, self.sharding.groups())),
             Expected::Replaced(other) => return Some(other),
             Expected::Setting(setting) if is_error(&reply) && setting.is_needed() => {
                 self.cannot_use(group, reply, out);
@@ -361,6 +365,7 @@ impl Router {
             Expected::Setting(setting) => self.settings.got(setting, group),
             Expected::Use => self.used(group, reply, out),
             Expected::Probe => self.probed(group, reply, out),
+            Expected::Sharding => self.cannot_use(group, reply, out),
             Expected::Multi => self.begun(group, &reply, out),
             Expected::Round => self.answered_in_round(group, reply),
             Expected::Number => self.is_ending |= is_error(&reply),
@@ -403,8 +408,10 @@ impl Router {
                 Some(Waiting { words: Ok(words), .. }) => {
                     let database =
                         self.transaction.as_ref().map_or(self.settings.database(), |it| it.database);
-                    let target = self.target_as_node(Target::of(words, database, self.groups), database);
-                    if self.waits_for_parallel(&target) || !self.prepare_scripts(&target, out) {
+                    let target = self.target_as_node(Target::of(words, database, self.sharding), database);
+                    if self.needs_sharding(&target) {
+                        self.wait_for_sharding(out)
+                    } else if self.waits_for_parallel(&target) || !self.prepare_scripts(&target, out) {
                         false
                     } else if self.transaction.is_some() {
                         self.collect(target, out)
@@ -481,9 +488,9 @@ impl Router {
             return false;
         }
         self.take_next();
-        (1..=self.groups).for_each(|group| self.close_connection(group, out));
+        (1..=self.sharding.groups()).for_each(|group| self.close_connection(group, out));
         let (waiting, waiting_bytes) = (std::mem::take(&mut self.waiting), self.waiting_bytes);
-        let new = Self::described(self.groups, self.serving, self.description.clone(), self.node.take());
+        let new = Self::described(self.sharding, self.serving, self.description.clone(), self.node.take());
         let counts = self.subscriptions.counts.clone();
         let (scripts, id) = (std::mem::take(&mut self.scripts), std::mem::take(&mut self.id));
         *self = Self {
@@ -494,6 +501,7 @@ impl Router {
             map: self.map.clone(),
             debugger: self.debugger,
             parallel_groups: self.parallel_groups,
+            awaits_sharding: self.awaits_sharding,
             ..new
         };
         self.subscriptions.counts = counts;
@@ -519,7 +527,8 @@ impl Router {
             .into_iter()
             .find(|groups| !groups.is_empty())
             .unwrap_or(self.serving);
-        let likely = if database == 0 { self.current } else { Home::Database(database).group(self.groups) };
+        let whole = Home::Database(database).group(self.sharding.groups());
+        let likely = if self.sharding.spreads(database) { self.current } else { whole };
         if good.contains(likely) { likely } else { good.iter().next().unwrap_or(likely) }
     }
 

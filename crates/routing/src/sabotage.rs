@@ -196,3 +196,13 @@ pub(crate) fn passes_stored() -> Option<bool> {
 pub(crate) fn takes_replies(has_room: bool) -> Option<bool> {
     is_on("held-replies-stop-all-groups").then_some(has_room)
 }
+
+/// A router takes database 0 for spread until a group has answered.
+pub(crate) fn await_sharding() -> Option<()> {
+    is_on("sharding-guessed").then_some(())
+}
+
+/// `DBSIZE` in a whole database 0 waits for its group, like any other command.
+pub(crate) fn is_health_check(is_spread: bool) -> Option<bool> {
+    is_on("health-check-waits-for-database-0").then_some(is_spread)
+}

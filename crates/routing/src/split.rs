@@ -2,7 +2,7 @@
 //! replies. Each group runs its command atomically, but the groups do not run theirs at one instant.
 
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::{Home, commands};
+use quorate_keyspace::{Sharding, commands};
 
 use crate::GroupSet;
 use crate::replies::{command, encoded, error, head, is_error, text_of};
@@ -10,13 +10,14 @@ use crate::session::{is_expired, is_sent_again};
 
 const MALFORMED: &str = "ERR a group has not answered with one value for each key";
 
-/// The groups of a command in database 0 that can be split. `None` for any other command, and if all keys are
-/// in one slot.
-pub(crate) fn groups_of_slots(words: &[Bytes], groups: u8) -> Option<GroupSet> {
+/// The groups of a command in database 0 that can be split. `None` for any other command, and if all keys
+/// have one home.
+pub(crate) fn groups_of_slots(words: &[Bytes], sharding: Sharding) -> Option<GroupSet> {
+    let groups = sharding.groups();
     let arguments = words.get(1..).filter(|arguments| arguments.len() > 1)?;
     // A key without its value makes the whole command invalid, so no group may run a part of it.
     let step = commands::find(words)?.words_per_key().filter(|step| arguments.len() % step == 0)?;
-    let mut homes = arguments.iter().step_by(step).map(|key| Home::of(0, key));
+    let mut homes = arguments.iter().step_by(step).map(|key| sharding.home(0, key));
     let first = homes.next()?;
     let others: GroupSet = homes.filter(|home| *home != first).map(|home| home.group(groups)).collect();
     (!others.is_empty()).then(|| others.iter().chain([first.group(groups)]).collect())
@@ -37,12 +38,12 @@ pub(crate) struct Split {
 impl Split {
     /// Splits a command for which [`groups_of_slots`] has returned groups. Also returns the command for each
     /// of these groups, in the order of their numbers.
-    pub(crate) fn of(words: &[Bytes], groups: u8) -> (Self, Vec<Bytes>) {
+    pub(crate) fn of(words: &[Bytes], sharding: Sharding) -> (Self, Vec<Bytes>) {
         let step = commands::find(words).and_then(quorate_keyspace::Spec::words_per_key).unwrap_or(1);
-        let mut parts: Vec<Vec<&[u8]>> = vec![vec![&words[0]]; groups.into()];
+        let mut parts: Vec<Vec<&[u8]>> = vec![vec![&words[0]]; sharding.groups().into()];
         let mut owners = Vec::with_capacity(words.len() / step);
         for of_key in words[1..].chunks(step) {
-            let group = Home::of(0, &of_key[0]).group(groups);
+            let group = sharding.group_of(0, &of_key[0]);
             parts[usize::from(group - 1)].extend(of_key.iter().map(|word| &word[..]));
             owners.push(group);
         }
@@ -136,19 +137,24 @@ fn take_value<'a>(items: &mut &'a [u8]) -> Option<&'a [u8]> {
 mod tests {
     use super::*;
 
+    fn two_groups() -> Sharding {
+        Sharding::new(2, false).unwrap()
+    }
+
     /// With two groups, `b` is in group 1, and `a` and `d` are in group 2.
     fn words(line: &'static str) -> Vec<Bytes> {
         line.split(' ').map(Bytes::from).collect()
     }
 
     fn joined(line: &'static str, [one, two]: [&'static str; 2], can_retry: bool) -> String {
-        let answer = Split::of(&words(line), 2).0.join(&[(1, one.into()), (2, two.into())], can_retry);
+        let answer =
+            Split::of(&words(line), two_groups()).0.join(&[(1, one.into()), (2, two.into())], can_retry);
         String::from_utf8(answer.into()).unwrap()
     }
 
     #[test]
     fn only_valid_commands_with_several_slots_are_split() {
-        let groups = |line| groups_of_slots(&words(line), 2).map(|groups| groups.to_string());
+        let groups = |line| groups_of_slots(&words(line), two_groups()).map(|groups| groups.to_string());
         assert_eq!(groups("mset a b d b").unwrap(), "group 2");
         assert_eq!(groups("DEL a a b").unwrap(), "groups 1, 2");
         for line in ["mget a", "mget a {a}b", "mset a 1 b", "mset a b", "msetnx a 1 b 2", "sunion a b", "del"]
@@ -160,7 +166,7 @@ mod tests {
     #[test]
     fn keys_and_values_keep_their_order() {
         let parts = [command(&words("mset b 2")), command(&words("mset a 1 d 3 a 4"))];
-        assert_eq!(Split::of(&words("mset a 1 b 2 d 3 a 4"), 2).1, parts);
+        assert_eq!(Split::of(&words("mset a 1 b 2 d 3 a 4"), two_groups()).1, parts);
         let replies = ["*2\r\n$-1\r\n$0\r\n\r\n", "*2\r\n$2\r\n\r\n\r\n_\r\n"];
         assert_eq!(joined("mget a b d b", replies, false), "*4\r\n$2\r\n\r\n\r\n$-1\r\n_\r\n$0\r\n\r\n");
         assert_eq!(joined("mget a b", ["*1\r\n$9\r\n", "*0\r\n"], false), format!("-{MALFORMED}\r\n"));

@@ -11,7 +11,7 @@ use quorate_keyspace::commands::{self, is_word};
 use quorate_keyspace::scripts::is_for_server;
 use quorate_keyspace::scripts::scope::is_for_whole_group;
 use quorate_keyspace::slots::{GROUPS_MAX, slot_of};
-use quorate_keyspace::{DATABASES, ErrorText, Home, Spec};
+use quorate_keyspace::{DATABASES, ErrorText, Home, Sharding, Spec};
 use quorate_resp::parse_integer;
 
 use crate::client_ids::id_of_proxy;
@@ -40,7 +40,8 @@ const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with 
 /// Whether the router sends this command to whichever group serves, because it has no rule for the command.
 #[must_use]
 pub fn goes_to_any_group(words: &[Bytes]) -> bool {
-    matches!(Target::of(words, 0, GROUPS_MAX), Target::Any)
+    let sharding = Sharding::new(GROUPS_MAX, false).expect("a valid number of groups");
+    matches!(Target::of(words, 0, sharding), Target::Any)
 }
 
 /// The groups that get a command, or what the router does with the command instead.
@@ -51,11 +52,11 @@ pub(crate) enum Target {
         group: u8,
         blocks: bool,
     },
-    /// A message to publish. It goes to the group of its channel's slot, or in a database above 0 to the
+    /// A message to publish. It goes to the group of its channel's slot, or in a whole database to the
     /// group of that database. In a transaction, the message goes to the group of the transaction.
     Channel(u8),
-    /// A script without keys in database 0. It runs in this group, unless a key of its transaction names
-    /// another one.
+    /// A script without keys in a spread database. It runs in this group, unless a key of its transaction
+    /// names another one.
     Script(u8),
     /// Any one group, because all groups give an equally good answer.
     Any,
@@ -73,7 +74,7 @@ pub(crate) enum Target {
         kind: Kind,
         begins: bool,
     },
-    /// `SCAN` in database 0, with the cursor for this group.
+    /// `SCAN` in a spread database, with the cursor for this group.
     Scan {
         group: u8,
         cursor: u64,
@@ -108,16 +109,16 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    pub(crate) fn of(words: &[Bytes], database: u8, groups: u8) -> Self {
-        let Some(spec) = commands::find(words) else { return Self::of_server(words, database, groups) };
+    pub(crate) fn of(words: &[Bytes], database: u8, sharding: Sharding) -> Self {
+        let Some(spec) = commands::find(words) else { return Self::of_server(words, database, sharding) };
         if !spec.takes_words(words.len()) {
             return Self::Invalid;
         }
         let arguments = &words[spec.names()..];
         let Some(key) = spec.keys_in(arguments).next() else {
-            return Self::without_keys(spec, arguments, database, groups);
+            return Self::without_keys(spec, arguments, database, sharding);
         };
-        match Home::of_argument(spec, database, key).map(|home| home.group(groups)) {
+        match sharding.home_of_argument(spec, database, key).map(|home| home.group(sharding.groups())) {
             Some(group) if spec.name == "watch" => Self::Watch(group),
             Some(group) => Self::Keys { group, blocks: spec.is_blocking() },
             None => Self::Refused(OWN_CHANGES),
@@ -133,21 +134,22 @@ impl Target {
         }
     }
 
-    fn without_keys(spec: &Spec, arguments: &[Bytes], database: u8, groups: u8) -> Self {
-        let home = if database == 0 { Home::Slot(0) } else { Home::Database(database) };
+    fn without_keys(spec: &Spec, arguments: &[Bytes], database: u8, sharding: Sharding) -> Self {
+        let (groups, is_spread) = (sharding.groups(), sharding.spreads(database));
+        let home = if is_spread { Home::Slot(0) } else { Home::Database(database) };
         let own = Self::Keys { group: home.group(groups), blocks: false };
         match (spec.name, arguments) {
             _ if is_for_whole_group(spec, arguments) => Self::Refused(OF_ONE_GROUP),
-            _ if spec.runs_script() && database == 0 => Self::Script(home.group(groups)),
+            _ if spec.runs_script() && is_spread => Self::Script(home.group(groups)),
             _ if spec.runs_script() => own,
-            // A database above 0 lies entirely in one group, and its applications must not depend on other
+            // A whole database lies entirely in one group, and its applications must not depend on other
             // groups.
-            _ if spec.sends.is_some() && database != 0 => Self::Channel(home.group(groups)),
+            _ if spec.sends.is_some() && !is_spread => Self::Channel(home.group(groups)),
             (_, [channel, ..]) if spec.sends.is_some() => {
                 Self::Channel(Home::Slot(slot_of(channel)).group(groups))
             }
-            ("dbsize" | "keys" | "randomkey" | "flushdb" | "scan", _) if database != 0 => own,
-            ("dbsize", _) => Self::All(Merge::Sum),
+            ("dbsize", _) if is_health_check(database, is_spread) => Self::All(Merge::Sum),
+            ("dbsize" | "keys" | "randomkey" | "flushdb" | "scan", _) if !is_spread => own,
             ("keys", _) => Self::All(Merge::List),
             ("randomkey", _) => Self::All(Merge::Random),
             ("scan", [cursor, ..]) => {
@@ -173,7 +175,7 @@ impl Target {
     }
 
     /// A command that is not about the data.
-    fn of_server(words: &[Bytes], database: u8, groups: u8) -> Self {
+    fn of_server(words: &[Bytes], database: u8, sharding: Sharding) -> Self {
         let word = |at: usize| words.get(at).map(|word| word[..word.len().min(16)].to_ascii_lowercase());
         let (name, first) = (word(0).unwrap_or_default(), word(1).unwrap_or_default());
         match (&name[..], &first[..], words.len()) {
@@ -213,14 +215,14 @@ impl Target {
                 let key = &words[WRAPPED_AT + 1];
                 match WORDS_OF_ROUNDS.iter().any(|word| is_word(key, word)) {
                     true => Self::Refused(ONCE_NO_EXISTS),
-                    false => Self::All(Merge::Free { owner: Home::of(database, key).group(groups) }),
+                    false => Self::All(Merge::Free { owner: sharding.group_of(database, key) }),
                 }
             }
             (b"once", _, 5..) if commands::find(&words[WRAPPED_AT..]).is_none() => {
                 Self::Refused(ONCE_WITH_KEY)
             }
             (b"once", _, 5..) => {
-                let wrapped = Self::of(&words[WRAPPED_AT..], database, groups);
+                let wrapped = Self::of(&words[WRAPPED_AT..], database, sharding);
                 if let Self::Keys { group, .. } | Self::Script(group) | Self::Channel(group) = wrapped {
                     return Self::Once { group };
                 }
@@ -257,4 +259,12 @@ impl Target {
         };
         Self::Change(vec![Change::of(setting, words)])
     }
+}
+
+/// Whether `DBSIZE` in this database may be the health check of a client library. It must then be a round,
+/// even if database 0 is whole, because a round fails at once while its group is down. If the command waited,
+/// every proxy would look dead to the applications of the other groups.
+fn is_health_check(database: u8, is_spread: bool) -> bool {
+    sabotage!(is_health_check(is_spread));
+    is_spread || database == 0
 }

@@ -115,6 +115,10 @@ pub struct ServeConfig {
     /// Number of groups (shards) among which the keys are split. It cannot be changed later
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX)), default_value = "1")]
     groups: u8,
+    /// In a sharded cluster: keeps all keys of database 0 in group 1, so that they need no hash tags. Only
+    /// the databases 1 to 15 then use the other groups. It cannot be changed later
+    #[arg(long, env = "QUORATE_WHOLE_DATABASE_0", switch = false)]
+    whole_database_0: bool,
     /// In a sharded cluster (--groups), runs only the server of this group. The server adds 10 times N to the
     /// ports in its settings, and uses the directory group-N inside --data [default: all groups of this
     /// machine, and a proxy]

@@ -126,6 +126,9 @@ enum Command {
         /// Give the proxies the setting of the same name.
         #[arg(long, conflicts_with = "sabotage")]
         parallel_groups: bool,
+        /// Give most clusters the setting of the same name.
+        #[arg(long, conflicts_with_all = ["sabotage", "parallel_groups"])]
+        whole_database_0: bool,
     },
     /// Simulates groups that move between machines, with commands that are killed and run at once.
     Machines {
@@ -206,10 +209,11 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             Search { from, seeds }.one(&mut out, &name.unwrap_or_default())
         }
         Command::Groups { seeds, .. } if seeds.sabotage => seeds.search().all(&mut out, Some("groups")),
-        Command::Groups { seeds, trace: true, parallel_groups } => {
-            scenarios::trace_groups(&mut out, seeds, parallel_groups)
+        Command::Groups { seeds, trace, parallel_groups, whole_database_0 } => {
+            let setup = scenarios::setup(parallel_groups, whole_database_0);
+            let run = if trace { scenarios::trace_groups } else { scenarios::groups };
+            run(&mut out, seeds, setup)
         }
-        Command::Groups { seeds, parallel_groups, .. } => scenarios::groups(&mut out, seeds, parallel_groups),
         Command::Machines { seeds } if seeds.sabotage => seeds.search().all(&mut out, Some("machines")),
         Command::Machines { seeds } => scenarios::machines(&mut out, seeds),
         Command::Moves { seeds, .. } if seeds.sabotage => seeds.search().all(&mut out, Some("moves")),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use quorate_basis::address::Address;
 use quorate_basis::wording::list;
 use quorate_layout::plan::{Group, Health, Vote};
-use quorate_proxy::{CROSS_SLOT_ADVICE, databases_of};
+use quorate_proxy::CROSS_SLOT_ADVICE;
 use serde_json::{Value, json};
 
 use crate::supervisor::Supervisor;
@@ -35,7 +35,12 @@ pub(crate) fn overview(supervisor: &Supervisor) -> String {
     }
     let own_http = view.machine(own).map_or("", |machine| &machine.http);
     let (rows, layout) = (view.rows(), view.layout());
-    let groups = layout.groups.iter().map(|(number, members)| group(&view, &rows, *number, members));
+    let groups = layout.groups.iter().map(|(number, members)| {
+        let mut row = group(&view, &rows, *number, members);
+        let placement = supervisor.own.settings.sharding.placement(*number);
+        row["databases"] = placement.map(|it| list(it.whole_databases())).into();
+        row
+    });
     let overview = json!({
         "id": own,
         "verdict": view.verdict(),
@@ -96,7 +101,6 @@ fn group(view: &View, rows: &[MachineRow<'_>], number: u8, group: &Group) -> Val
         "move": view.move_of(number),
         "commands_per_s": servers().map(|server| server.commands_per_s).sum::<u64>(),
         "latency_p99_us": servers().filter_map(|server| server.latency_p99_us).max(),
-        "databases": list(databases_of(number, view.groups)),
     })
 }
 

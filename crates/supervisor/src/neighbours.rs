@@ -45,11 +45,12 @@ impl Neighbours {
         heard.values().filter(|(at, _)| at.elapsed() < SILENT_AFTER).map(|(_, report)| of(report)).collect()
     }
 
-    /// Records the report of another machine, and learns its map. A machine with another number of groups
+    /// Records the report of another machine, and learns its map. A machine with another sharding
     /// cannot belong to this cluster, and `quorate machines` says that when the machine is added.
     pub(crate) fn hear(&self, supervisor: &Supervisor, report: MachineReport) {
         let own = &supervisor.own;
-        if report.groups != own.settings.groups || report.address == own.supervisor_at(&own.name).to_string()
+        if !report.has_sharding_of(&own.settings)
+            || report.address == own.supervisor_at(&own.name).to_string()
         {
             return;
         }
@@ -82,7 +83,7 @@ pub(crate) async fn greet(supervisor: &Rc<Supervisor>) {
             let tls = supervisor.tls.borrow().peers.clone();
             let reply = Connection::open(tls, &address).await?.ask(&Request::Look(Map::default())).await?;
             if let Reply::Report(report) = reply
-                && report.groups == supervisor.own.settings.groups
+                && report.has_sharding_of(&supervisor.own.settings)
             {
                 supervisor.learn(&report.map);
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use quorate::{PeerTls, ServerReport};
+use quorate::{MachineSettings, PeerTls, ServerReport};
 use quorate_basis::address::Address;
 use quorate_client::upstream::Socket;
 use quorate_layout::holding::Room;
@@ -149,6 +149,8 @@ pub struct MachineReport {
     pub version: String,
     /// Its setting `--groups`.
     pub groups: u8,
+    /// Its setting `--whole-database-0`.
+    pub has_whole_database_0: bool,
     /// Its setting `--machines`.
     pub in_settings: Vec<String>,
     /// Seconds since its supervisor started.
@@ -198,6 +200,11 @@ pub struct GroupServer {
 }
 
 impl MachineReport {
+    /// Whether the machine divides the keys among its groups as these settings do.
+    pub fn has_sharding_of(&self, MachineSettings { sharding, .. }: &MachineSettings) -> bool {
+        (self.groups, self.has_whole_database_0) == (sharding.groups(), sharding.has_whole_database_0())
+    }
+
     /// Whether the machine runs version 0.3, which knows no successions, and cannot test its ports.
     pub fn is_old(&self) -> bool {
         self.version.starts_with("0.3.")

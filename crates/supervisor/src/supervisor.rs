@@ -143,6 +143,7 @@ impl Supervisor {
                 .unwrap_or_default(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             groups: settings.groups,
+            has_whole_database_0: settings.sharding.has_whole_database_0(),
             in_settings: settings.machines.clone(),
             uptime_s: self.started.elapsed().as_secs(),
             room: settings.room,

@@ -230,8 +230,9 @@ impl Inside<'_, '_> {
             Data::Edit(edit) => edit.view().state()?.placement(),
             Data::View(view) => view.state()?.placement(),
         };
-        if placement.is_alone() || self.context.is_import() || !self.context.has_level(LEVEL_OF_SCRIPT_SCOPES)
-        {
+        let is_whole = !placement.sharding().spreads(self.database) && !spec.has(Flags::ALL_DATABASES);
+        let is_exempt = self.context.is_import() || !self.context.has_level(LEVEL_OF_SCRIPT_SCOPES);
+        if placement.is_alone() || is_whole || is_exempt {
             return Ok(());
         }
         self.context.touched.refuse(ErrorText::ScriptSeesOneGroup.into())

@@ -1,9 +1,9 @@
 //! Which commands on whole databases a script may run in a sharded cluster.
 //!
-//! A script runs in one group. In database 0, `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE` and `FLUSHDB` see only
-//! the keys of that group, and so does `FLUSHALL` in every database. These commands would report success
-//! although they have missed the keys of other groups. So they fail, unless the caller has limited the script
-//! to one slot or one group.
+//! A script runs in one group. In a spread database 0, `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE` and `FLUSHDB`
+//! see only the keys of that group, and so does `FLUSHALL` in every database. These commands would report
+//! success although they have missed the keys of other groups. So they fail, unless the caller has limited
+//! the script to one slot or one group.
 
 use crate::commands::is_word;
 use crate::flags::Flags;

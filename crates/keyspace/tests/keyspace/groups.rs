@@ -1,7 +1,7 @@
 //! In a sharded cluster, a group touches only its own keys, and only one slot or database at a time.
 
 use quorate_keyspace::levels::LEVEL_MAX;
-use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply};
+use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Sharding};
 
 use crate::checked::{command, transaction};
 
@@ -59,6 +59,31 @@ fn a_command_that_proxies_split_may_use_several_slots_only_by_itself() {
         let context = || Context::new(LIMITS, 0, 0);
         for context in [context().at_level(11), context().at_level(LEVEL_MAX).wrapped(true)] {
             assert!(matches!(second().write(&command, &context), Reply::Error(_)), "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_whole_database_0_is_like_the_other_databases() {
+    let cases: [(&[&str], [&str; 2]); 10] = [
+        (&["0 msetnx a 1 b 1"], ["ok", "WRONGGROUP"]),
+        (&["0 incr a", "0 incr b", "0 dbsize"], ["ok", "WRONGGROUP"]),
+        (&["0 eval redis.call('set','a',1)redis.call('keys','*') 0"], ["ok", "WRONGGROUP"]),
+        (&["0 eval redis.call('dbsize') 0"], ["ok", "WRONGGROUP"]),
+        (&["0 xread streams __changes@0__:* $"], ["ok", "WRONGGROUP"]),
+        (&["0 eval redis.call('flushall') 0"], ["CROSSSLOT", "CROSSSLOT"]),
+        (&["0 incr a", "0 copy a a db 2"], ["CROSSSLOT", "WRONGGROUP"]),
+        // The second group must not answer that database 0 is empty.
+        (&["1 incr a", "0 dbsize"], ["WRONGGROUP", "CROSSSLOT"]),
+        // Health checks send this command to every group.
+        (&["0 dbsize"], ["ok", "ok"]),
+        (&["0 flushall"], ["ok", "ok"]),
+    ];
+    for (lines, classes) in cases {
+        for (placement, class) in Sharding::new(2, true).unwrap().placements().zip(classes) {
+            let mut keyspace = Keyspace::new(1);
+            keyspace.set_placement(placement);
+            assert_eq!(run(&mut keyspace, lines), class, "{lines:?} in {placement}");
         }
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use quorate_client::pipeline::Pipeline;
 use quorate_keyspace::long_strings::STRING_BYTES_MAX;
-use quorate_keyspace::{ErrorText, dump};
+use quorate_keyspace::{ErrorText, Placement, Sharding, dump};
 use quorate_resp::Frame;
 
 use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
@@ -54,6 +54,20 @@ impl Cluster {
             }
             answer => answer.with_context(|| format!("the cluster has not answered {name}")),
         }
+    }
+
+    /// The sharding of the cluster, if an import writes to this many of its groups. With one, all keys go
+    /// to that group.
+    pub(crate) async fn sharding(&self, groups: usize) -> anyhow::Result<Sharding> {
+        if groups == 1 {
+            return Ok(Placement::ALONE.sharding());
+        }
+        let reply = self.ask(&["GROUP"]).await?;
+        let code = if let Frame::Array(items) = &reply { items.get(1) } else { None };
+        let sharding = if let Some(Frame::Integer(code)) = code { Sharding::of_code(*code) } else { None };
+        sharding.filter(|it| usize::from(it.groups()) == groups).with_context(|| {
+            format!("the cluster does not have {groups} groups: check --groups and --servers")
+        })
     }
 
     /// The next key names of a scan, or `None` at its end.

@@ -6,7 +6,7 @@ use std::thread;
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::BytesMut;
-use quorate_keyspace::{DATABASES, ErrorText};
+use quorate_keyspace::{DATABASES, ErrorText, Sharding};
 use quorate_rdb::{Item, Key, Reader};
 use quorate_resp::{Frame, encode_command};
 use tokio::runtime::Builder;
@@ -104,11 +104,15 @@ fn run(
 ) -> anyhow::Result<()> {
     // The channel holds only one message, because a value can have hundreds of megabytes.
     let (messages, inbox) = channel(1);
-    let (thread, groups) = (thread::Builder::new().name("rdb".to_owned()), target.0.len());
-    let thread = thread
-        .spawn(move || read(items, (groups, replaces), &messages))
-        .context("the thread that reads the file")?;
     let runtime = Builder::new_current_thread().enable_all().build().context("the runtime")?;
+    let first = &target.0[0];
+    let sharding =
+        async { Cluster::open(first, first.timeout.max(OUTAGE_MAX))?.sharding(target.0.len()).await };
+    let sharding = runtime.block_on(sharding)?;
+    let thread = thread::Builder::new()
+        .name("rdb".to_owned())
+        .spawn(move || read(items, (sharding, replaces), &messages))
+        .context("the thread that reads the file")?;
     runtime.block_on(write(inbox, target, found, show))?;
     // Everything that was read before an error is in the cluster.
     thread.join().map_err(|_| anyhow!("the thread that reads the file has ended"))?
@@ -117,10 +121,11 @@ fn run(
 /// Reads all items, and sends them in batches. Ends early if the writer has stopped.
 fn read(
     mut items: Items,
-    (groups, replaces): (usize, bool),
+    (sharding, replaces): (Sharding, bool),
     messages: &Sender<Message>,
 ) -> anyhow::Result<()> {
-    let mut batches: Vec<Batch> = (0..groups).map(|group| Batch { group, ..Batch::default() }).collect();
+    let mut batches: Vec<Batch> =
+        (0..sharding.groups().into()).map(|group| Batch { group, ..Batch::default() }).collect();
     let send = |batch: &mut Batch, database, position| {
         messages.blocking_send(Message::Batch(Box::new(batch.take(database, position)))).is_ok()
     };
@@ -137,7 +142,7 @@ fn read(
             }
             Item::Key(Key { name, database, deadline_ms, value: Ok(payload) }) => {
                 let value = Value { payload: payload.into(), due_ms: deadline_ms.unwrap_or(0) };
-                let batch = &mut batches[group_of(database as u8, &name, groups)];
+                let batch = &mut batches[group_of(database as u8, &name, sharding)];
                 if (batch.database != database || value.payload.len() > PIECE_BYTES)
                     && !send(batch, database, position)
                 {
@@ -155,7 +160,7 @@ fn read(
                 }
             }
             Item::Part { key, is_first, is_last } => {
-                let group = group_of(key.database as u8, &key.name, groups);
+                let group = group_of(key.database as u8, &key.name, sharding);
                 Message::Batch(Box::new(Batch {
                     group,
                     position,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_keyspace::slots::is_in_each_group;
-use quorate_keyspace::{Home, commands};
+use quorate_keyspace::{Sharding, commands};
 
 use crate::source::stream::names_of;
 
@@ -18,20 +18,20 @@ pub(crate) enum Route {
 }
 
 /// The group that has this key.
-pub(super) fn group_of(database: u8, key: &[u8], groups: usize) -> usize {
-    if groups == 1 { 0 } else { usize::from(Home::of(database, key).group(groups as u8) - 1) }
+pub(super) fn group_of(database: u8, key: &[u8], sharding: Sharding) -> usize {
+    if sharding.groups() == 1 { 0 } else { usize::from(sharding.group_of(database, key) - 1) }
 }
 
 impl Route {
-    pub(crate) fn of(database: u8, words: &[Bytes], groups: usize) -> Self {
-        if groups == 1 {
+    pub(crate) fn of(database: u8, words: &[Bytes], sharding: Sharding) -> Self {
+        if sharding.groups() == 1 {
             return Self::One(0);
         }
         let Some(names) = names_of(database, words) else { return Self::All };
         let mut owners = names
             .iter()
             .filter(|(_, key)| !is_in_each_group(key))
-            .map(|(database, key)| group_of(*database, key, groups));
+            .map(|(database, key)| group_of(*database, key, sharding));
         match owners.next() {
             Some(first) if owners.all(|other| other == first) => Self::One(first),
             Some(_) => Self::Spread,
@@ -64,7 +64,7 @@ mod tests {
             (0, "SELECT 1", Route::All),
         ] {
             let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
-            assert_eq!(Route::of(database, &words, 2), route, "{line}");
+            assert_eq!(Route::of(database, &words, Sharding::new(2, false).unwrap()), route, "{line}");
         }
     }
 }

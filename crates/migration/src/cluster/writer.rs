@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use bytes::{Bytes, BytesMut};
 use quorate_cutover::{Migration, outdated_positions};
-use quorate_keyspace::Home;
+use quorate_keyspace::{Home, Sharding};
 use quorate_resp::{Frame, encode_command};
 use tokio::runtime::{Builder, Runtime};
 
@@ -29,6 +29,8 @@ pub(crate) struct Writer {
     /// The connections for the steps of a migration. They may open a new session when theirs has ended,
     /// because each step names its run.
     groups: Vec<Cluster>,
+    /// `None` until [`Self::sharding`] has asked the cluster.
+    sharding: Cell<Option<Sharding>>,
     /// The connections for data, after [`Self::enrol`]. They never open a second session.
     enrolled: RefCell<Vec<Cluster>>,
     /// The home database. It holds the *record*: the key with the import's position in the replication
@@ -55,8 +57,8 @@ impl Writer {
         let groups =
             groups.iter().map(|group| Cluster::open(group, patience)).collect::<anyhow::Result<_>>()?;
         drop(guard);
-        let (enrolled, home, selected, now) = Default::default();
-        Ok(Self { runtime, targets, patience, groups, enrolled, home, selected, now })
+        let (sharding, enrolled, home, selected, now) = Default::default();
+        Ok(Self { runtime, targets, patience, groups, sharding, enrolled, home, selected, now })
     }
 
     /// Opens a session for this run in each group. All later data is sent in these sessions. The cutover, an
@@ -115,6 +117,13 @@ impl Writer {
     /// The number of groups.
     pub(crate) fn count(&self) -> usize {
         self.groups.len()
+    }
+
+    pub(crate) fn sharding(&self) -> anyhow::Result<Sharding> {
+        let ask = || self.in_group(0, self.runtime.block_on(self.groups[0].sharding(self.count())));
+        let sharding = self.sharding.get().map_or_else(ask, Ok)?;
+        self.sharding.set(Some(sharding));
+        Ok(sharding)
     }
 
     pub(crate) fn position(&self) -> Option<(Migration, u64)> {
@@ -229,7 +238,7 @@ impl Writer {
             if words[0].eq_ignore_ascii_case(b"select") {
                 self.selected.set(std::str::from_utf8(&words[1])?.parse()?);
             }
-            let route = Route::of(self.selected.get(), &words, self.count());
+            let route = Route::of(self.selected.get(), &words, self.sharding()?);
             for (_, (request, places)) in
                 parts.iter_mut().enumerate().filter(|(group, _)| route.includes(*group))
             {
@@ -286,7 +295,7 @@ impl Writer {
     /// Builds a large value for this key, or says why that is not possible.
     pub(crate) fn build(&self, (database, key): &Name, pieces: Pieces) -> anyhow::Result<Result<(), String>> {
         self.select(*database)?;
-        let group = group_of(*database, key, self.count());
+        let group = group_of(*database, key, self.sharding()?);
         let built = self.in_group(group, self.runtime.block_on(self.data(group).build(pieces)))?;
         self.select(self.home())?;
         Ok(built)

@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 impl Cluster {
     /// The position after the last change.
     pub(super) async fn position(&self) -> anyhow::Result<Position> {
-        feed::end(self.ask(&feed::question_for_end()).await?)
+        feed::end(self.ask(&feed::question_for_end(0)).await?)
     }
 
     /// Adds all changes after this position to `changes`. Never returns.

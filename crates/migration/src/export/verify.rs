@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use quorate_basis::progress::Progress;
+use quorate_keyspace::Keyspace;
 use quorate_keyspace::dump::of_document;
-use quorate_keyspace::{Home, Keyspace};
 use quorate_resp::Frame;
 
 use super::destination::{Batch, Destination, Master, is_large};
@@ -45,9 +45,9 @@ impl Differences {
         })?;
         for master in &mut destination.masters {
             for database in 0..destination.databases {
-                let is_shared = match database {
-                    0 => master.has_any(placement.slots()),
-                    _ => Home::Database(database).group(placement.groups()) == placement.group(),
+                let is_shared = match placement.sharding().spreads(database) {
+                    true => master.has_any(placement.slots()),
+                    false => placement.has_database(database),
                 };
                 if is_shared {
                     self.find_extra(master, database, keyspace)?;
@@ -128,10 +128,8 @@ impl Differences {
         let (placement, mut scan) = (keyspace.placement(), Scan::new(database));
         while let Some(question) = scan.question() {
             let mut names = scan.names(master.questions.ask_all(&question)?)?;
-            names.retain(|(_, key)| {
-                Home::of(database, key).group(placement.groups()) == placement.group()
-                    && keyspace.get(database, key).is_none()
-            });
+            names
+                .retain(|(_, key)| placement.has_key(database, key) && keyspace.get(database, key).is_none());
             let questions = keys::about(&names, &["PEXPIRETIME"]);
             let deadlines = keys::answers(&questions, master.questions.ask_all(&questions)?)?;
             // The clock of the master may be behind that of the cluster. The reply -2 means that the key is

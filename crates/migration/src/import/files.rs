@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_keyspace::slots::slot_of;
-use quorate_keyspace::{DATABASES, Home};
+use quorate_keyspace::{DATABASES, Placement};
 use quorate_rdb::{Item, Key, Reader};
 use quorate_resp::Frame;
 
@@ -258,14 +258,14 @@ fn empty(target: &Target, groups: &[Target], is_confirmed: bool) -> anyhow::Resu
 
 /// Whether a client changes a key within [`QUIET`].
 fn is_written(writer: &Writer) -> anyhow::Result<bool> {
-    let end = |group| feed::end(ask(writer, group, &feed::question_for_end())?);
-    let ends = (0..writer.count()).map(end).collect::<anyhow::Result<Vec<_>>>()?;
+    let end = |(group, placement): (usize, Placement)| {
+        feed::end(ask(writer, group, &feed::question_for_end(placement.first_database()))?)
+    };
+    let groups = writer.sharding()?.placements().enumerate();
+    let ends = groups.map(|group| Ok((group, end(group)?))).collect::<anyhow::Result<Vec<_>>>()?;
     wait(QUIET);
-    for (group, end) in ends.into_iter().enumerate() {
-        let is_here = |database: &u8| {
-            *database == 0 || usize::from(Home::Database(*database).group(writer.count() as u8)) == group + 1
-        };
-        for database in (0..DATABASES as u8).filter(is_here) {
+    for ((group, placement), end) in ends {
+        for database in (0..DATABASES as u8).filter(|database| placement.has_database(*database)) {
             if feed::has_write(ask(writer, group, &feed::question_about(&[database], end, None))?) {
                 return Ok(true);
             }

@@ -234,6 +234,9 @@ impl SourceControl {
             .with_context(|| self.source.to_string())?;
         // A closed Quorate refuses writes, and never pauses them. But an open one may be electing a leader.
         let wait = if self.exit.is_some() { self.wait } else { OPEN_WAIT };
+        if let database @ 1.. = self.source.share.first_database() {
+            probe.call(&["SELECT", &database.to_string()], wait).with_context(|| self.source.to_string())?;
+        }
         match probe.call(&["DEL", &self.source.share.key_like(MISSING)], wait) {
             Err(_) => bail!(
                 "{} lets writes wait, so applications do not use it. Has it been migrated already?",

@@ -77,7 +77,7 @@ impl Events {
     pub(crate) fn begin(source: &Source, directory: &Path) -> anyhow::Result<(Self, Arc<ReplicationSpool>)> {
         let mut questions = Questions::open(source)?;
         if questions.is_quorate {
-            let position = feed::end(questions.ask(&feed::question_for_end())?)?;
+            let position = feed::end(questions.ask(&feed::question_for_end(source.share.first_database()))?)?;
             return Self::receiving(directory, move |state, inflow| {
                 state.follow(inflow, questions, position).map_err(io::Error::other)
             });
@@ -194,10 +194,11 @@ impl State {
             readable_together(&old.source.share).into_iter().map(|databases| (databases, position)).collect();
         // The number of the last call of `arrived`, and the end of the feed after that call.
         let mut awaited = (0, position);
+        let question_for_end = feed::question_for_end(old.source.share.first_database());
         while Arc::strong_count(inflow) > 1 {
             let (asked, answered) = self.questions();
             if answered >= awaited.0 && asked > answered {
-                awaited = (asked, feed::end(old.ask(&feed::question_for_end())?)?);
+                awaited = (asked, feed::end(old.ask(&question_for_end)?)?);
             }
             let questions: Vec<_> = feeds
                 .iter()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
-use quorate_keyspace::slots::Placement;
+use quorate_keyspace::Sharding;
 use quorate_layout::map::{GroupMap, Map};
 use quorate_resp::Frame;
 
@@ -17,7 +17,8 @@ use crate::server_connection::ServerConnection;
 /// The reply to `GROUP`. A proxy has the group 0.
 struct Identity {
     group: u8,
-    groups: u8,
+    /// A proxy reports only the number of groups.
+    sharding: Sharding,
     cluster: String,
     is_leader: bool,
 }
@@ -26,8 +27,8 @@ impl Identity {
     fn parse(answer: &Frame) -> Option<Self> {
         let Frame::Array(items) = answer else { return None };
         let item = |place: usize| items.get(place).map(text).unwrap_or_default();
-        let (group, groups) = (item(0).parse().ok()?, item(1).parse().ok()?);
-        Some(Self { group, groups, cluster: item(2), is_leader: item(3) == "1" })
+        let (group, sharding) = (item(0).parse().ok()?, Sharding::of_code(item(1).parse().ok()?)?);
+        Some(Self { group, sharding, cluster: item(2), is_leader: item(3) == "1" })
     }
 }
 
@@ -45,7 +46,9 @@ fn map_of(given: &Source, address: &Address) -> Map {
 /// `None` if the source has one group.
 pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Option<Topology>> {
     let identity = questions.try_all(&[vec!["GROUP"]])?.first().and_then(Identity::parse);
-    let Some(Identity { group, groups: groups @ 2.., .. }) = identity else { return Ok(None) };
+    let Some((group, groups @ 2..)) = identity.map(|it| (it.group, it.sharding.groups())) else {
+        return Ok(None);
+    };
     let mut map = map_of(given, &given.address);
     let machine = if group == 0 { Some(given.address.clone()) } else { given.address.machine_of(group) };
     // A server knows only its own group. The proxy of its machine knows all groups.
@@ -72,7 +75,7 @@ pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
             continue;
         };
         let placement =
-            Placement::new(group, groups).with_context(|| format!("{given} has {groups} groups"))?;
+            identity.sharding.placement(group).with_context(|| format!("{given} has {groups} groups"))?;
         topology.servers.push(Source { share: Share::Group(placement), ..given.at(address) });
         topology.ids.push(identity.cluster.clone());
         topology.addresses.extend(servers.into_iter().map(|(address, _)| address));
@@ -93,7 +96,7 @@ fn servers_of(
     let identities = at_once(candidates, |address| Identity::parse(&ask(given, address, &["GROUP"])?));
     let is_member = |it: &Identity| {
         let is_known = map.cluster_of(group).is_none_or(|cluster| *cluster == it.cluster);
-        (it.group, it.groups) == (group, groups) && !it.cluster.is_empty() && is_known
+        (it.group, it.sharding.groups()) == (group, groups) && !it.cluster.is_empty() && is_known
     };
     let both = candidates.iter().cloned().zip(identities);
     both.filter_map(|(address, identity)| Some((address, identity.filter(is_member)?))).collect()

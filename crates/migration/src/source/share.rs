@@ -2,8 +2,8 @@
 //! Quorate cluster. A source without sharding is a single shard with all keys.
 
 use quorate_cutover::Slots;
+use quorate_keyspace::mix;
 use quorate_keyspace::slots::{Placement, slot_of};
-use quorate_keyspace::{Home, mix};
 
 use crate::keys::Name;
 
@@ -45,13 +45,24 @@ impl Share {
         match self {
             Self::All => true,
             Self::Slots(slots) => slots.may_change(slot_of(key)),
-            Self::Group(placement) => Home::of(database, key).group(placement.groups()) == placement.group(),
+            Self::Group(placement) => placement.has_key(database, key),
         }
     }
 
     /// Whether the shard can have keys in this database.
     pub(crate) fn has_database(&self, database: u8) -> bool {
-        !matches!(self, Self::Group(_)) || database == 0 || self.has(database, b"")
+        match self {
+            Self::All | Self::Slots(_) => true,
+            Self::Group(placement) => placement.has_database(database),
+        }
+    }
+
+    /// The lowest database in which the shard can have keys.
+    pub(super) fn first_database(&self) -> u8 {
+        match self {
+            Self::All | Self::Slots(_) => 0,
+            Self::Group(placement) => placement.first_database(),
+        }
     }
 
     /// Whether `FLUSHDB` on this shard deletes this key.
@@ -67,12 +78,13 @@ impl Share {
         names.iter().filter(|(database, key)| self.has(*database, key)).cloned().collect()
     }
 
-    /// A key of this shard in database 0 whose name begins with `name`.
+    /// A key of this shard in its first database whose name begins with `name`.
     pub(super) fn key_like(&self, name: &str) -> String {
         // A million tags reach every slot.
         let tagged = (0..1 << 20).map(|tag| format!("{name}{{{tag}}}"));
         let mut keys = [name.to_owned()].into_iter().chain(tagged);
-        keys.find(|key| self.has(0, key.as_bytes())).unwrap_or_else(|| name.to_owned())
+        let database = self.first_database();
+        keys.find(|key| self.has(database, key.as_bytes())).unwrap_or_else(|| name.to_owned())
     }
 
     /// The field of the record that has the position of this shard. `None` if the source has one shard.

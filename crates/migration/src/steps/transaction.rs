@@ -57,8 +57,9 @@ impl Follower<'_> {
 
     /// Sends all groups their parts at the same time.
     fn in_groups(&mut self, groups: usize, commands: &[Step], next: &Record) -> anyhow::Result<Vec<Frame>> {
+        let sharding = self.writer.sharding()?;
         let routes: Vec<Route> =
-            commands.iter().map(|(database, words)| Route::of(*database, words, groups)).collect();
+            commands.iter().map(|(database, words)| Route::of(*database, words, sharding)).collect();
         let (mut parts, mut requests) = (Vec::new(), Vec::new());
         for group in 0..groups {
             let own = commands.iter().enumerate().filter(|(place, _)| routes[*place].includes(group));

@@ -37,7 +37,7 @@ impl Follower<'_> {
             let count = names.len();
             names.retain(|(database, key)| self.source.share.has(*database, key));
             touched.is_unknown |= names.len() < count;
-            touched.is_unknown |= Route::of(*database, words, self.writer.count()) == Route::Spread;
+            touched.is_unknown |= Route::of(*database, words, self.writer.sharding()?) == Route::Spread;
             if swapped(words).is_some() && self.writer.count() > 1 {
                 self.writer.ask(&["DEL", RECORD])?;
                 bail!(

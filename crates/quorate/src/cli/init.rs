@@ -31,6 +31,10 @@ pub(crate) struct InitArgs {
     /// Number of groups (shards) among which the keys are split. It cannot be changed later
     #[arg(long, value_name = "N", value_parser = groups::parser(), default_value = "1")]
     groups: u8,
+    /// With --groups: keeps all keys of database 0 in group 1, so that they need no hash tags. Only the
+    /// databases 1 to 15 then use the other groups. It cannot be changed later
+    #[arg(long)]
+    whole_database_0: bool,
     /// The directory for the files. It must have the same path on all machines
     #[arg(long, value_name = "DIR", default_value = DIRECTORY)]
     out: PathBuf,
@@ -65,6 +69,11 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failed> {
     let mut names = BTreeSet::new();
     if let Some(host) = args.hosts.iter().find(|host| !names.insert(host.to_ascii_lowercase())) {
         return Err(Failed::not_executed(format!("{host} is named twice")));
+    }
+    if args.whole_database_0 && args.groups == 1 {
+        return Err(Failed::not_executed(
+            "--whole-database-0 needs --groups: with one group, every database is whole",
+        ));
     }
     let replaced = write(args, &out, &data)?;
     // The files may be written on another computer, or before the machines exist.
@@ -131,12 +140,14 @@ fn settings(args: &InitArgs, out: &Path, data: &Path) -> String {
     let path = |path: &Path| json!(path.to_string_lossy());
     let any = if args.hosts.iter().any(|host| host.parse::<Ipv6Addr>().is_ok()) { "[::]" } else { "0.0.0.0" };
     let parallel_groups = if args.groups > 1 { PARALLEL_GROUPS } else { "" };
+    let whole_database_0 = if args.whole_database_0 { "whole-database-0 = true\n" } else { "" };
     format!(
         "# The settings of every machine of this cluster. `quorate serve --help` explains them.\n\
          \n\
          # A new machine finds its cluster through one of these machines. The list need not name all machines.\n\
          machines = {}\n\
          groups = {}\n\
+         {whole_database_0}\
          data = {}\n\
          \n\
          listen = \"{any}:6379\"\n\

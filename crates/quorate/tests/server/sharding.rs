@@ -14,13 +14,14 @@ mod plain_port;
 mod relays;
 mod router;
 mod tools;
+mod whole_database_0;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_harness::{
     Client, Machines, Over, Plan, Server, bulk, eventually, ok, run, succeeds, text, words,
 };
-use quorate_keyspace::Home;
+use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -231,7 +232,7 @@ fn each_payment_counts_once_while_servers_and_a_whole_group_die() {
     let mut machines = Machines::start(3, 3, &[]);
     let proxies = [machines.proxy(&[]), machines.proxy(&[])];
     let keys = [(0, "b"), (0, "c"), (0, "a"), (2, "k"), (1, "k"), (3, "k")];
-    let group_of = |at: usize| Home::of(keys[at].0, keys[at].1.as_bytes()).group(3);
+    let group_of = |at: usize| Sharding::new(3, false).unwrap().group_of(keys[at].0, keys[at].1.as_bytes());
     assert_eq!([0, 1, 2, 3, 4, 5].map(group_of), [1, 2, 3, 1, 2, 3]);
     let (paid, is_over) = (keys.map(|_| AtomicU64::new(0)), AtomicBool::new(false));
     std::thread::scope(|scope| {

@@ -400,7 +400,7 @@ pub fn founding(FoundingEntry { seed, limits, placement }: &FoundingEntry) -> By
         out.put_u64_le(limit);
     }
     if !placement.is_alone() {
-        out.put_slice(&[placement.group(), placement.groups()]);
+        out.put_slice(&placement.to_bytes());
     }
     out.freeze()
 }
@@ -495,7 +495,7 @@ pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
             let limits = StateLimits::parse(&mut reader)?;
             let mut placement = Placement::ALONE;
             if version == FOUNDING_VERSION_OF_GROUPS {
-                let several = Placement::new(reader.u8()?, reader.u8()?).filter(|it| !it.is_alone());
+                let several = Placement::of_bytes([reader.u8()?, reader.u8()?]);
                 placement = several.ok_or(Malformed("there is no such group"))?;
             }
             reader.end()?;

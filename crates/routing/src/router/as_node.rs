@@ -41,7 +41,8 @@ impl Router {
         let Some(&Node { group: own, accepts_whole_group, .. }) = self.node.as_ref() else { return target };
         let words = self.next_words();
         let spec = commands::find(words).filter(|spec| spec.takes_words(words.len()));
-        let is_script = database == 0 && spec.is_some_and(|spec| is_script_without_keys(spec, words));
+        let is_script =
+            self.sharding.spreads(database) && spec.is_some_and(|spec| is_script_without_keys(spec, words));
         let concerns_group = is_script
             || matches!(target, Target::Scan { .. })
             || matches!(target, Target::All(merge) if merge.concerns_data());
@@ -64,7 +65,9 @@ impl Router {
         if matches!(target, Target::Cluster | Target::Refused(_))
             && FOR_OWN_SERVER.into_iter().any(begins_with)
         {
-            return Target::Keys { group: own, blocks: false };
+            let is_about_keys = matches!(target, Target::Cluster) && self.sharding.has_whole_database_0();
+            let group = if is_about_keys { self.group_of_database_0() } else { own };
+            return Target::Keys { group, blocks: false };
         }
         // The node's own group checks login, permission and syntax, and then replies `WRONGGROUP`. The node
         // turns that reply into the answer of an empty database.
@@ -102,6 +105,8 @@ fn is_script_without_keys(spec: &Spec, words: &[Bytes]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_keyspace::Sharding;
+
     use super::*;
     use crate::replies::command;
     use crate::{Output, ToGroups};
@@ -111,8 +116,10 @@ mod tests {
     fn a_script_names_the_whole_group_only_if_the_group_accepts_that() {
         for (accepts_whole_group, count) in [(false, "0"), (true, WHOLE_GROUP)] {
             let node = Node { group: 2, map: Arc::default(), accepts_whole_group, zone: Arc::default() };
-            let (mut router, mut out) =
-                (Router::new(3, (1..=3).collect(), "", Some(node)), Output::default());
+            let (mut router, mut out) = (
+                Router::new(Sharding::new(3, false).unwrap(), (1..=3).collect(), "", Some(node)),
+                Output::default(),
+            );
             router.command(Ok(["EVAL_RO", "return 1", "0"].map(Bytes::from).into()), &mut out);
             assert_eq!(out.to_groups, [ToGroups::Send(2, command(&["EVAL_RO", "return 1", count]))]);
         }

@@ -39,6 +39,9 @@ pub(super) enum Expected {
     /// The router has sent `DBSIZE` to a group in which the client's session does not exist. The reply shows
     /// when that group serves.
     Probe,
+    /// The router has sent `PING`, because it does not know the sharding yet. It learns the sharding before
+    /// any server replies, so this reply is the error of the relay that has given up.
+    Sharding,
     Multi,
     Ignored,
     Round,
@@ -56,7 +59,7 @@ impl Expected {
             | Self::Number
             | Self::Ignored => false,
             Self::Exec(changes) | Self::Any(_, changes) => !changes.is_empty(),
-            Self::Setting(_) | Self::Use | Self::Probe | Self::Multi | Self::Round => true,
+            Self::Setting(_) | Self::Use | Self::Probe | Self::Sharding | Self::Multi | Self::Round => true,
         }
     }
 

@@ -30,6 +30,6 @@ impl Router {
     fn next_is_setting(&self) -> bool {
         let words = self.next_words();
         !words.is_empty()
-            && matches!(Target::of(words, self.settings.database(), self.groups), Target::Change(_))
+            && matches!(Target::of(words, self.settings.database(), self.sharding), Target::Change(_))
     }
 }

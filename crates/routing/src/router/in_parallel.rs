@@ -92,8 +92,8 @@ impl Router {
     /// The groups of the next command, if it can be split and has keys of several slots.
     fn groups_of_slots(&self) -> Option<GroupSet> {
         sabotage!(groups_of_slots(self.is_parallel()));
-        let next = self.waiting.front().filter(|_| self.settings.database() == 0)?;
-        *next.groups_of_slots.get_or_init(|| split::groups_of_slots(self.next_words(), self.groups))
+        let next = self.waiting.front().filter(|_| self.sharding.spreads(self.settings.database()))?;
+        *next.groups_of_slots.get_or_init(|| split::groups_of_slots(self.next_words(), self.sharding))
     }
 
     /// Sends the next command, which does not block. `first` is the group of its first key.
@@ -171,7 +171,7 @@ impl Router {
         let (number, caching) = (self.session.as_ref().map_or(0, |it| it.next), self.caching.take());
         let (words, is_silent) = self.take_next();
         let (split, parts) = if groups.iter().nth(1).is_some() {
-            let (split, parts) = Split::of(&words, self.groups);
+            let (split, parts) = Split::of(&words, self.sharding);
             (Some(split), parts)
         } else {
             (None, vec![command(&words)])

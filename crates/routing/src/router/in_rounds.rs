@@ -21,17 +21,25 @@ impl Router {
     fn concerned_groups(&self, merge: Merge) -> GroupSet {
         let words = self.next_words();
         let id = merge.session_at().map(|at| &words[at]);
-        let mut groups: GroupSet =
-            (1..=self.groups).filter(|group| id.is_none_or(|id| part_of(id, *group).is_some())).collect();
+        let mut groups: GroupSet = (1..=self.sharding.groups())
+            .filter(|group| id.is_none_or(|id| part_of(id, *group).is_some()))
+            .collect();
         if let Merge::Free { owner } = merge {
-            // In the databases above 0, every command with a key goes to the same group.
-            if self.settings.database() != 0 {
+            // In a whole database, every command with a key goes to the same group.
+            if !self.sharding.spreads(self.settings.database()) {
                 groups = GroupSet::default();
             }
             groups.set(owner, true);
+        } else if merge == Merge::Sum && self.sharding.has_whole_database_0() {
+            groups = GroupSet::of(self.group_of_database_0());
         }
         let unsettled = self.unsettled.as_ref().filter(|_| merge == Merge::Settled);
         unsettled.and_then(|unsettled| unsettled.groups_for(words)).unwrap_or(groups)
+    }
+
+    /// The group that has database 0, if that database is whole.
+    pub(super) fn group_of_database_0(&self) -> u8 {
+        self.sharding.group_of(0, b"")
     }
 
     pub(super) fn begin_round(&mut self, merge: Merge, out: &mut Output) -> bool {
@@ -137,7 +145,7 @@ impl Router {
         self.learn_from(&round);
         self.rounds += 1;
         let (is_silent, is_opening) = (round.is_silent, round.merge == Merge::Opened);
-        let answer = round.finish(self.groups, self.rounds);
+        let answer = round.finish(self.sharding.groups(), self.rounds);
         let answer = if is_opening { self.opened(answer) } else { answer };
         self.tell(answer, is_silent, out);
         out.client.extend_from_slice(&messages);

@@ -194,7 +194,9 @@ impl Router {
     pub(super) fn missing_part(&self) -> Option<Bytes> {
         sabotage!(missing_part());
         let session = self.session.as_ref()?;
-        (1..=self.groups).any(|group| part_of(&session.id, group).is_none()).then(|| error(NEVER_RUN))
+        (1..=self.sharding.groups())
+            .any(|group| part_of(&session.id, group).is_none())
+            .then(|| error(NEVER_RUN))
     }
 
     /// Halts the session, because the next command gets this refusal without reaching its group. The later

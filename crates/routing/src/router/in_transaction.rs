@@ -43,6 +43,9 @@ impl Router {
                 _,
             )
             | (Target::Keys { .. } | Target::Watch(_) | Target::Invalid, Stage::Begun(_)) => self.add(out),
+            (Target::All(Merge::Sum), _) if self.sharding.has_whole_database_0() => {
+                self.collect(Target::Keys { group: self.group_of_database_0(), blocks: false }, out)
+            }
             (Target::All(_) | Target::Scan { .. }, _) => self.refuse(error(NEEDS_ALL), out),
             (Target::Refused(text), _) => self.refuse(error(text), out),
             (

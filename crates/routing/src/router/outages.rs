@@ -23,7 +23,7 @@ impl Router {
         if self.has_failed(self.current) && !self.sent.is_empty() {
             self.leave_current_group(out);
         }
-        for group in 1..=self.groups {
+        for group in 1..=self.sharding.groups() {
             if self.has_failed(group)
                 && self.has_aside(group)
                 && !self.is_busy(group)
@@ -92,6 +92,7 @@ impl Router {
             | Expected::Scan
             | Expected::Replaced(_)
             | Expected::Probe
+            | Expected::Sharding
             | Expected::Multi
             | Expected::Ignored => false,
         }

@@ -98,7 +98,7 @@ impl Router {
     /// connection needs it there.
     pub(super) fn loaded(&mut self, round: &Round) {
         let [done, _] = round.outcome();
-        if done.iter().count() < self.groups.into()
+        if done.iter().count() < self.sharding.groups().into()
             && let Some((text, _)) = round.words.last().and_then(|text| self.scripts.look_up(text))
         {
             done.iter().for_each(|group| self.scripts.sent(&text, group));

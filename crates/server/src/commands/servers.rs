@@ -98,7 +98,7 @@ fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let mut reply = call.reply();
     reply.array(5 + usize::from(server.config.zone.is_some()));
     reply.integer(placement.group().into());
-    reply.integer(placement.groups().into());
+    reply.integer(placement.sharding().code().into());
     reply.bulk(status.cluster.unwrap_or_default().as_bytes());
     reply.integer((status.leader == Some(status.id)).into());
     reply.integer(status.level.unwrap_or_default().into());

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use quorate_basis::groups::directory_of;
-use quorate_keyspace::Placement;
 use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_keyspace::{Placement, Sharding};
 use quorate_storage::identity::IDENTITY_FILE;
 
 use super::ServeConfig;
@@ -15,9 +15,13 @@ fn has_data(directory: &Path) -> bool {
 }
 
 impl ServeConfig {
-    /// The group of this server and the number of groups, which decide the keys that it stores.
+    pub(super) fn sharding(&self) -> Sharding {
+        Sharding::new(self.groups, self.whole_database_0).expect("checked at the start")
+    }
+
+    /// The group of this server and the sharding, which decide the keys that it stores.
     pub(crate) fn placement(&self) -> Placement {
-        Placement::new(self.group.unwrap_or(1), self.groups).expect("checked at the start")
+        self.sharding().placement(self.group.unwrap_or(1)).expect("checked at the start")
     }
 
     /// In a sharded cluster, gives this group its own ports and its own data directory.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_basis::address::Address;
 use quorate_basis::certificates::AUTHORITIES_FILE;
 use quorate_basis::groups::SUPERVISOR_PORT_DISTANCE;
+use quorate_keyspace::Sharding;
 use quorate_layout::MACHINES_MAX;
 use quorate_layout::holding::Room;
 use quorate_raft::NodeId;
@@ -48,6 +49,8 @@ pub struct MachineSettings {
     pub id: Option<u64>,
     pub data: PathBuf,
     pub groups: u8,
+    /// `--groups` together with `--whole-database-0`.
+    pub sharding: Sharding,
     pub machines: Vec<String>,
     /// The machine's host name, if a setting decides it.
     pub name: Option<String>,
@@ -110,6 +113,7 @@ impl ServeConfig {
             id: self.given_id.map(NodeId::get),
             data: self.data.clone(),
             groups: self.groups,
+            sharding: self.sharding(),
             machines: self.machines.clone(),
             name: self.machine_name.as_ref().or(named).cloned(),
             listen: self.listen.clone(),

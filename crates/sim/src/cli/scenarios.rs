@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::io::{self, Write};
 
 use clap::Args;
+use quorate_sim::groups::{self, Setup};
+use quorate_sim::machines;
 use quorate_sim::migrations::{self, Summary};
 use quorate_sim::sabotage::SEEDS;
-use quorate_sim::{groups, machines};
 
 use super::sabotage::Search;
 
@@ -49,10 +50,18 @@ impl SeedArgs {
     }
 }
 
-pub(crate) fn groups(out: &mut impl Write, seeds: SeedArgs, is_parallel: bool) -> io::Result<bool> {
-    let run = if is_parallel { groups::run_parallel } else { groups::run };
+pub(crate) fn setup(parallel_groups: bool, whole_database_0: bool) -> Setup {
+    match (parallel_groups, whole_database_0) {
+        (_, true) => Setup::WholeDatabase0,
+        (true, false) => Setup::ParallelGroups,
+        (false, false) => Setup::Default,
+    }
+}
+
+pub(crate) fn groups(out: &mut impl Write, seeds: SeedArgs, setup: Setup) -> io::Result<bool> {
     let mut writes = 0;
-    let pass = seeds.pass(out, |seed| run(seed).map(|more| writes += more.iter().sum::<u64>()))?;
+    let pass =
+        seeds.pass(out, |seed| groups::run(seed, setup).map(|more| writes += more.iter().sum::<u64>()))?;
     if pass {
         writeln!(out, "{} seeds pass: {writes} writes", seeds.count)?;
     }
@@ -60,9 +69,9 @@ pub(crate) fn groups(out: &mut impl Write, seeds: SeedArgs, is_parallel: bool) -
 }
 
 /// Runs the first seed and prints its trace.
-pub(crate) fn trace_groups(out: &mut impl Write, seeds: SeedArgs, is_parallel: bool) -> io::Result<bool> {
-    out.write_all(groups::trace(seeds.first(), is_parallel).as_bytes())?;
-    groups(out, SeedArgs { count: 1, ..seeds }, is_parallel)
+pub(crate) fn trace_groups(out: &mut impl Write, seeds: SeedArgs, setup: Setup) -> io::Result<bool> {
+    out.write_all(groups::trace(seeds.first(), setup).as_bytes())?;
+    groups(out, SeedArgs { count: 1, ..seeds }, setup)
 }
 
 pub(crate) fn machines(out: &mut impl Write, seeds: SeedArgs) -> io::Result<bool> {

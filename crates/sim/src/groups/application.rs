@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_client::relay::UNSENT;
+use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 use quorate_routing::{GroupSet, Output, ParallelGroups, Router};
@@ -49,6 +50,7 @@ pub(super) struct Application {
     pub(super) router: Router,
     pub(super) out: Output,
     pub(super) connections: Vec<GroupConnection>,
+    sharding: Sharding,
     is_subscriber: bool,
     expected: VecDeque<Expected>,
     /// The database and the user, according to the answers that the application has received.
@@ -74,17 +76,18 @@ pub(super) struct Application {
 
 impl Application {
     pub(super) fn new(
-        groups: u8,
+        sharding: Sharding,
         serving: GroupSet,
         is_subscriber: bool,
         parallel_groups: ParallelGroups,
     ) -> Self {
-        let mut router = Router::new(groups, serving, "", None);
+        let mut router = Router::new(sharding, serving, "", None);
         router.set_parallel_groups(parallel_groups);
         Self {
             router,
             out: Output::default(),
-            connections: (0..groups).map(|_| GroupConnection::default()).collect(),
+            connections: (0..sharding.groups()).map(|_| GroupConnection::default()).collect(),
+            sharding,
             is_subscriber,
             expected: VecDeque::new(),
             database: 0,
@@ -155,7 +158,7 @@ impl Application {
             ParallelGroups::On => true,
         };
         let slot = |key: &String| slot_of(key.as_bytes());
-        !splits && self.database == 0 && keys.iter().any(|key| slot(key) != slot(&keys[0]))
+        !splits && self.sharding.spreads(self.database) && keys.iter().any(|key| slot(key) != slot(&keys[0]))
     }
 
     /// Whether the answer to an `MSET` is true. `error` is empty if the answer is no error.
@@ -256,6 +259,9 @@ impl Application {
         let have = |change: &String| groups.iter().filter(|group| group.users.contains(change)).count();
         let is_right = match (&expected, error) {
             (_, Some(text)) if text.starts_with(b"WRONGGROUP") => false,
+            (_, Some(text)) if text.starts_with(b"CROSSSLOT") && !self.sharding.spreads(self.database) => {
+                false
+            }
             (Expected::Written(number), _) => self.written.contains_key(number) == error.is_none(),
             (Expected::Stored(number, keys), _) => {
                 self.is_stored_as_told(*number, keys, &text(error.unwrap_or_default()))
@@ -264,7 +270,7 @@ impl Application {
             (Expected::Changed(change), None) => have(change) == groups.len(),
             (Expected::Changed(change), Some(text)) => !text.starts_with(b"CLUSTERDOWN") || have(change) == 0,
             (Expected::Script, _) | (_, Some(_)) => true,
-            (Expected::Count, None) => self.database != 0,
+            (Expected::Count, None) => !self.sharding.spreads(self.database),
             (Expected::Status(text), None) => *frame == Frame::simple(text),
             (Expected::Database(_) | Expected::User(_), None) => *frame == Frame::simple("OK"),
             (Expected::Listens(_), None) => matches!(frame, Frame::Array(_)),

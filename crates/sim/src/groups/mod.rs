@@ -12,7 +12,7 @@
 //! Only `outages` has real groups. In the other scenarios, a group is one server that never loses data, so
 //! these scenarios try many more orders of events in the same time.
 //!
-//! [`run_parallel`] runs the first three scenarios with proxies that have the setting `--parallel-groups`.
+//! A [`Setup`] chooses the settings of the cluster, and the scenarios that depend on them.
 
 mod application;
 mod group;
@@ -28,45 +28,65 @@ use bytes::BytesMut;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 
 use crate::invariants::Violation;
+use crate::world::prng::Prng;
 
 /// A scenario is a function that simulates one seed. It returns the number of writes that have run, or the
 /// violated property.
 pub type Scenario = fn(u64) -> Result<u64, String>;
 
-pub(crate) const ROUTING: Scenario = |seed| scenario::Scenario::new(seed, false).run();
-pub(crate) const PARALLEL_ROUTING: Scenario = |seed| scenario::Scenario::new(seed, true).run();
+/// The settings of a simulated cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setup {
+    /// The default settings, in all scenarios.
+    Default,
+    /// The proxies have `--parallel-groups`, in the first three scenarios.
+    ParallelGroups,
+    /// In the first two scenarios, most clusters have `--whole-database-0`, and half have
+    /// `--parallel-groups`. In `outages`, the proxies accept clients before they know the sharding.
+    WholeDatabase0,
+}
+
+impl Setup {
+    /// Whether the proxies have `--parallel-groups`, and whether the servers have `--whole-database-0`.
+    fn choose(self, prng: &mut Prng) -> (bool, bool) {
+        match self {
+            Self::Default => (false, false),
+            Self::ParallelGroups => (true, false),
+            Self::WholeDatabase0 => (prng.chance(0.5), prng.chance(0.8)),
+        }
+    }
+}
+
+pub(crate) const ROUTING: Scenario = |seed| scenario::Scenario::new(seed, Setup::Default).run();
+pub(crate) const PARALLEL_ROUTING: Scenario =
+    |seed| scenario::Scenario::new(seed, Setup::ParallelGroups).run();
+const WHOLE_ROUTING: Scenario = |seed| scenario::Scenario::new(seed, Setup::WholeDatabase0).run();
 const SCENARIOS: [Scenario; 6] =
     [outages::run, outages::run_shared, ROUTING, packages::run, restores::run, import::run];
 const PARALLEL_SCENARIOS: [Scenario; 4] =
     [outages::run_parallel, outages::run_parallel_and_shared, PARALLEL_ROUTING, packages::run_parallel];
+const WHOLE_SCENARIOS: [Scenario; 3] = [outages::run_whole, outages::run_whole_and_shared, WHOLE_ROUTING];
 
 /// Runs one seed. Returns the number of writes that have run in each scenario.
 ///
 /// # Errors
 /// The violated property.
-pub fn run(seed: u64) -> Result<Vec<u64>, String> {
-    run_all(&SCENARIOS, seed)
-}
-
-/// A panic counts as a violation, so that it is reported with its seed.
-fn run_all(scenarios: &[Scenario], seed: u64) -> Result<Vec<u64>, String> {
+pub fn run(seed: u64, setup: Setup) -> Result<Vec<u64>, String> {
+    let scenarios: &[Scenario] = match setup {
+        Setup::Default => &SCENARIOS,
+        Setup::ParallelGroups => &PARALLEL_SCENARIOS,
+        Setup::WholeDatabase0 => &WHOLE_SCENARIOS,
+    };
+    // A panic counts as a violation, so that it is reported with its seed.
     let run = |scenario: &Scenario| {
         catch_unwind(|| scenario(seed)).unwrap_or_else(|panic| Err(Violation::of_panic(&*panic).to_string()))
     };
     scenarios.iter().map(run).collect()
 }
 
-/// Like [`run`], but the proxies have the setting `--parallel-groups`.
-///
-/// # Errors
-/// The violated property.
-pub fn run_parallel(seed: u64) -> Result<Vec<u64>, String> {
-    run_all(&PARALLEL_SCENARIOS, seed)
-}
-
 /// The trace of the scenario `outages` for this seed: what its processes send each other.
-pub fn trace(seed: u64, is_parallel: bool) -> String {
-    outages::trace(seed, is_parallel)
+pub fn trace(seed: u64, setup: Setup) -> String {
+    outages::trace(seed, setup)
 }
 
 fn text(word: &[u8]) -> String {

@@ -30,10 +30,11 @@ mod uplink;
 mod workload;
 
 use quorate_client::relay::SESSION_TTL_MS;
-use quorate_keyspace::Placement;
+use quorate_keyspace::Sharding;
 use quorate_replica::Event;
 use quorate_storage::Incarnation;
 
+use super::Setup;
 use crate::migrations::cluster::numbers_in;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
@@ -53,6 +54,10 @@ const LAST_COMMANDS: Micros = 7 * SECOND;
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     groups: u8,
+    /// `--whole-database-0` of the servers.
+    is_whole: bool,
+    /// A proxy knows the sharding only after a group has served, as a real proxy does.
+    learns_sharding: bool,
     /// `--wait` of the proxies.
     wait: Micros,
     /// `retry_for` of the client libraries.
@@ -67,6 +72,10 @@ struct Settings {
 
 impl Settings {
     const SESSION_LIFE: Micros = SESSION_TTL_MS * MS / dispatch::SESSION_FACTOR;
+
+    fn sharding(self) -> Sharding {
+        Sharding::new(self.groups, self.is_whole).expect("few groups")
+    }
 }
 
 fn proxies() -> Vec<Process> {
@@ -88,28 +97,36 @@ struct Scenario {
 
 /// Each client of a proxy has its own connections to the servers, as with servers of version 0.3.
 pub(crate) fn run(seed: u64) -> Result<u64, String> {
-    Scenario::new(seed, false, false, false).run()
+    Scenario::new(seed, Setup::Default, false, false).run()
 }
 
 pub(super) fn run_parallel(seed: u64) -> Result<u64, String> {
-    Scenario::new(seed, true, false, false).run()
+    Scenario::new(seed, Setup::ParallelGroups, false, false).run()
 }
 
 /// The clients of a proxy share its connections to the servers.
 pub(crate) fn run_shared(seed: u64) -> Result<u64, String> {
-    Scenario::new(seed, false, true, false).run()
+    Scenario::new(seed, Setup::Default, true, false).run()
 }
 
 pub(crate) fn run_parallel_and_shared(seed: u64) -> Result<u64, String> {
-    Scenario::new(seed, true, true, false).run()
+    Scenario::new(seed, Setup::ParallelGroups, true, false).run()
+}
+
+pub(crate) fn run_whole(seed: u64) -> Result<u64, String> {
+    Scenario::new(seed, Setup::WholeDatabase0, false, false).run()
+}
+
+pub(super) fn run_whole_and_shared(seed: u64) -> Result<u64, String> {
+    Scenario::new(seed, Setup::WholeDatabase0, true, false).run()
 }
 
 /// Everything that the processes send each other during this seed, except health checks and messages between
 /// servers. The run with shared connections comes second, unless the first run fails.
-pub(super) fn trace(seed: u64, is_parallel: bool) -> String {
+pub(super) fn trace(seed: u64, setup: Setup) -> String {
     let mut trace = String::new();
     for is_shared in [false, true] {
-        let mut scenario = Scenario::new(seed, is_parallel, is_shared, true);
+        let mut scenario = Scenario::new(seed, setup, is_shared, true);
         // To learn why the seed fails, the caller runs it without a trace.
         let has_failed = scenario.run().is_err();
         trace.extend(scenario.network.trace);
@@ -121,18 +138,22 @@ pub(super) fn trace(seed: u64, is_parallel: bool) -> String {
 }
 
 impl Scenario {
-    fn new(seed: u64, is_parallel: bool, is_shared: bool, is_traced: bool) -> Self {
+    fn new(seed: u64, setup: Setup, is_shared: bool, is_traced: bool) -> Self {
         let mut prng = Prng::new(seed);
+        let (is_parallel, is_whole) = setup.choose(&mut prng);
+        let counts = if setup == Setup::Default { [1, 1, 2, 2, 3] } else { [2, 2, 2, 3, 3] };
         let settings = Settings {
-            groups: if is_parallel { [2, 2, 2, 3, 3] } else { [1, 1, 2, 2, 3] }[prng.below(5) as usize],
+            groups: counts[prng.below(5) as usize],
+            is_whole,
+            learns_sharding: setup == Setup::WholeDatabase0,
             wait: prng.between(4, 12) * SECOND,
             retry_for: prng.between(5, 10) * SECOND,
             is_parallel,
             has_older_group: prng.chance(0.15),
             held_bytes_max: if is_shared { prng.index(300) } else { usize::MAX },
         };
-        let placements = (1..=settings.groups).filter_map(|group| Placement::new(group, settings.groups));
-        let servers = placements.flat_map(|placement| [placement; GROUP_SIZE]).enumerate();
+        let servers =
+            settings.sharding().placements().flat_map(|placement| [placement; GROUP_SIZE]).enumerate();
         let servers = servers
             .map(|(place, placement)| {
                 let is_older =

@@ -13,6 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{self, Answer, Relay, UNSENT};
+use quorate_keyspace::Sharding;
 use quorate_raft::sabotage::is_on;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, ToGroups};
@@ -222,7 +223,9 @@ impl Scenario {
     fn pass_on(&mut self, group: usize) -> Result<(), String> {
         let Application { relay, out, connection, library, .. } = &mut self.application;
         if relay.needs_connection() {
-            let (mut router, connections) = (Router::new(2, self.serving, "", None), Default::default());
+            let sharding = Sharding::new(2, false).expect("few groups");
+            let (mut router, connections) =
+                (Router::new(sharding, self.serving, "", None), Default::default());
             if *library != Library::WithoutSetting && self.prng.chance(0.8) {
                 router.set_parallel_groups(ParallelGroups::On);
             }

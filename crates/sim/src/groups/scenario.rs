@@ -2,13 +2,13 @@
 //! next event, and checks what the groups do.
 
 use bytes::Bytes;
-use quorate_keyspace::{Call, DATABASES, Home, Placement};
+use quorate_keyspace::{Call, DATABASES, Sharding};
 use quorate_resp::{ReplyDecoder, ReplyLimits};
 use quorate_routing::{GroupSet, ParallelGroups, ToGroups};
 
 use super::application::{Application, OF_TRANSACTIONS};
 use super::group::{Group, GroupConnection};
-use super::{commands_in, text};
+use super::{Setup, commands_in, text};
 use crate::world::prng::Prng;
 
 const APPLICATIONS: usize = 6;
@@ -19,6 +19,7 @@ const LAST_EVENTS_MAX: u64 = 100_000;
 
 pub(super) struct Scenario {
     prng: Prng,
+    sharding: Sharding,
     groups: Vec<Group>,
     /// The available groups, as far as each proxy knows.
     serving: [GroupSet; PROXIES],
@@ -30,8 +31,9 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    pub(super) fn new(seed: u64, is_parallel: bool) -> Self {
+    pub(super) fn new(seed: u64, setup: Setup) -> Self {
         let mut prng = Prng::new(seed);
+        let (is_parallel, is_whole) = setup.choose(&mut prng);
         let count = prng.between(2, 4) as u8;
         let accepts_slots = prng.chance(0.8);
         let parallel_groups = match (is_parallel, accepts_slots) {
@@ -39,14 +41,15 @@ impl Scenario {
             (true, false) => ParallelGroups::BeforeUpgrade,
             (true, true) => ParallelGroups::On,
         };
-        let placements = (1..=count).filter_map(|group| Placement::new(group, count));
-        let groups = placements.map(|placement| Group::new(placement, accepts_slots)).collect();
+        let sharding = Sharding::new(count, is_whole).expect("few groups");
+        let groups = sharding.placements().map(|placement| Group::new(placement, accepts_slots)).collect();
         let serving = (1..=count).collect();
         let applications = (0..APPLICATIONS)
-            .map(|at| Application::new(count, serving, at < PROXIES, parallel_groups))
+            .map(|at| Application::new(sharding, serving, at < PROXIES, parallel_groups))
             .collect();
         Self {
             prng,
+            sharding,
             groups,
             serving: [serving; PROXIES],
             applications,
@@ -72,9 +75,7 @@ impl Scenario {
             let placement = keyspace.placement();
             let mut keys = (0..DATABASES as u8)
                 .flat_map(|database| keyspace.iter(database).map(move |(key, _)| (database, key)));
-            if let Some((_, key)) = keys.find(|(database, key)| {
-                Home::of(*database, key).group(placement.groups()) != placement.group()
-            }) {
+            if let Some((_, key)) = keys.find(|(database, key)| !placement.has_key(*database, key)) {
                 return Err(format!("{placement} has the key {} of another group", text(key)));
             }
         }
@@ -217,7 +218,7 @@ impl Scenario {
                 return Err("a client without subscriptions is disconnected".to_owned());
             }
             *application = Application::new(
-                self.groups.len() as u8,
+                self.sharding,
                 self.serving[at % PROXIES],
                 is_subscriber,
                 self.parallel_groups,

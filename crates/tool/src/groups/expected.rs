@@ -10,6 +10,7 @@ use std::{fmt, io};
 
 use quorate_basis::address::Address;
 use quorate_basis::groups::GROUP_PORT_STEP;
+use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
 
 use crate::ServerConnection;
@@ -87,9 +88,10 @@ pub(crate) fn check(connection: &mut ServerConnection, server: &Address, wait: D
 
 fn ask_group(connection: &mut ServerConnection, wait: Duration) -> io::Result<Found> {
     if let Frame::Array(items) = connection.call(&["GROUP"], wait)?
-        && let [Frame::Integer(group), Frame::Integer(groups), ..] = items[..]
+        && let [Frame::Integer(group), Frame::Integer(code), ..] = items[..]
     {
-        return Ok(Found { group: group.unsigned_abs(), groups: groups.unsigned_abs() });
+        let groups = Sharding::of_code(code).map_or(code.unsigned_abs(), |it| it.groups().into());
+        return Ok(Found { group: group.unsigned_abs(), groups });
     }
     // A server that has no state yet knows its group from its settings. A version that predates sharding
     // reports no group.

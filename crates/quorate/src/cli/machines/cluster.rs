@@ -135,7 +135,7 @@ impl Cluster {
                     }
                 },
             };
-            // A machine gets the map only once it has shown that it has the right number of groups.
+            // A machine gets the map only once it has shown that it has the right sharding.
             let map = if self.ids.contains_key(address) { self.map.clone() } else { Map::default() };
             tasks.push((
                 address.clone(),
@@ -148,11 +148,15 @@ impl Cluster {
     fn end_look(&mut self, address: Address, looked: Looked) -> Option<MachineReport> {
         let groups = self.own.settings.groups;
         let why = match looked {
-            Ok((connection, report)) if report.groups == groups => {
+            Ok((connection, report)) if report.has_sharding_of(&self.own.settings) => {
                 self.ids.insert(address.clone(), report.id);
                 self.contacts.insert(address, Contact::Open(Some(connection)));
                 return Some(report);
             }
+            Ok((_, report)) if report.groups == groups => format!(
+                "its settings have whole-database-0 = {}, unlike those of this machine",
+                report.has_whole_database_0
+            ),
             Ok((_, report)) => {
                 format!("its settings have {} groups, and those of this machine {groups}", report.groups)
             }

@@ -72,13 +72,13 @@ pub(super) async fn restore(
     args: &MachinesArgs,
     own: &RestoreArgs,
 ) -> Result<(), Failed> {
-    let count = cluster.own.settings.groups;
+    let (count, sharding) = (cluster.own.settings.groups, cluster.own.settings.sharding);
     if let Some(group) = own.group.filter(|group| *group > count) {
         return Err(Failed::not_executed(format!("there is no group {group}: the cluster has {count}")));
     }
     let Some(from) = &own.from else { return undo::undo(cluster, args, own).await };
     let groups = own.group.map_or(1..=count, |group| group..=group);
-    let backups = groups.map(|group| Ok((group, Backup::verify(from, group, count, args.ignore_size)?)));
+    let backups = groups.map(|group| Ok((group, Backup::verify(from, group, sharding, args.ignore_size)?)));
     let backups: BTreeMap<u8, Backup> = backups.collect::<anyhow::Result<_>>()?;
     let view = placement::look(cluster, args, own).await?;
     let switch = Switch { args, are_off: own.old_machines_are_off, command: command_line(args, own, from) };

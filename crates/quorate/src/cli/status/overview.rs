@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate::Kind;
 use quorate_basis::address::Address;
 use quorate_basis::wording::{Bytes, list};
+use quorate_keyspace::Sharding;
 use quorate_layout::map::{GroupMap, Map};
-use quorate_proxy::databases_of;
 use quorate_tool::discovery::{ask_map, machines_in};
 use serde_json::{Value, json};
 
@@ -18,6 +18,7 @@ use crate::cli::{Info, table};
 pub(super) struct Figures {
     machine: Address,
     leads: bool,
+    has_whole_database_0: bool,
     memory_bytes: u64,
     memory_bytes_max: u64,
     commands_per_s: u64,
@@ -33,6 +34,7 @@ impl Figures {
         Self {
             machine,
             leads: info.text("raft_role") == "leader",
+            has_whole_database_0: info.number("quorate_whole_database_0") == 1,
             memory_bytes: info.number("used_memory").saturating_sub(info.number("mem_clients_normal")),
             memory_bytes_max: info.number("maxmemory"),
             commands_per_s: info.number("instantaneous_ops_per_sec"),
@@ -209,6 +211,8 @@ impl Overview<'_> {
                 row.commands_per_s.to_string(),
             ]
         });
+        let is_whole = self.groups.iter().copied().flatten().any(|server| server.has_whole_database_0);
+        let placement = |group| Sharding::new(self.groups.len() as u8, is_whole)?.placement(group);
         let groups = (1..).zip(&self.groups).zip(states).map(|((group, servers), state): ((u8, _), _)| {
             let leader = servers.iter().find(|server| server.leads);
             let of_leader = |cell: fn(&Figures) -> String| leader.map(cell).unwrap_or_default();
@@ -219,7 +223,7 @@ impl Overview<'_> {
                 list(self.holders(group).iter().map(|machine| &machine.host)),
                 of_leader(|it| memory(it.memory_bytes, it.memory_bytes_max)),
                 servers.iter().map(|server| server.commands_per_s).fold(0, u64::saturating_add).to_string(),
-                list(databases_of(group, self.groups.len() as u8)),
+                placement(group).map(|it| list(it.whole_databases())).unwrap_or_default(),
                 of_leader(|it| it.archive_age_s.map_or("none".to_owned(), |age| format!("{age} s behind"))),
             ]
         });

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use quorate_harness::{Client, Cluster, Machines, Server, eventually, port_for, text, wait_for};
 use quorate_keyspace::Home;
+use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
 
 use super::{answers, call, items};
@@ -54,7 +55,7 @@ impl Nodes {
     }
 
     fn master_of(&self, key: &str) -> u16 {
-        let group = Home::of(0, key.as_bytes()).group(u8::try_from(self.masters.len()).unwrap());
+        let group = Home::Slot(slot_of(key.as_bytes())).group(u8::try_from(self.masters.len()).unwrap());
         self.masters[usize::from(group - 1)]
     }
 }

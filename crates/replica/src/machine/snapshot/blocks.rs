@@ -239,7 +239,7 @@ fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
         out.put_slice(&bytes);
     }
     if has_group != 0 {
-        out.put_slice(&[snapshot.placement.group(), snapshot.placement.groups()]);
+        out.put_slice(&snapshot.placement.to_bytes());
     }
     if snapshot.level >= LEVEL_OF_ARCHIVES {
         put_archive(out, snapshot.archive);

@@ -226,8 +226,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn placement(&mut self) -> Result<Placement, Stop> {
-        let several = Placement::new(self.byte()?, self.byte()?).filter(|it| !it.is_alone());
-        several.ok_or(Stop::Wrong("there is no such group"))
+        Placement::of_bytes([self.byte()?, self.byte()?]).ok_or(Stop::Wrong("there is no such group"))
     }
 
     pub(super) fn archive(&mut self) -> Result<ArchiveMark, Stop> {

@@ -2,6 +2,7 @@
 //! [`Router`]. This is a model of `client.rs` in `quorate-proxy`.
 
 use bytes::{Bytes, BytesMut};
+use quorate_keyspace::Sharding;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
 use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, SharedScripts, ToGroups};
 
@@ -23,6 +24,7 @@ pub(super) struct Proxy {
     /// The health of each group.
     health: Vec<Health>,
     serving: GroupSet,
+    knows_sharding: bool,
     scripts: SharedScripts,
     clients: Vec<Client>,
 }
@@ -49,6 +51,7 @@ impl Proxy {
             settings,
             health: (1..=settings.groups).map(|group| Health::new(own, group, network)).collect(),
             serving: GroupSet::default(),
+            knows_sharding: !settings.learns_sharding,
             scripts: SharedScripts::default(),
             clients: Vec::new(),
         }
@@ -64,12 +67,14 @@ impl Proxy {
         if !self.health.iter().all(|health| health.is_checked) {
             return;
         }
-        let serving =
+        let serving: GroupSet =
             (1..).zip(&self.health).filter(|(_, it)| it.is_well()).map(|(group, _)| group).collect();
         let has_changed = std::mem::replace(&mut self.serving, serving) != serving;
+        self.knows_sharding |= !serving.is_empty();
         for socket in network.accept(self.own) {
             let mut client = Client::new(socket, self.settings.groups, serving, network.now());
             if let Some(router) = &mut client.router {
+                router.await_sharding();
                 router.share_scripts(self.scripts.clone());
                 router.set_parallel_groups(if self.settings.is_parallel {
                     ParallelGroups::On
@@ -80,6 +85,9 @@ impl Proxy {
             self.clients.push(client);
         }
         self.clients.retain_mut(|client| {
+            if let Some(router) = client.router.as_mut().filter(|_| self.knows_sharding) {
+                router.learn_sharding(self.settings.sharding());
+            }
             if let Some(router) = client.router.as_mut().filter(|_| has_changed) {
                 router.serving(serving, &mut client.out);
             }
@@ -106,7 +114,9 @@ impl Client {
             socket,
             input: BytesMut::new(),
             decoder: CommandDecoder::new(CommandLimits::default()),
-            router: (groups > 1).then(|| Router::new(groups, serving, "", None)),
+            router: Sharding::new(groups, false)
+                .filter(|_| groups > 1)
+                .map(|it| Router::new(it, serving, "", None)),
             out: Output::default(),
             connections: (0..groups).map(|_| None).collect(),
             extended_at: now,

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use quorate_client::relay::UNSENT;
-use quorate_keyspace::Home;
 use quorate_resp::Frame;
 use quorate_routing::GroupSet;
 
@@ -90,19 +89,21 @@ pub(super) struct Workload {
     is_worker: bool,
     /// The proxies split commands.
     is_parallel: bool,
+    /// The cluster keeps database 0 whole, so no command needs tags.
+    is_whole: bool,
     /// The last `MSET` was confirmed.
     has_stored: bool,
 }
 
 impl Workload {
     pub(super) fn new(application: usize, settings: Settings, has_package: bool, prng: &mut Prng) -> Self {
-        let Settings { groups, is_parallel, .. } = settings;
+        let Settings { groups, is_parallel, is_whole, .. } = settings;
         let (database, is_worker) = (prng.chance(0.25).into(), prng.chance(0.2));
         let keys = (0..40).map(|at| format!("list{application}.{at}"));
         let by_group: BTreeMap<u8, String> =
-            keys.map(|key| (Home::of(database, key.as_bytes()).group(groups), key)).collect();
+            keys.map(|key| (settings.sharding().group_of(database, key.as_bytes()), key)).collect();
         let lists = by_group.into_iter().map(|(group, key)| (key, group)).collect();
-        Self { database, groups, lists, has_package, is_worker, is_parallel, ..Self::default() }
+        Self { database, groups, lists, has_package, is_worker, is_parallel, is_whole, ..Self::default() }
     }
 
     /// Whether the next commands depend on earlier commands.
@@ -167,7 +168,7 @@ impl Workload {
                 let flush = self.request_for_all("FUNCTION FLUSH", Expected::Status("OK"));
                 read.into_iter().chain([flush]).collect()
             }
-            14..18 if self.is_parallel => self.store_and_remove(prng),
+            14..18 if self.is_parallel || self.is_whole => self.store_and_remove(prng),
             18..21 if self.is_parallel => {
                 (0..12).map(|_| self.write(prng.index(self.lists.len()), "", Expected::Written)).collect()
             }

@@ -47,6 +47,10 @@ bugs! {
     "credit-leaks": Groups(outages::run_shared), seed 1;
     /// a pipeline hangs, because the proxy does not read the reply that it waits for
     "held-replies-stop-all-groups": Groups(outages::run_parallel_and_shared), seed 1;
+    /// a command that a proxy gets while no group serves goes to the wrong group
+    "sharding-guessed": Groups(outages::run_whole), seed 7;
+    /// the failure of the group with a whole database 0 makes all proxies look dead
+    "health-check-waits-for-database-0": Groups(outages::run_whole), seed 3;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it

@@ -12,6 +12,7 @@ use quorate_basis::address::Address;
 use quorate_basis::groups::file_of;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{plural, utc};
+use quorate_keyspace::Sharding;
 use quorate_storage::{Origin, SnapshotFile};
 use quorate_supervisor::protocol::{Connection, Reply, Request, Staging};
 use tokio::io::AsyncWriteExt as _;
@@ -37,7 +38,13 @@ pub(super) struct Backup {
 impl Backup {
     /// Builds the state of the backup, so that no machine gets a file on which its server could not start.
     /// Servers may run on this machine, so this ends before the memory runs out, unless `ignore_size` is set.
-    pub(super) fn verify(from: &Path, group: u8, count: u8, ignore_size: bool) -> anyhow::Result<Self> {
+    pub(super) fn verify(
+        from: &Path,
+        group: u8,
+        sharding: Sharding,
+        ignore_size: bool,
+    ) -> anyhow::Result<Self> {
+        let count = sharding.groups();
         anyhow::ensure!(
             !from.is_dir() && !from.starts_with("s3:"),
             "{} is not a file on this machine. For an archive, write a backup first: `quorate restore --from \
@@ -62,6 +69,13 @@ impl Backup {
         let (file, machine) =
             old_backup::load_while(file, &mut progress, &mut has_memory).with_context(name)?;
         quorate_backup::groups::check(&machine, (group, count)).with_context(name)?;
+        let is_whole = machine.keyspace().placement().sharding().has_whole_database_0();
+        anyhow::ensure!(
+            is_whole == sharding.has_whole_database_0(),
+            "{} is the backup of a cluster with whole-database-0 = {is_whole}, so nothing was changed. Restore it \
+             on machines with that setting, or copy its keys with `quorate export` and `quorate import`",
+            name()
+        );
         let summary = format!("{} at {}", plural(machine.keyspace().keys(), "key"), utc(machine.now_ms()));
         let digest = file.verify(&mut |_, _| {}).with_context(name)?;
         let origin = Origin { cluster: file.cluster(), position: file.position(), digest };
