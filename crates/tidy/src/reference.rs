@@ -59,7 +59,7 @@ fn settings(code: &str) -> BTreeSet<String> {
 /// setting does not count.
 fn listed_settings(page: &str) -> BTreeSet<String> {
     let cells: Vec<&str> = page.lines().filter_map(|row| Some(row.rsplit_once(" | ")?.0)).collect();
-    matches(r"(?:\| |`, )`(--[a-z-]+|[A-Z0-9_]+)", &cells.join("\n"))
+    matches(r"(?:\| |`, )`(--[a-z0-9-]+|[A-Z0-9_]+)", &cells.join("\n"))
 }
 
 #[test]

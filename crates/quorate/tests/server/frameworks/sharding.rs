@@ -10,10 +10,15 @@ use crate::support::programs::{IOREDIS, NODE_REDIS, node, python, run, run_appli
 
 /// Runs a program without any `{tag}` while a server of each group dies. It uses database 5 in place of 0.
 #[track_caller]
-fn run_unchanged(mut program: Command) {
-    let mut machines = Machines::start(3, 2, &[]);
+fn run_unchanged(program: Command) {
+    run_in("5", &[], program);
+}
+
+#[track_caller]
+fn run_in(database: &str, flags: &[&str], mut program: Command) {
+    let mut machines = Machines::start(3, 2, flags);
     let proxy = machines.proxy(&[]);
-    run_application(program.env("FIRST_DATABASE", "5").arg(proxy.port.to_string()), || {
+    run_application(program.env("FIRST_DATABASE", database).arg(proxy.port.to_string()), || {
         (1..=2).for_each(|group| machines.restart(0, group));
     });
 }
@@ -26,6 +31,13 @@ fn django_and_flask_run_in_whole_databases() {
 #[test]
 fn celery_dramatiq_and_locks_run_in_whole_databases() {
     run_unchanged(python(&PYTHON_SCRIPTS, "scripted.py"));
+}
+
+#[test]
+fn celery_and_sidekiq_run_in_a_whole_database_0() {
+    for program in [python(&PYTHON_SCRIPTS, "scripted.py"), sidekiq()] {
+        run_in("0", &["--whole-database-0"], program);
+    }
 }
 
 #[test]
