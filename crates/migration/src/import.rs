@@ -6,6 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `preflight` | `--check` |
+//! | `cross_slots` | the warning of `--check` about commands with keys of several slots |
 //! | `status` | `--status` |
 //! | `copy_once` | copies a source whose changes cannot be followed |
 //! | `files` | checks RDB files, and loads them |
@@ -13,6 +14,7 @@
 
 mod args;
 mod copy_once;
+mod cross_slots;
 mod files;
 pub mod preflight;
 mod status;

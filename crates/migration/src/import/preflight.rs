@@ -10,12 +10,13 @@ use quorate_basis::wording::{Bytes, plural};
 use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
 use quorate_keyspace::long_strings::string_bytes_max;
 use quorate_keyspace::view::Context;
-use quorate_keyspace::{Command, DATABASES, Keyspace, Kind, Reply};
+use quorate_keyspace::{Command, DATABASES, Keyspace, Kind, Placement, Reply, Sharding};
 use quorate_rdb::{Foreign, SEARCH_INDEXES};
 use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::users::RuleError;
 use quorate_resp::Frame;
 
+use super::cross_slots;
 use crate::cluster::file_summary::Found;
 use crate::cluster::writer::Writer;
 use crate::databases::{bit, databases_in, sizes};
@@ -95,6 +96,13 @@ struct Examination<'a> {
     commands: &'a KnownCommands,
 }
 
+impl Examination<'_> {
+    /// The sharding of the cluster. `None` if there is no cluster yet.
+    fn sharding(&self) -> Option<Sharding> {
+        Sharding::new(self.live.groups.len() as u8, self.cluster?.number("quorate_whole_database_0") == 1)
+    }
+}
+
 type Check = fn(&mut Examination<'_>) -> anyhow::Result<String>;
 
 /// The servers of the source that a check examines.
@@ -162,6 +170,9 @@ pub(super) fn examine(live: &LiveMigration<'_>, known: &KnownCommands) -> Result
         servers.iter_mut().take(shards).filter(|_| !live.scans).find_map(|it| counted_as_replica(&mut it.old))
     {
         print(format!("{:14} warning: {warning}\n", "replicas"))?;
+    }
+    if let Some(warning) = servers.first().and_then(|it| cross_slots::warning(&it.info, it.sharding()?)) {
+        print(format!("{:14} warning: {warning}\n", "slots"))?;
     }
     if failed > 0 { Err(Failed::not_executed(format!("{failed} of the checks failed"))) } else { Ok(()) }
 }
@@ -432,12 +443,16 @@ fn users(it: &mut Examination<'_>) -> anyhow::Result<String> {
 
 fn memory(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let needed = it.data_bytes;
-    let Some(cluster) = it.cluster else {
+    let Some((cluster, sharding)) = it.cluster.zip(it.sharding()) else {
         return Ok(format!("{} of data; there is no cluster yet", Bytes(needed)));
     };
     let (most, used) = (cluster.number("maxmemory"), cluster.number("used_memory"));
-    // With sharding this is only an estimate, because a database above 0 lies entirely in one group.
-    let free = most.saturating_sub(used) * it.live.groups.len() as u64;
+    let gets_keys = |placement: &Placement| {
+        let has_keys = |database| it.topology.servers.len() > 1 || sizes(&it.info, database).0 > 0;
+        (0..DATABASES as u8).any(|database| has_keys(database) && placement.has_database(database))
+    };
+    // With sharding this is only an estimate, because the databases can differ in size.
+    let free = most.saturating_sub(used) * sharding.placements().filter(gets_keys).count().max(1) as u64;
     if most > 0 && needed > free {
         bail!(
             "{} of data, and the cluster has {} free: raise --memory-max of its servers",

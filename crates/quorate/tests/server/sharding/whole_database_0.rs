@@ -92,6 +92,10 @@ fn keys_are_imported_and_exported() {
         [("get a", "$1 1"), ("get b", "$1 2"), ("dbsize", ":2"), ("select 1", "+OK"), ("get a", "$1 3")];
     let mut theirs = redis.client();
     answers(&mut theirs, &[("mset a 1 b 2", "+OK"), ("select 1", "+OK"), ("set a 3", "+OK")]);
+    let warns = |machines: &Machines| {
+        machines.run(&["import", "--check", &redis.url()]).1.contains("no common {tag}: MSET.")
+    };
+    assert_eq!([&spread, &whole].map(warns), [true, false]);
     std::fs::write(whole.path("dump.rdb"), saved(&mut theirs)).unwrap();
     whole.succeeds(&["import", &whole.path("dump.rdb")]);
     let proxy = whole.proxy(&[]);
