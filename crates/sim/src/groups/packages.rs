@@ -2,17 +2,18 @@
 //! application has a relay, which continues through another proxy when its proxy crashes.
 //!
 //! Checks that each write runs once, in order and after the login, and that the application gets an error
-//! only if a group was down or has lost the session. A write that was reported as not sent never runs.
+//! only if a group was down or has lost the session, or if the write was retried for longer than the TTL of a
+//! session. A write that was reported as not sent never runs.
 //!
 //! With parallel groups, only the writes of one group keep their order. Some proxies lack the setting, and
 //! some applications have a client library that does not know it.
 
 mod group_connection;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use quorate_client::relay::{self, Answer, Relay, UNSENT};
+use quorate_client::relay::{self, Answer, Relay, SESSION_TTL_MS, UNSENT};
 use quorate_keyspace::Sharding;
 use quorate_raft::sabotage::is_on;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
@@ -61,6 +62,8 @@ struct Application {
     connection: Option<Connection>,
     /// For each outstanding answer, the number of the write that the answer confirms, if any.
     expected: VecDeque<Option<u64>>,
+    /// When the application issued the command with this number.
+    issued_ms: BTreeMap<u64, u64>,
     /// The group that gets most of the application's writes.
     usual: usize,
     /// The writes in transactions that watch a key.
@@ -113,6 +116,7 @@ fn run_with(mut prng: Prng, library: Library) -> Result<u64, String> {
         out: relay::Output::default(),
         connection: None,
         expected: VecDeque::new(),
+        issued_ms: BTreeMap::new(),
         usual: 0,
         watching: BTreeSet::new(),
         library,
@@ -168,6 +172,7 @@ impl Scenario {
                 if self.changes_passwords {
                     self.application.usual = group;
                 }
+                self.application.issued_ms.insert(self.events, self.now_ms);
                 self.application.act(&mut self.prng, self.events, !self.gives_up && !self.sees_crashes);
             }
             180..220 if !self.orphans.is_empty() => {
@@ -197,7 +202,7 @@ impl Scenario {
             _ if self.changes_passwords => (0..16).try_for_each(|step| self.pass_on(step % 2))?,
             _ => self.pass_on(group)?,
         }
-        self.application.hear(self.is_rough, self.sees_crashes)
+        self.application.hear(self.now_ms, self.is_rough, self.sees_crashes)
     }
 
     fn disconnect(&mut self) {
@@ -370,7 +375,7 @@ impl Application {
 
     /// Checks the application's answers. `is_rough` allows errors about a lost session, and `sees_crashes`
     /// allows commands that are stopped.
-    fn hear(&mut self, is_rough: bool, sees_crashes: bool) -> Result<(), String> {
+    fn hear(&mut self, now_ms: u64, is_rough: bool, sees_crashes: bool) -> Result<(), String> {
         for answer in std::mem::take(&mut self.out.client) {
             let number = self.expected.pop_front().ok_or("an answer without a command")?;
             let is_in = |writes: &BTreeSet<u64>| number.is_some_and(|number| writes.contains(&number));
@@ -386,8 +391,10 @@ impl Application {
             let is_unexecuted = [UNSENT, "WRONGPASS"].iter().any(|it| error.contains(it))
                 || is_split && error.starts_with("CROSSSLOT")
                 || is_stopped;
+            // A real library gives up before that, but this model has no time limit.
+            let has_outlived_session = number.is_some_and(|it| now_ms > self.issued_ms[&it] + SESSION_TTL_MS);
             match answer {
-                _ if is_rough && error.starts_with("SESSIONEXPIRED") => {}
+                _ if (is_rough || has_outlived_session) && error.starts_with("SESSIONEXPIRED") => {}
                 _ if is_rough && is_split && runs > 0 && error.starts_with("PARTIAL") => {}
                 _ if sees_crashes && is_split && error.starts_with("INDOUBT") => {}
                 Answer::Reply(Frame::Integer(2)) if is_split && runs == 2 => {}

@@ -62,3 +62,9 @@ fn a_restarted_proxy_checks_all_groups_before_it_accepts_clients() {
 fn a_proxy_that_is_down_already_is_the_first_failure_of_a_blocking_command() {
     run(1_393_000_070, Setup::ParallelGroups).unwrap();
 }
+
+/// Proxies crash so often that one write is retried for 13 minutes.
+#[test]
+fn a_write_that_is_retried_for_longer_than_the_ttl_may_lose_its_session() {
+    run(1_395_000_864, Setup::ParallelGroups).unwrap();
+}
