@@ -73,7 +73,7 @@ impl Backup {
         anyhow::ensure!(
             is_whole == sharding.has_whole_database_0(),
             "{} is the backup of a cluster with whole-database-0 = {is_whole}, so nothing was changed. Restore it \
-             on machines with that setting, or copy its keys with `quorate export` and `quorate import`",
+             on machines with that setting, or export it to an RDB file and import that file",
             name()
         );
         let summary = format!("{} at {}", plural(machine.keyspace().keys(), "key"), utc(machine.now_ms()));
