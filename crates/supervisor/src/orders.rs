@@ -223,7 +223,11 @@ fn holdings(supervisor: &Supervisor, asked: u8) -> Result<Holdings, Reply> {
         let is_loading =
             slot.running.is_some() && slot.found.cluster().is_some() && !slot.restarts.is_failing();
         match slot.report() {
-            None if is_loading => return Err(Reply::NotYet(format!("it is loading group {group}"))),
+            None if is_loading => {
+                return Err(Reply::NotYet(format!(
+                    "its server of group {group} is loading, or does not answer"
+                )));
+            }
             report if slot.is_wanted => {
                 holdings.sizes.insert(*group, report.map_or(0, |it| it.memory_bytes));
             }

@@ -101,16 +101,31 @@ fn a_move_ends_if_only_the_leader_makes_progress() {
 /// Freezes a new server of this machine when its leader has heard it, but before the command lets it join.
 /// Its move then stays under way. Returns the server's group and process.
 pub(super) fn freeze_a_new_server(fleet: &Fleet, number: usize, command: &Server) -> (u8, Pid) {
-    wait_closely("a server that waits", || {
-        let (group, server) = fleet.children(number).pop_last().filter(|(group, _)| *group > 0)?;
+    let mut last = 0;
+    loop {
+        let (group, server) = wait_closely("a new server", || {
+            fleet.children(number).pop_last().filter(|(group, _)| *group > last)
+        });
         command.signal(Signal::STOP);
-        let (_, list) = fleet.run(1, &format!("members list --group {group} --json"));
-        let is_waiting = list.contains("\"waiting\":[{");
-        let frozen =
-            is_waiting.then(|| kill_process(server, Signal::STOP).map(|()| (group, server)).unwrap());
+        let shows = |text: &str| {
+            fleet.run(1, &format!("members list --group {group} --json")).1.replace('"', "").contains(text)
+        };
+        let (waiting, member) = ("waiting:[{", format!("address:{}:", host(number)));
+        wait_closely("a server that its leader has heard", || {
+            (shows(waiting) || shows(&member)).then_some(())
+        });
+        kill_process(server, Signal::STOP).unwrap();
+        // A request of the command may still have been on its way. The next group then gets its turn.
+        let is_in_time = shows(waiting);
+        if !is_in_time {
+            kill_process(server, Signal::CONT).unwrap();
+        }
         command.signal(Signal::CONT);
-        frozen
-    })
+        if is_in_time {
+            return (group, server);
+        }
+        last = group;
+    }
 }
 
 fn copy_disk(fleet: &Fleet, from: usize, to: usize) {
