@@ -7,6 +7,7 @@ pub(crate) mod batch;
 pub(crate) mod clients;
 pub mod disk_shortage;
 pub mod entry;
+mod execution;
 mod extensions;
 pub(crate) mod import;
 pub mod memory;
@@ -31,12 +32,10 @@ use quorate_keyspace::{Command, Context, Keyspace, Limits, mix};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position};
 use quorate_storage::{ClusterId, WritePlace};
 
-use crate::command::{Reply, ReplyError, Seq, SessionId, SessionKey};
+use crate::command::{Reply, ReplyError, Seq, SessionKey};
 use crate::machine::archive::ArchiveMark;
 pub(crate) use crate::machine::batch::Batch;
-use crate::machine::entry::{
-    Bundle, DISCARDED, EntryPayload, FoundingEntry, Item, LoggedWrite, OnceName, StateLimits, UserWrite,
-};
+use crate::machine::entry::{Bundle, EntryPayload, FoundingEntry, Item, LoggedWrite, StateLimits, UserWrite};
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::past_work::PastWork;
@@ -465,112 +464,6 @@ impl Machine {
         if let Some(first) = first_fresh {
             self.sessions.record_gateway(bundle.session, first, ran);
         }
-    }
-
-    fn execute(
-        &mut self,
-        batch: &mut Batch,
-        UserWrite { caller, write }: &UserWrite,
-        limits: &StateLimits,
-    ) -> Reply {
-        let user = &caller.login().user;
-        if write.session().is_some_and(|session| self.sessions.is_of_other(session, user)) {
-            return Reply::Error(ReplyError::OtherUser);
-        }
-        let is_allowed = self.is_allowed(caller, write);
-        match write {
-            // If the command has already run, its client must get the reply.
-            LoggedWrite::Once { session, seq, acknowledged, is_counted, follows, command } => {
-                let (session, seq, acknowledged, is_counted) = (*session, *seq, *acknowledged, *is_counted);
-                let checksum = entry::checksum_of(command);
-                let name = OnceName { session, seq, acknowledged, is_counted, follows: *follows, checksum };
-                let permission = is_allowed.then_some(()).ok_or_else(|| denied(caller));
-                if permission.is_ok() && self.stores_read(&name, command) {
-                    return self.store_read(batch, &name, (caller, command), limits);
-                }
-                let run = |machine: &mut Self| {
-                    let reply = machine.run_in_session(batch, &name, (caller, command), limits);
-                    let is_recorded = machine.is_recorded(session, command, &reply);
-                    (reply, is_recorded)
-                };
-                self.run_once(&name, limits, run, permission)
-            }
-            _ if !is_allowed => denied(caller),
-            LoggedWrite::Plain(command) => self.run(batch, caller, command, limits).into(),
-            LoggedWrite::DiscardOnce { session, seq, acknowledged, is_counted, follows } => {
-                let run = |machine: &mut Self| {
-                    let room = machine.room_for_reply(*session, *acknowledged, batch.memory_bytes_max);
-                    room.map_or_else(|error| (error, false), |_| (quorate_keyspace::Reply::Ok, true))
-                };
-                let (session, seq, acknowledged, is_counted) = (*session, *seq, *acknowledged, *is_counted);
-                let name = OnceName {
-                    session,
-                    seq,
-                    acknowledged,
-                    is_counted,
-                    follows: *follows,
-                    checksum: DISCARDED,
-                };
-                self.run_once(&name, limits, run, Ok(()))
-            }
-            LoggedWrite::OpenSession { ttl_ms } => {
-                let key = batch.take_session_key();
-                match self.sessions.open_client(key, (user, *ttl_ms), self.now_ms(), limits) {
-                    Ok(()) => Reply::Session(SessionId { cluster: self.cluster, key }),
-                    Err(error) => Reply::Error(error),
-                }
-            }
-            LoggedWrite::CloseSession { session } => {
-                if self.sessions.close_client(*session) {
-                    Reply::OK
-                } else {
-                    Reply::NIL
-                }
-            }
-            LoggedWrite::ExtendSession { session } => {
-                self.sessions.extend_client(*session, self.now_ms());
-                Reply::OK
-            }
-            LoggedWrite::JoinImport { session, number, databases } => {
-                self.join_import(*session, *number, *databases)
-            }
-            LoggedWrite::EndImport { number } => self.end_import(*number),
-            LoggedWrite::Migration(step) => self.take_step(batch, caller, step, limits),
-            LoggedWrite::ChangeUsers(change) => self.change_users(change),
-            LoggedWrite::NoteArchive { stored_ms } => self.note_archive(*stored_ms),
-            LoggedWrite::ForgetArchive => self.forget_archive(),
-            LoggedWrite::KeepAlive => Reply::OK,
-            LoggedWrite::Refused { shortage, once } => self.refuse(shortage, once.as_ref(), limits),
-            LoggedWrite::Skipped { once } => self.skip(once.as_ref(), limits),
-        }
-    }
-
-    /// Runs a command. The result depends only on the state and on the log entry.
-    pub(crate) fn run(
-        &mut self,
-        batch: &mut Batch,
-        caller: &Caller,
-        command: &Command,
-        limits: &StateLimits,
-    ) -> quorate_keyspace::Reply {
-        sabotage!(run(self, batch, caller, command, limits));
-        let (memory_bytes_max, other_bytes) = (batch.memory_bytes_max, self.session_bytes());
-        let limits = Limits { memory_bytes_max, other_bytes, ..limits.of_commands() };
-        let mut context = Context::new(limits, self.now_ms(), batch.next_seed())
-            .at_level(self.level)
-            .storing(batch.reply_bytes_max)
-            .importing(batch.is_import)
-            .wrapped(batch.is_wrapped)
-            .permitted(self.script_permissions(caller, command));
-        if let Some(work_max) = batch.work_max {
-            context = context.within(work_max);
-        }
-        let reply = self.keyspace.write_within(command, &context, batch.room);
-        batch.is_exhausted = batch.work_max.is_some() && context.is_exhausted();
-        let work = context.done();
-        self.work += work;
-        self.past_work.note(command, work);
-        reply
     }
 
     /// The work of all writes since the last call of [`Self::take_work`], in the units of [`WORK_MAX`].

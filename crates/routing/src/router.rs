@@ -18,11 +18,11 @@ mod in_session;
 mod in_transaction;
 mod learning;
 mod outages;
+mod waiting;
 mod watching;
 mod with_id;
 mod with_scripts;
 
-use std::cell::OnceCell;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
@@ -31,6 +31,7 @@ use quorate_keyspace::{Home, Sharding};
 
 use self::expected::Expected;
 pub use self::in_parallel::{Activity, ParallelGroups};
+use self::waiting::Waiting;
 use crate::client_ids::ClientId;
 use crate::command_name::CommandName;
 use crate::debugger::Debugger;
@@ -46,9 +47,6 @@ use crate::subscriptions::Subscriptions;
 use crate::target::Target;
 use crate::transaction::Transaction;
 use crate::{GroupSet, Words};
-
-/// The memory that a word of a command needs in addition to its bytes.
-const WORD_BYTES: usize = 64;
 
 /// What a router wants to send.
 #[derive(Debug, Default)]
@@ -71,24 +69,6 @@ pub enum ToGroups {
     /// Close the connection to this group. Nothing that still arrives on that connection may reach the
     /// router.
     Close(u8),
-}
-
-/// A command of the client that was not sent yet.
-#[derive(Debug)]
-struct Waiting {
-    /// The command, or the error that the client gets for it.
-    words: Result<Words, Bytes>,
-    bytes: usize,
-    /// The result of [`groups_of_slots`](crate::split::groups_of_slots). The router looks at a waiting
-    /// command after each reply, and must not hash all its keys each time.
-    groups_of_slots: OnceCell<Option<GroupSet>>,
-}
-
-impl Waiting {
-    fn new(words: Result<Words, Bytes>) -> Self {
-        let bytes = WORD_BYTES + words.iter().flatten().map(|word| WORD_BYTES + word.len()).sum::<usize>();
-        Self { words, bytes, groups_of_slots: OnceCell::new() }
-    }
 }
 
 /// A command that the router has sent for its own needs, without an entry in [`Router::sent`]. The client

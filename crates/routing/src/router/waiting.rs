@@ -1,0 +1,28 @@
+//! The commands that wait in a router.
+
+use std::cell::OnceCell;
+
+use bytes::Bytes;
+
+use crate::{GroupSet, Words};
+
+/// The memory that a word of a command needs in addition to its bytes.
+const WORD_BYTES: usize = 64;
+
+/// A command of the client that was not sent yet.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    /// The command, or the error that the client gets for it.
+    pub(super) words: Result<Words, Bytes>,
+    pub(super) bytes: usize,
+    /// The result of [`groups_of_slots`](crate::split::groups_of_slots). The router looks at a waiting
+    /// command after each reply, and must not hash all its keys each time.
+    pub(super) groups_of_slots: OnceCell<Option<GroupSet>>,
+}
+
+impl Waiting {
+    pub(super) fn new(words: Result<Words, Bytes>) -> Self {
+        let bytes = WORD_BYTES + words.iter().flatten().map(|word| WORD_BYTES + word.len()).sum::<usize>();
+        Self { words, bytes, groups_of_slots: OnceCell::new() }
+    }
+}
