@@ -314,6 +314,10 @@ impl Clients {
         if spec.has(Flags::WATCHES) {
             let keys: Vec<_> = arguments.iter().map(|key| (database, Bytes::copy_from_slice(key))).collect();
             client.watched.check(&keys)?;
+            if client.numbering.is_some_and(|numbering| numbering.is_overtaken()) {
+                // A later read may repeat its stored reply, and this `WATCH` would miss the changes since.
+                client.watched.lose();
+            }
             then = Then::Watch(keys);
         } else if let Some(route) = spec.sends {
             let channel = run.first_argument().unwrap_or_default();

@@ -51,7 +51,7 @@ impl Numbering {
     /// The operation for the next command, which is a read outside of the log.
     pub(crate) fn read(&self, command: Command) -> Operation {
         let is_retry = self.repeats() && self.repeated.0 - self.next.0 < IN_FLIGHT_MAX;
-        // `WATCH` shows no data, and a retried transaction does not rely on it.
+        // `WATCH` shows no data, and no transaction relies on a `WATCH` that later commands have overtaken.
         if is_retry && !is_single_with(&command, Flags::WATCHES) {
             Operation::Reread(Box::new(Reread { session: self.session, seq: self.next, command }))
         } else {
@@ -78,6 +78,12 @@ impl Numbering {
     /// Whether the next command may have run already.
     pub(crate) fn repeats(&self) -> bool {
         self.next <= self.repeated
+    }
+
+    /// Whether commands that follow the next command may have run already.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        sabotage!(is_overtaken());
+        self.next < self.repeated && self.repeated.0 - self.next.0 < IN_FLIGHT_MAX
     }
 
     /// Advances to the next number, because a command has taken its place in the queue of answers.

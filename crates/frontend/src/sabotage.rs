@@ -93,3 +93,8 @@ pub(crate) fn take(watched: &mut Watched) -> Option<Option<Vec<WatchedKey>>> {
         Some(Vec::new())
     })
 }
+
+/// A retried `WATCH` counts, although the commands behind it have run before it.
+pub(crate) fn is_overtaken() -> Option<bool> {
+    is_on("retried-watch-counts").then_some(false)
+}
