@@ -65,3 +65,9 @@ pub(crate) fn with_watched_transactions(last: usize) -> Option<usize> {
 pub(crate) fn waits_for_reads() -> Option<bool> {
     is_on("write-overtakes-read").then_some(false)
 }
+
+/// After a split, `XREAD BLOCK … $` begins again with the entries that are the last ones then.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn with_starts() -> Option<Option<bytes::Bytes>> {
+    is_on("stream-start-forgotten").then_some(None)
+}

@@ -41,6 +41,7 @@ impl Client {
             }
             _ => call.caller.clone(),
         };
+        let caller = caller.routed_by(self.splits.filter(|_| !matches!(then, Then::Tell)));
         // Keep no statistics for a blocking command, whose waiting time must not count as latency, or for a
         // request of the server itself.
         let asked = (!matches!(then, Then::Take | Then::Tell))

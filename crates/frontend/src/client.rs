@@ -32,6 +32,9 @@ pub struct Client {
     pub database: u8,
     /// `CLIENT REPLY`.
     pub replies: Replies,
+    /// The number of splits by which the client routes its commands: the number that `GROUP` has told it, or
+    /// that it has named with `GROUP EXPECT`. After a further split of this group, its commands are refused.
+    pub splits: Option<u8>,
     /// The commands between `MULTI` and `EXEC`.
     pub(crate) multi: Option<Multi>,
     pub(crate) watched: Watched,
@@ -63,6 +66,7 @@ impl Default for Client {
             protocol: Protocol::Resp2,
             database: 0,
             replies: Replies::On,
+            splits: None,
             multi: None,
             watched: Watched::default(),
             numbering: None,
@@ -136,10 +140,11 @@ impl Client {
         Ok(())
     }
 
-    /// Handles `RESET`: gives the client the state of a new connection, but keeps its commands and answers.
+    /// Handles `RESET`: gives the client the state of a new connection, but keeps its commands and answers. A
+    /// proxy that reuses the connection does not ask `GROUP` again, so `splits` stays too.
     pub fn reset(&mut self) {
-        let Self { outbox, is_held, arrived, .. } = std::mem::take(self);
-        (self.outbox, self.is_held, self.arrived) = (outbox, is_held, arrived);
+        let Self { outbox, is_held, arrived, splits, .. } = std::mem::take(self);
+        (self.outbox, self.is_held, self.arrived, self.splits) = (outbox, is_held, arrived, splits);
     }
 
     /// Ends the transaction without running it.

@@ -80,7 +80,7 @@ impl Pause {
             // not wait, so that an administrator can log in and end the pause.
             Operation::Read(keyspace::Command::Transaction(it)) if it.commands.is_empty() => false,
             Operation::Read(_) | Operation::Reread(_) => holds_reads,
-            Operation::Backup(_) | Operation::Members(_) => false,
+            Operation::Backup(_) | Operation::Members(_) | Operation::Follow(_) => false,
         }
     }
 

@@ -94,6 +94,11 @@ pub(crate) fn take(watched: &mut Watched) -> Option<Option<Vec<WatchedKey>>> {
     })
 }
 
+/// A blocked client keeps waiting in a group that was split.
+pub(crate) fn end_moved() -> Option<()> {
+    is_on("blocked-through-split").then_some(())
+}
+
 /// A retried `WATCH` counts, although the commands behind it have run before it.
 pub(crate) fn is_overtaken() -> Option<bool> {
     is_on("retried-watch-counts").then_some(false)

@@ -176,6 +176,8 @@ pub(crate) struct Waiting {
     checked: u64,
     /// When connections were last checked.
     checked_at: Duration,
+    /// The number of splits that the group knew at the last look.
+    splits: u8,
 }
 
 impl Waiting {
@@ -369,6 +371,7 @@ impl Waiting {
         for number in std::mem::take(&mut self.fresh) {
             self.begin(number, keyspace, out);
         }
+        self.end_moved(keyspace, out);
         self.check_connections(look, out);
         let mut ready = std::mem::take(&mut self.doubtful);
         self.idle_timers.note_time(keyspace.now_ms(), look.now);
@@ -402,6 +405,27 @@ impl Waiting {
             self.deadlines.pop_first();
             self.note_last(number, keyspace);
             self.end(number, Stage::Looks, out);
+        }
+    }
+
+    /// Sends the commands to the replica that cannot wait here any more, because the group was split. Their
+    /// answer is an error.
+    fn end_moved(&mut self, keyspace: &Keyspace, out: &mut Output) {
+        sabotage!(end_moved());
+        let placement = keyspace.placement();
+        let splits = placement.sharding().splits();
+        let numbers = match std::mem::replace(&mut self.splits, splits) {
+            _ if splits == 0 => return,
+            before if before == splits => self.idle.clone(),
+            _ => self.waiters.keys().copied().collect(),
+        };
+        for number in numbers {
+            let Some(Waiter { request, block, .. }) = self.waiters.get(&number) else { continue };
+            if request.caller.splits().is_some_and(|known| known < splits)
+                || !placement.allows(block.keys.iter().map(|(database, key)| (*database, &key[..])))
+            {
+                self.end(number, Stage::TakesLast, out);
+            }
         }
     }
 
@@ -463,7 +487,11 @@ fn command_of(operation: &mut Operation) -> Option<&mut Command> {
         | Operation::Write(LoggedWrite::Plain(command))
         | Operation::InSession(_, LoggedWrite::Once { command, .. }) => Some(command),
         Operation::Reread(read) => Some(&mut read.command),
-        Operation::Write(_) | Operation::InSession(..) | Operation::Backup(_) | Operation::Members(_) => None,
+        Operation::Write(_)
+        | Operation::InSession(..)
+        | Operation::Backup(_)
+        | Operation::Members(_)
+        | Operation::Follow(_) => None,
     }
 }
 
@@ -486,7 +514,8 @@ impl Waiter {
         let mut call = Command::of(&words).expect("a valid command").calls()[0].clone();
         call.database = self.block.keys.first().map_or(0, |(database, _)| *database);
         // The client need not have the permission for this read.
-        let (operation, caller) = (Operation::Read(Command::Single(call)), Caller::owner());
+        let caller = Caller::owner().routed_by(self.request.caller.splits());
+        let operation = Operation::Read(Command::Single(call));
         out.requests.push(Request { operation, caller, ..self.request.clone() });
     }
 

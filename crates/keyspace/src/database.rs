@@ -13,6 +13,7 @@ use crate::collection::Collection;
 use crate::deadlines::{Deadlines, Due};
 use crate::discarded::Discarded;
 use crate::key_table::KeyTable;
+use crate::keyspace::Halves;
 use crate::record::Record;
 use crate::sizes::Sizes;
 use crate::slot::Slot;
@@ -70,14 +71,16 @@ pub(crate) struct Database {
     pub(crate) field_deadlines: Deadlines,
     /// The number of the write command that last emptied or swapped the whole database.
     pub(crate) emptied: u64,
+    /// Set in a spread database 0 while its group is being split.
+    pub(crate) halves: Option<Halves>,
 }
 
 impl Database {
     /// A copy for reading, which shares all key tables.
     pub(crate) fn frozen(&self) -> Self {
-        let Self { keys, sizes, digest, emptied, .. } = *self;
+        let Self { keys, sizes, digest, emptied, halves, .. } = *self;
         let key_tables = self.key_tables.clone();
-        Self { key_tables, keys, sizes, digest, emptied, ..Self::default() }
+        Self { key_tables, keys, sizes, digest, emptied, halves, ..Self::default() }
     }
 
     /// Finds a key, even if it has expired.
@@ -129,6 +132,11 @@ impl Database {
                 }
                 Some((old, Account::of(hash, slot.stored()?), has_expired))
             })?;
+        if old.is_none()
+            && let Some(halves) = &mut self.halves
+        {
+            halves.count(hash, key, 1);
+        }
         self.count(hash, old, Some(new));
         Some(has_expired)
     }
@@ -156,6 +164,9 @@ impl Database {
         let after = key_table.removed;
         self.digest = self.digest.wrapping_sub(removed_digest(number, before));
         self.digest = self.digest.wrapping_add(removed_digest(number, after));
+        if let Some(halves) = &mut self.halves {
+            halves.count(hash, key, -1);
+        }
         self.count(hash, Some(account), None);
         Some(removed)
     }

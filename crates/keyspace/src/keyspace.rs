@@ -2,6 +2,7 @@
 
 mod expiry;
 mod import;
+mod parting;
 mod prefetch;
 mod totals;
 
@@ -32,6 +33,7 @@ use crate::value::{Meta, Value};
 use crate::view::{Context, FULL_DISK, View};
 use crate::{DATABASES, KEY_TABLES};
 pub use import::Imported;
+pub use parting::{Halves, Parting, PartingStage};
 pub use prefetch::PREFETCHED_MAX;
 
 /// A transaction with more writes than this is checked against the budget before it runs. Part of the log
@@ -53,6 +55,7 @@ pub struct Keyspace {
     now_ms: u64,
     imported: Imported,
     placement: Placement,
+    parting: Option<Parting>,
     /// The format level of the group, for the replies to reads that other servers must understand.
     level: u16,
     /// How many keys have expired since this server loaded its state. Not replicated.
@@ -77,6 +80,7 @@ impl Keyspace {
             now_ms: 0,
             imported: Imported::default(),
             placement: Placement::ALONE,
+            parting: None,
             level: 1,
             expired: 0,
             evicted: 0,
@@ -106,7 +110,7 @@ impl Keyspace {
     pub fn frozen(&self) -> Self {
         let databases = self.databases.iter().map(Database::frozen).collect();
         let (scripts, history) = (Arc::clone(&self.scripts), self.history.clone());
-        let Self { databases_used, version, now_ms, placement, level, .. } = *self;
+        let Self { databases_used, version, now_ms, placement, parting, level, .. } = *self;
         Self {
             databases,
             databases_used,
@@ -115,6 +119,7 @@ impl Keyspace {
             version,
             now_ms,
             placement,
+            parting,
             level,
             ..Self::new(self.seed)
         }
@@ -151,17 +156,6 @@ impl Keyspace {
     pub fn set_seed(&mut self, seed: u64) {
         assert_eq!(self.keys(), 0, "the seed was changed after the first key");
         (self.seed, self.hasher) = (seed, Hasher::new(seed));
-    }
-
-    /// Which keys this group has.
-    #[inline]
-    pub fn placement(&self) -> Placement {
-        self.placement
-    }
-
-    /// Sets which keys this group has, from the log entry that founds the group, or from a snapshot.
-    pub fn set_placement(&mut self, placement: Placement) {
-        self.placement = placement;
     }
 
     /// The format level of the group.
@@ -465,8 +459,8 @@ impl Keyspace {
         let is_same = self.find(database, key).is_some_and(|value| value.meta().version == version)
             && !self.imported.contains(database);
         let is_removed = is_same && self.remove(database, key).is_some();
-        self.evicted += u64::from(is_removed);
-        if is_removed {
+        if is_removed && !self.is_foreign(database, key) {
+            self.evicted += 1;
             self.history.add(self.version, database, Some(key), "evicted", true);
             self.news.happens(Events::EVICTED, "evicted", database, key);
         }
@@ -523,7 +517,8 @@ impl Keyspace {
     /// Takes all keys out of a database.
     pub(crate) fn empty(&mut self, database: u8) -> Database {
         self.history.add(self.version, database, None, "flushdb", true);
-        let empty = Database { emptied: self.version, ..Database::default() };
+        let halves = self.database(database).halves.map(|halves| Halves { upper_keys: 0, ..halves });
+        let empty = Database { emptied: self.version, halves, ..Database::default() };
         self.replace_database(database, empty)
     }
 

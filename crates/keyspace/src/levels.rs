@@ -99,3 +99,6 @@ pub const LEVEL_OF_ORDERED_RETRIES: u16 = 13;
 /// `RESTORE … MERGE` lets a stream that is restored in pieces keep everything. `RESTORE` keeps the settings
 /// for producers, and accepts a stored length that is too high.
 pub const LEVEL_OF_WHOLE_STREAMS: u16 = 13;
+/// A group can be split: the log can contain the steps of a split, the entries with which a new group follows
+/// its parent, and the number of splits by which a write was routed.
+pub const LEVEL_OF_GROUP_SPLITS: u16 = 13;

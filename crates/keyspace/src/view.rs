@@ -504,14 +504,20 @@ impl<'a> View<'a> {
         Ok((!rest.is_empty()).then_some(Found::Open(Cow::Owned(rest))))
     }
 
+    /// Whether a command that lists keys includes this one: the key has not expired, and no split has given
+    /// it to another group.
+    pub(crate) fn shows(&self, value: Record<'_>) -> bool {
+        self.state.is_some_and(|state| {
+            !is_expired(value.meta, state.now_ms()) && !state.is_foreign(self.database, value.key())
+        })
+    }
+
     /// The keys of a key table in a fixed order, because the order of the hash table differs from server to
     /// server.
     pub(crate) fn key_table(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
-        let state = self.state()?;
         let Some(key_table) = self.data()?.key_table(number) else { return Ok(Vec::new()) };
         charged(charge_ns(KEY_TABLE_NS + key_table.len() as u64 * SORTED_KEY_NS))?;
-        let is_alive = |value: &Record<'_>| !is_expired(value.meta, state.now_ms());
-        let mut values: Vec<Record<'a>> = key_table.iter().filter(is_alive).collect();
+        let mut values: Vec<Record<'a>> = key_table.iter().filter(|value| self.shows(*value)).collect();
         values.sort_unstable_by_key(|value| value.key());
         Ok(values)
     }

@@ -11,7 +11,9 @@ use bytes::{Bytes, BytesMut};
 use quorate_client::upstream::Socket;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_resp::encode_command;
-use quorate_routing::{Activity, EXTEND_EVERY_MS, HELD_BYTES_MAX, Output, Router, ToGroups, Words};
+use quorate_routing::{
+    Activity, EXTEND_EVERY_MS, HELD_BYTES_MAX, Output, Router, ToGroups, Words, groups_in_refusal,
+};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
@@ -48,6 +50,8 @@ struct Client {
     socket: ClientSocket,
     /// `None` without sharding.
     router: Option<Router>,
+    /// Set for a client of Redis Cluster.
+    port: Option<NodePort>,
     out: Output,
     /// The connection to each group, which is opened for the first command to that group.
     slots: [Option<Box<Slot>>; GROUPS_MAX as usize],
@@ -86,7 +90,8 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
     let mut client = Client::new(groups.clone(), socket, Wakeups::new().await);
     let first = news.borrow_and_update().clone();
     client.router = (groups.count() > 1).then(|| groups.router(&first, port.as_ref()));
-    client.hear(&first, port.as_ref());
+    client.port = port;
+    client.hear(&first);
     let (waker, every) = (client.wakeups.waker(RARE_EVENT), Duration::from_millis(EXTEND_EVERY_MS));
     let mut extend_at = Instant::now() + every;
     loop {
@@ -101,10 +106,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
         match client.next_event(rare, &waker).await {
             Event::News => {
                 let news = news.borrow_and_update().clone();
-                if let (Some(router), Some(port)) = (&mut client.router, &port) {
-                    router.update_node(port.node(&groups, &news));
-                }
-                client.hear(&news, port.as_ref());
+                client.hear(&news);
             }
             Event::SessionIsDue => {
                 extend_at = Instant::now() + every;
@@ -123,6 +125,7 @@ impl Client {
         Self {
             socket: ClientSocket::new(socket),
             router: None,
+            port: None,
             out: Output::default(),
             slots: Default::default(),
             slot_bytes: (0, 0),
@@ -182,31 +185,40 @@ impl Client {
         Poll::Ready(Event::TurnIsOver)
     }
 
-    /// Follows a change of the groups' health, or of the proxy.
-    fn hear(&mut self, news: &News, port: Option<&NodePort>) {
+    /// Follows a change of the groups' health, or of the proxy. Returns the groups whose connections that has
+    /// closed.
+    fn hear(&mut self, news: &News) -> u32 {
         self.is_over |= self.share.is_evicted();
-        self.is_stopping = news.is_stopping || port.is_some() && news.is_removed;
+        self.is_stopping = news.is_stopping || self.port.is_some() && news.is_removed;
         for (at, slot) in self.slots.iter_mut().enumerate() {
             if let Some(slot) = slot {
                 slot.connection.has_new_choice = true;
                 self.due |= 1 << at;
             }
         }
-        self.learn_sharding();
-        if let Some(router) = &mut self.router {
-            router.set_parallel_groups(self.groups.parallel_groups(news));
-            router.check_killed();
-            router.serving(news.serving, &mut self.out);
-            self.follow();
-        }
+        let Some(router) = &mut self.router else { return 0 };
+        news.sharding.into_iter().for_each(|sharding| router.learn_sharding(sharding));
+        self.port.iter().for_each(|port| router.update_node(port.node(&self.groups, news)));
+        router.set_parallel_groups(self.groups.parallel_groups(news));
+        router.check_killed();
+        router.serving(news.serving, &mut self.out);
+        self.follow()
     }
 
-    fn learn_sharding(&mut self) {
-        if let Some(router) = self.router.as_mut().filter(|router| router.awaits_sharding())
-            && let Some(sharding) = self.groups.sharding.get()
+    /// Tells the router what it must know to understand this reply, which can overtake the news. Returns the
+    /// groups whose connections that has closed.
+    fn catch_up_with(&mut self, reply: &[u8]) -> u32 {
+        let Some(router) = &mut self.router else { return 0 };
+        if router.awaits_sharding()
+            && let Some(sharding) = self.groups.sharding.heard()
         {
-            router.learn_sharding(*sharding);
+            router.learn_sharding(sharding.at_founding());
         }
+        if groups_in_refusal(reply).is_none_or(|groups| groups <= router.known_sharding().groups()) {
+            return 0;
+        }
+        let news = self.groups.news().borrow().clone();
+        self.hear(&news)
     }
 
     fn extend_session(&mut self) {
@@ -274,7 +286,10 @@ impl Client {
 
     fn push(&mut self, at: usize, command: Command) {
         let slot = self.slots[at].get_or_insert_with(|| {
-            let connection = GroupConnection::new(self.groups.all[at].clone());
+            let connection = GroupConnection::new(
+                self.groups.at(at).clone(),
+                self.router.as_ref().map_or(0, Router::splits),
+            );
             Box::new(Slot { connection, waker: self.wakeups.waker(1 << at), bytes: (0, 0) })
         });
         slot.connection.push(command);
@@ -332,8 +347,9 @@ impl Client {
     /// meanwhile.
     fn pass_answers(&mut self, at: usize, answers: Vec<Bytes>) -> bool {
         answers.into_iter().all(|answer| {
-            // A reply can overtake the news that its group serves.
-            self.learn_sharding();
+            if self.catch_up_with(&answer) & 1 << at != 0 {
+                return false;
+            }
             match &mut self.router {
                 Some(router) => router.received(at as u8 + 1, answer, &mut self.out),
                 None => self.out.client.extend_from_slice(&answer),

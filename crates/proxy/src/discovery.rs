@@ -100,7 +100,7 @@ impl Discovery {
 /// Takes what these maps say about the known clusters, and tells the health checks the members.
 fn learn(groups: &Groups, heard: &[Heard]) {
     let mut map = groups.discovery.map();
-    for (group, state) in (1..).zip(&groups.all) {
+    for (group, state) in (1..).zip(groups.all()) {
         let awaits = state.health.group().is_some_and(|it| it.awaits_supervisor.load(Ordering::Relaxed));
         let may_name =
             |heard: &&Heard| heard.source == Source::Supervisor || heard.source == Source::Given && !awaits;
@@ -137,7 +137,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
         let is_due = asked.is_none_or(|asked| asked.elapsed() >= ASK_EVERY);
         // Each address, and whether the proxy has learned it.
         let mut addresses = BTreeSet::new();
-        for (group, state) in (1..).zip(&groups.all) {
+        for (group, state) in (1..).zip(groups.all()) {
             let (health, choice) = (&state.health, *state.health.choice().borrow());
             let is_located = groups.discovery.map().groups.contains_key(&group);
             if !choice.is_well {
@@ -153,7 +153,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
         }
         let mut questions = JoinSet::new();
         for (address, is_learned) in addresses {
-            let upstream = groups.all[0].health.upstream();
+            let upstream = groups.at(0).health.upstream();
             questions.spawn(async move {
                 let source = if is_learned { Source::Learned } else { Source::Given };
                 Some(Heard { map: questions::map(&upstream, &address).await?, source })
@@ -172,7 +172,7 @@ fn proxies(groups: &Groups) -> Vec<(Arc<str>, bool)> {
     if groups.count() == 1 {
         return Vec::new();
     }
-    let given = &groups.all[0].settings.upstream.servers;
+    let given = &groups.at(0).settings.upstream.servers;
     let learned = groups.discovery.machines().into_keys().filter(|machine| !given.contains(machine));
     given
         .iter()
@@ -206,8 +206,8 @@ pub(crate) async fn obey(
 async fn answer(groups: &Groups, supervisor: &mut Supervisor) -> bool {
     let Some((map, is_removed)) = supervisor.maps.recv().await else { return false };
     groups.tell_removed(is_removed);
-    let is_starting = groups.all[0].started_at.elapsed() < SUPERVISOR_WAIT;
-    for (number, group) in (1..).zip(groups.all.iter().filter_map(|state| state.health.group())) {
+    let is_starting = groups.at(0).started_at.elapsed() < SUPERVISOR_WAIT;
+    for (number, group) in (1..).zip(groups.all().iter().filter_map(|state| state.health.group())) {
         let named = map.cluster_of(number);
         let was_replaced = map.retired.values().any(|retired| *retired == number);
         group.awaits_supervisor.store(is_starting || was_replaced || named.is_some(), Ordering::Relaxed);

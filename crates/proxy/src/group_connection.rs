@@ -19,6 +19,7 @@ use quorate_client::time_limit::{TimeLimit, milliseconds};
 use quorate_client::upstream::IDLE_AFTER;
 use quorate_multiplex::Ending;
 use quorate_resp::encode_command;
+use quorate_routing::groups_in_refusal;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::Group;
@@ -38,6 +39,8 @@ pub(crate) type Command = Result<Bytes, Bytes>;
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct GroupConnection {
     group: Arc<Group>,
+    /// The number of splits by which the router routed when it opened this group connection.
+    splits: u8,
     relay: Relay,
     out: Output<RawReply>,
     /// The commands that the relay has not received yet.
@@ -84,11 +87,12 @@ pub(crate) struct Room {
 }
 
 impl GroupConnection {
-    pub(crate) fn new(group: Arc<Group>) -> Self {
+    pub(crate) fn new(group: Arc<Group>, splits: u8) -> Self {
         let wait_ms = milliseconds(group.settings.wait);
         let mut relay = Relay::default().behind_router(group.health.is_of_group());
         relay.retry_for(wait_ms);
         Self {
+            splits,
             relay,
             out: Output::default(),
             inbox: VecDeque::new(),
@@ -307,6 +311,8 @@ impl GroupConnection {
                 && self.group.health.upstream().login.is_some();
             let received = if is_outdated {
                 Err(Leave(reply.0.slice(1..)))
+            } else if groups_in_refusal(&reply.0).is_some_and(|groups| self.is_known_split(groups)) {
+                self.relay.refused_after_split(reply, &mut self.out)
             } else {
                 self.relay.received(reply, &mut self.out)
             };
@@ -316,6 +322,17 @@ impl GroupConnection {
             }
         }
         Ok(())
+    }
+
+    /// Whether the proxy knows that a split after the opening of this group connection has led to this number
+    /// of groups. If it knows fewer groups, it asks the server, and the refusal counts as a temporary error.
+    fn is_known_split(&self, groups: u8) -> bool {
+        let Some(known) = self.group.health.group() else { return false };
+        let is_known = groups <= known.sharding.groups_in_use();
+        if !is_known {
+            self.group.health.hurry();
+        }
+        is_known && groups > known.numbers[1] + self.splits
     }
 
     /// Sends what the relay wants to send. With `has_more`, a failure waits for the next poll, so that the
@@ -360,7 +377,9 @@ impl GroupConnection {
                 self.link = Some(Link::new(transport, server, context));
                 self.limit.connected(self.group.clock_ms(Instant::now()));
                 self.out.server.clear();
-                self.relay.connected(&if is_used { self.clean_up() } else { Vec::new() }, &mut self.out);
+                let mut first = if is_used { self.clean_up() } else { Vec::new() };
+                first.extend(self.expectation());
+                self.relay.connected(&first, &mut self.out);
                 // The choice may have changed during the attempt.
                 self.has_new_choice = true;
             }
@@ -371,6 +390,15 @@ impl GroupConnection {
             }
         }
         true
+    }
+
+    /// The command that tells a server by how many splits the commands on this connection are routed. The
+    /// server assumes the number in its own answer to `GROUP`, which is right until a server reports a split.
+    fn expectation(&self) -> Option<Bytes> {
+        self.group.health.group()?.sharding.heard().filter(|heard| heard.splits() > 0)?;
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, &["GROUP", "EXPECT", &self.splits.to_string()]);
+        Some(bytes.freeze())
     }
 
     /// The commands that reset a used connection to the state of a new connection.

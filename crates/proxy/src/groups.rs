@@ -2,22 +2,27 @@
 //! look like one server.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use quorate_basis::address::Address;
 use quorate_client::upstream::Upstream;
 use quorate_keyspace::Sharding;
-use quorate_keyspace::levels::{LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
+use quorate_keyspace::levels::{LEVEL_OF_GROUP_SPLITS, LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
+use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_routing::{ClientIds, GroupSet, ParallelGroups, Router, SharedScripts, SubscriberCounts};
 use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+use tracing::info;
 
 use crate::connector::Connector;
 use crate::cross_slots::CrossSlots;
 use crate::discovery::Discovery;
 use crate::group_waits::GroupWaits;
 use crate::health::Health;
+use crate::known_sharding::KnownSharding;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::nodes::{self, NodePort, Proxy};
@@ -30,11 +35,19 @@ use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 // A group is asked for its format level only until it accepts scripts for the whole group.
 const _: () = assert!(LEVEL_OF_SPLIT_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
 
+/// How long the child of a split counts as serving before it has answered. A command for all groups waits for
+/// the child during this time, and does not fail.
+const YOUNG_FOR: Duration = Duration::from_secs(1);
+
 /// The changing state that all clients watch. They are also woken whenever a health check chooses another
 /// server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct News {
     pub(crate) serving: GroupSet,
+    /// Known before any group of a sharded cluster counts as serving.
+    pub(crate) sharding: Option<Sharding>,
+    /// The children of splits that count as serving although they have not answered yet.
+    young: GroupSet,
     /// For each machine, its proxy, if that proxy answers and has a port for clients of Redis Cluster.
     pub(crate) proxies: Arc<[Option<Proxy>]>,
     /// The groups whose format level is known to let a script ask for all keys of its group
@@ -53,8 +66,8 @@ pub(crate) struct News {
 /// The state of the whole proxy: all groups, and what their clients share. A cluster without sharding has one
 /// group.
 pub(crate) struct Groups {
-    /// The groups in the order of their numbers. Never empty.
-    pub(crate) all: Vec<Arc<Group>>,
+    /// The groups in the order of their numbers, including those that splits can still create. Never empty.
+    possible: Vec<Arc<Group>>,
     pub(crate) memory: Memory,
     pub(crate) metrics: Metrics,
     pub(crate) overview: Overview,
@@ -69,8 +82,7 @@ pub(crate) struct Groups {
     pub(crate) description: String,
     /// The counts of subscribers. `None` unless there are ports for clients of Redis Cluster.
     pub(crate) subscriber_counts: Option<Arc<SubscriberCounts>>,
-    /// Known before any group of a sharded cluster counts as serving.
-    pub(crate) sharding: Arc<OnceLock<Sharding>>,
+    pub(crate) sharding: Arc<KnownSharding>,
     tls: Mutex<Option<Arc<ServerConfig>>>,
     news: watch::Sender<News>,
 }
@@ -92,22 +104,24 @@ impl Groups {
             })
         };
         let count = u8::try_from(settings.groups.len()).expect("there are few groups");
-        let sharding = Arc::default();
-        let one_of_several = |(group, servers): (u8, &Vec<Arc<str>>)| {
-            let upstream = Upstream { servers: servers.clone(), ..settings.upstream.clone() };
+        let sharding = Arc::new(KnownSharding::new(count.max(1)));
+        let one_of_several = |group: u8| {
+            let given = settings.groups.get(usize::from(group - 1)).cloned();
+            let servers = given.unwrap_or_else(|| servers_of_child(&settings.upstream.servers, group));
+            let upstream = Upstream { servers, ..settings.upstream.clone() };
             let mut health =
                 Health::new(upstream, Some(KnownGroup::new([group, count], Arc::clone(&sharding))));
             health.avoids_loopback = settings.avoids_loopback;
             state(health)
         };
-        let all = match count {
+        let possible = match count {
             0 => vec![state(Health::new(settings.upstream.clone(), None))],
-            _ => (1..).zip(&settings.groups).map(one_of_several).collect(),
+            _ => (1..=GROUPS_MAX).map(one_of_several).collect(),
         };
         let (id, tls) = (format!("{:032x}", fastrand::u128(..)), Mutex::new(settings.for_clients.clone()));
         let description = nodes::describe(&id, settings.cluster_listen.as_ref().map(|address| address.port));
         Self {
-            all,
+            possible,
             memory,
             waits: GroupWaits::new(metrics.clone(), settings.parallel_groups),
             metrics,
@@ -133,7 +147,7 @@ impl Groups {
     /// Makes future connections use these certificates and this password.
     pub(crate) fn renew(&self, secrets: &Secrets) {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&secrets.for_clients);
-        self.all.iter().for_each(|state| state.health.renew(secrets.clone()));
+        self.possible.iter().for_each(|state| state.health.renew(secrets.clone()));
     }
 
     pub(crate) fn tell_proxies(&self, proxies: &Arc<[Option<Proxy>]>) {
@@ -155,7 +169,7 @@ impl Groups {
 
     /// How the routers use the groups.
     pub(crate) fn parallel_groups(&self, news: &News) -> ParallelGroups {
-        match (self.all[0].settings.parallel_groups, news.refusing_slots == GroupSet::default()) {
+        match (self.at(0).settings.parallel_groups, news.refusing_slots == GroupSet::default()) {
             (false, _) => ParallelGroups::Off,
             (true, false) => ParallelGroups::BeforeUpgrade,
             (true, true) => ParallelGroups::On,
@@ -169,55 +183,73 @@ impl Groups {
 
     /// For each group, whether a server answers.
     pub(crate) fn serving(&self) -> Vec<bool> {
-        self.all.iter().map(|state| state.health.choice().borrow().is_well).collect()
+        self.all().iter().map(|state| state.health.choice().borrow().is_well).collect()
+    }
+
+    /// The groups that exist, as far as the proxy knows. Never empty.
+    pub(crate) fn all(&self) -> &[Arc<Group>] {
+        &self.possible[..self.count().into()]
+    }
+
+    /// A group that a router uses, by its index.
+    pub(crate) fn at(&self, at: usize) -> &Arc<Group> {
+        &self.possible[at]
     }
 
     pub(crate) fn count(&self) -> u8 {
-        self.all.len() as u8
+        self.sharding.groups_in_use()
     }
 
-    /// The sharding, with a spread database 0 until a server has answered.
+    /// The number of groups before any split.
+    pub(crate) fn founding_count(&self) -> u8 {
+        self.possible[0].settings.groups.len().max(1) as u8
+    }
+
+    /// The sharding in use, with a spread database 0 until a server has answered.
     pub(crate) fn likely_sharding(&self) -> Sharding {
-        let spread =
-            || Sharding::new(self.count(), false).expect("the settings have a valid number of groups");
-        self.sharding.get().copied().unwrap_or_else(spread)
+        let founding = self.sharding.heard().map(Sharding::at_founding);
+        let founding = founding.or_else(|| Sharding::new(self.founding_count(), false));
+        founding.and_then(|it| it.grown_to(self.count())).expect("the settings have a valid number of groups")
     }
 
     pub(crate) fn news(&self) -> watch::Receiver<News> {
         self.news.subscribe()
     }
 
-    /// Runs the first health check of all groups in parallel, with [`Health::begin`].
+    /// Runs the first health check of all groups in parallel, with [`Health::begin`]. Then does the same for
+    /// the children that those groups have reported.
     pub(crate) async fn begin(&self) -> anyhow::Result<()> {
-        let mut begun = JoinSet::new();
-        for state in self.all.iter().cloned() {
-            begun
-                .spawn(async move { state.health.begin(&state.settings.listen, &state.settings.zone).await });
+        let mut checked = 0;
+        while checked < self.all().len() {
+            let mut begun = JoinSet::new();
+            for state in self.all()[checked..].iter().cloned() {
+                begun.spawn(
+                    async move { state.health.begin(&state.settings.listen, &state.settings.zone).await },
+                );
+            }
+            begun.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
+            checked = self.all().len();
+            self.sharding.use_groups(self.sharding.heard().map_or(1, Sharding::groups));
         }
-        begun.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
-        self.tell_serving();
+        self.tell_serving(|_| {});
         Ok(())
     }
 
-    fn tell_serving(&self) {
-        let serving =
-            (1..).zip(self.serving()).filter_map(|(group, serves)| serves.then_some(group)).collect();
-        self.news.send_modify(|news| news.serving = serving);
+    /// Tells the clients which groups serve, together with this change of the news.
+    fn tell_serving(&self, change: impl FnOnce(&mut News)) {
+        self.news.send_modify(|news| {
+            change(news);
+            let well = (1..).zip(&self.possible).filter(|(_, state)| state.health.chosen().is_well);
+            news.serving = well.map(|(group, _)| group).chain(news.young.iter()).collect();
+            let groups = news.young.iter().fold(self.count(), u8::max);
+            news.sharding = self.sharding.heard().and_then(|heard| heard.at_founding().grown_to(groups));
+        });
     }
 
     /// Runs the health checks of all groups, and wakes the clients after an eviction. Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
-        for state in self.all.iter().cloned() {
-            let (groups, mut choice) = (self.clone(), state.health.choice());
-            let clients = self.metrics.clients.clone();
-            tokio::spawn(zone::watch(state.clone()));
-            tokio::spawn(async move { state.health.watch(&state, || clients.get() > 0).await });
-            tokio::spawn(async move {
-                while choice.changed().await.is_ok() {
-                    groups.tell_serving();
-                }
-            });
-        }
+        self.all().iter().for_each(|state| self.watch_group(state.clone()));
+        tokio::spawn(self.clone().watch_splits());
         loop {
             self.memory.has_evicted.notified().await;
             // Each client checks whether it was evicted.
@@ -225,11 +257,50 @@ impl Groups {
         }
     }
 
+    fn watch_group(self: &Arc<Self>, state: Arc<Group>) {
+        let (groups, mut choice) = (self.clone(), state.health.choice());
+        let clients = self.metrics.clients.clone();
+        tokio::spawn(zone::watch(state.clone()));
+        tokio::spawn(async move { state.health.watch(&state, || clients.get() > 0).await });
+        tokio::spawn(async move {
+            while choice.changed().await.is_ok() {
+                groups.tell_serving(|_| {});
+            }
+        });
+    }
+
+    /// Begins to use each group that a split creates.
+    async fn watch_splits(self: Arc<Self>) {
+        let mut changes = self.sharding.changes();
+        for (child, state) in (1..).zip(&self.possible).skip(self.count().into()) {
+            // The sender lives as long as `self`.
+            let _ = changes.wait_for(|heard| heard.is_some_and(|sharding| sharding.groups() >= child)).await;
+            info!("a split has created group {child}");
+            // The routers must be able to learn of the child before a group connection passes on a refusal.
+            self.tell_serving(|news| news.young.set(child, true));
+            self.sharding.use_groups(child);
+            // Only a group at the newest format levels can split.
+            self.tell_level(child, LEVEL_OF_GROUP_SPLITS);
+            let (groups, state) = (self.clone(), state.clone());
+            tokio::spawn(async move {
+                // If the child does not serve in time, it is checked like any group that is down.
+                let _ = timeout(YOUNG_FOR, state.health.await_child()).await;
+                groups.watch_group(state);
+                groups.tell_serving(|news| news.young.set(child, false));
+            });
+        }
+    }
+
     /// The router for a new client of a sharded cluster.
     pub(crate) fn router(&self, news: &News, port: Option<&NodePort>) -> Router {
         let description = if news.is_removed { "" } else { &self.description };
         let node = port.map(|port| port.node(self, news));
-        let mut router = Router::new(self.likely_sharding(), news.serving, description, node);
+        let mut router = Router::new(
+            news.sharding.unwrap_or_else(|| self.likely_sharding()),
+            news.serving,
+            description,
+            node,
+        );
         // The client tells its router the sharding as soon as that is known.
         router.await_sharding();
         router.share_ids(self.client_ids.clone());
@@ -248,7 +319,7 @@ impl Groups {
     /// otherwise the failure of one group would make a load balancer drop all proxies at once.
     pub(crate) fn readiness(&self) -> (bool, String) {
         let (mut is_ready, mut text) = (false, String::new());
-        for (group, Group { health, .. }) in (1..).zip(self.all.iter().map(|state| &**state)) {
+        for (group, Group { health, .. }) in (1..).zip(self.all().iter().map(|state| &**state)) {
             let trouble = health.trouble();
             is_ready |= trouble.is_empty();
             let name = if self.count() == 1 { String::new() } else { format!("group {group}: ") };
@@ -257,4 +328,14 @@ impl Groups {
         }
         (is_ready, text)
     }
+}
+
+/// The addresses of a group that comes from a split, on these machines. A port that would be too high is left
+/// as it is; the server there reports another group, so it is not used.
+fn servers_of_child(machines: &[Arc<str>], group: u8) -> Vec<Arc<str>> {
+    let of_group = |machine: &str| machine.parse::<Address>().ok()?.of_group(group).ok();
+    machines
+        .iter()
+        .map(|it| of_group(it).map_or_else(|| it.clone(), |address| address.to_string().into()))
+        .collect()
 }

@@ -27,6 +27,8 @@ use crate::{Address, Group, Secrets, zone};
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// Time between two health checks of a healthy group in a sharded cluster, while the proxy has no clients.
 const UNUSED_ASK_EVERY: Duration = Duration::from_secs(2);
+/// Time between two health checks of a group that has just come from a split. Its clients are waiting.
+const CHILD_ASK_EVERY: Duration = Duration::from_millis(20);
 /// How long the server in use may take to answer before all servers are checked. Together with [`ASK_EVERY`],
 /// this makes the clients of a hanging server wait for less than a second.
 const PATIENCE: Duration = Duration::from_millis(400);
@@ -139,6 +141,21 @@ impl Health {
         self.hurry.notify_one();
     }
 
+    /// Makes the next health check begin at once.
+    pub(crate) fn hurry(&self) {
+        self.hurry.notify_one();
+    }
+
+    /// Checks a group that has just come from a split, until it serves.
+    pub(crate) async fn await_child(&self) {
+        while !self.chosen().is_well {
+            self.ask().await;
+            if !self.chosen().is_well {
+                sleep(CHILD_ASK_EVERY).await;
+            }
+        }
+    }
+
     /// The identity of the group. `None` without sharding.
     pub(crate) fn claim(&self) -> Option<&Claim> {
         self.claim.as_ref().map(|group| &group.claim)
@@ -243,13 +260,13 @@ impl Health {
     /// is checked again on a new connection.
     async fn check_again(&self, server: usize) -> io::Result<Option<String>> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if self.claim.is_some() && self.trouble().is_empty() {
+        if let Some(group) = self.claim.as_ref().filter(|_| self.trouble().is_empty()) {
             let ask = async {
                 let mut socket = match kept.filter(|(kept, _)| *kept == server) {
                     Some((_, socket)) => socket,
                     None => self.connect(server).await.ok()?.ok()?,
                 };
-                questions::serves(&mut socket).await.then_some(socket)
+                group.serves(&mut socket).await.then_some(socket)
             };
             if let Some(socket) = timeout(PATIENCE, ask).await.map_err(|_| late(PATIENCE))? {
                 *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Some((server, socket));
@@ -439,11 +456,13 @@ mod tests {
     use quorate_layout::map::Place;
 
     use super::*;
+    use crate::known_sharding::KnownSharding;
 
     #[tokio::test]
     async fn a_proxy_that_is_open_to_other_machines_uses_no_learned_loopback_address() {
         let upstream = Upstream { servers: vec!["host1:6389".into()], tls: None, login: None };
-        let mut health = Health::new(upstream, Some(KnownGroup::new([1, 2], Arc::default())));
+        let mut health =
+            Health::new(upstream, Some(KnownGroup::new([1, 2], Arc::new(KnownSharding::new(2)))));
         health.avoids_loopback = true;
         let place = Place { client: "localhost:1".to_owned(), ..Place::default() };
         health.follow(&GroupMap { members: [(1, place)].into(), ..GroupMap::default() });

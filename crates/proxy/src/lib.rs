@@ -20,6 +20,7 @@
 //! | `spare` | keeps the connections and sessions of clients that have left, for later clients |
 //! | `memory` | limits the memory of all clients together |
 //! | `groups` | holds the state of all groups, and what their clients share |
+//! | `known_sharding` | what the servers have reported about the sharding and its splits |
 //! | `questions` | asks servers and other proxies to describe themselves, with `GROUP` |
 //! | `nodes` | finds the proxies that clients of Redis Cluster see as nodes |
 //! | `cross_slots` | tells the operator about commands whose keys are in several slots |
@@ -48,6 +49,7 @@ mod groups;
 mod health;
 mod http;
 mod input;
+mod known_sharding;
 mod link;
 mod listener;
 mod memory;
@@ -130,7 +132,7 @@ pub struct Settings {
     /// The servers of the cluster, and how to connect and log in to them.
     pub upstream: Upstream,
     /// The servers of each group of a sharded cluster, which replace the servers of `upstream`. Empty without
-    /// sharding.
+    /// sharding. A group that comes from a split is first looked for on the machines of `upstream`.
     pub groups: Vec<Vec<Arc<str>>>,
     /// Where clients connect.
     pub listen: Vec<Address>,
@@ -245,11 +247,7 @@ async fn serve(
     }
     if let Some(first) = &settings.cluster_listen {
         for (group, _) in (0..).zip(0..=settings.groups.len()) {
-            let address = Address::Tcp(first.of_group(group).map_err(anyhow::Error::msg)?.to_string());
-            let listener = Listener::bind(&address)
-                .await
-                .with_context(|| format!("--cluster-listen {first}: {address}"))?;
-            listeners.push((listener, Some(NodePort { group: group.max(1), address: first.clone() })));
+            listeners.push(bind_node(first, group).await?);
         }
     }
     let http = match &settings.http_listen {
@@ -285,6 +283,9 @@ async fn serve(
     for (listener, node) in listeners {
         accepting.spawn(listener.accept(groups.clone(), threads.clone(), places.clone(), node));
     }
+    if let Some(first) = settings.cluster_listen.clone() {
+        accepting.spawn(accept_for_children(first, groups.clone(), threads.clone(), places.clone()));
+    }
     tokio::select! {
         () = stop => {}
         () = released => {}
@@ -299,4 +300,32 @@ async fn serve(
         warn!("stopped while commands had no answer after {wait:?}");
     }
     Ok(())
+}
+
+/// Opens the port for clients of Redis Cluster that belongs to this group. Group 0 stands for the base port.
+async fn bind_node(first: &HostAndPort, group: u8) -> anyhow::Result<(Listener, Option<NodePort>)> {
+    let address = Address::Tcp(first.of_group(group).map_err(anyhow::Error::msg)?.to_string());
+    let listener =
+        Listener::bind(&address).await.with_context(|| format!("--cluster-listen {first}: {address}"))?;
+    Ok((listener, Some(NodePort { group: group.max(1), address: first.clone() })))
+}
+
+/// Accepts clients of Redis Cluster for each group that comes from a split.
+async fn accept_for_children(
+    first: HostAndPort,
+    groups: Arc<Groups>,
+    threads: Arc<Threads>,
+    places: Arc<Semaphore>,
+) {
+    let (mut accepting, mut changes) = (JoinSet::new(), groups.sharding.changes());
+    for child in groups.founding_count() + 1.. {
+        // The sender lives as long as `groups`.
+        let _ = changes.wait_for(|heard| heard.is_some_and(|sharding| sharding.groups() >= child)).await;
+        match bind_node(&first, child).await {
+            Ok((listener, node)) => {
+                accepting.spawn(listener.accept(groups.clone(), threads.clone(), places.clone(), node));
+            }
+            Err(error) => warn!("{error:#}. Free that port for group {child}, and restart the proxy"),
+        }
+    }
 }

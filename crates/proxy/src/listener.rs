@@ -55,8 +55,8 @@ impl ClientLimit {
 
 /// Waits while another client could leave too few file descriptors for the connections to servers.
 async fn wait_for_files(groups: &Groups, places: &Semaphore) {
-    let limit = groups.all[0].settings.clients_max;
-    for group in &groups.all {
+    let limit = groups.at(0).settings.clients_max;
+    for group in groups.all() {
         while limit.with_sharing - places.available_permits() >= limit.without_sharing
             && connector::needs_own_connections(group).await
         {
@@ -145,7 +145,7 @@ impl Arrival {
                     node.address.host = stream.local_addr()?.ip().to_canonical().to_string();
                 }
                 match groups.tls() {
-                    Some(tls) => Box::pin(secure(stream, tls, groups.all[0].settings.plain_clients)).await?,
+                    Some(tls) => Box::pin(secure(stream, tls, groups.at(0).settings.plain_clients)).await?,
                     None => Box::new(stream),
                 }
             }

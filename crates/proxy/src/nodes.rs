@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_client::upstream::{Socket, Upstream};
+use quorate_keyspace::Sharding;
 use quorate_routing::{ClusterMap, ClusterNode, GroupSet, Node};
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
@@ -43,9 +44,13 @@ impl NodePort {
         let own = Proxy { id: groups.id.clone(), address: self.address.clone(), groups: GroupSet::default() };
         Node {
             group: self.group,
-            map: Arc::new(map(&news.proxies, &own, (self.group, groups.count()))),
+            map: Arc::new(map(
+                &news.proxies,
+                &own,
+                (self.group, news.sharding.unwrap_or_else(|| groups.likely_sharding())),
+            )),
             accepts_whole_group: news.accepting_whole_group.contains(self.group),
-            zone: groups.all[0].settings.zone.clone(),
+            zone: groups.at(0).settings.zone.clone(),
         }
     }
 }
@@ -68,7 +73,7 @@ fn parse(machine: &str, description: &[u8], groups: GroupSet) -> Option<Proxy> {
 /// Queries the proxies of all machines, for as long as this proxy runs.
 pub(crate) async fn watch(groups: Arc<Groups>) {
     loop {
-        let first = &groups.all[0];
+        let first = groups.at(0);
         // The other proxies have the same settings, so they use TLS if this proxy does.
         let tls = first.health.upstream().tls.clone().filter(|_| groups.tls().is_some());
         let held = groups.discovery.machines();
@@ -76,10 +81,13 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
         let learned: Vec<Arc<str>> =
             held.keys().filter(|machine| !servers.contains(machine)).cloned().collect();
         servers.extend(learned);
-        let answers = questions::ask_all(&Upstream { servers, tls, login: None }, [0, groups.count()]).await;
+        let answers =
+            questions::ask_all(&Upstream { servers, tls, login: None }, [0, groups.founding_count()]).await;
         let (mut proxies, mut sockets) = (Vec::<Option<Proxy>>::new(), Vec::new());
         for (machine, answer) in answers {
-            let (said, socket) = answer.ok().unzip();
+            // A proxy with more groups belongs to another cluster, or knows of a split that is news here.
+            let answer = answer.ok().filter(|(said, _)| said.sharding.groups() <= groups.count());
+            let (said, socket) = answer.unzip();
             let proxy = said.and_then(|said| {
                 parse(&machine, &said.name, held.get(&machine).copied().unwrap_or_default())
             });
@@ -131,7 +139,7 @@ async fn tell_living(
 
 /// Asks the groups for their format levels, until all have the level that nodes and split commands need.
 pub(crate) async fn watch_levels(groups: Arc<Groups>) {
-    while groups.news().borrow().accepting_whole_group.iter().count() < groups.all.len() {
+    while groups.news().borrow().accepting_whole_group.iter().count() < groups.all().len() {
         sleep(ASK_EVERY).await;
         learn_levels(&groups).await;
     }
@@ -140,13 +148,13 @@ pub(crate) async fn watch_levels(groups: Arc<Groups>) {
 /// Asks each available group for its format level. A format level never falls, so a group is asked only until
 /// it has the format level that nodes and split commands need.
 pub(crate) async fn learn_levels(groups: &Groups) {
-    for (group, state) in (1..).zip(&groups.all) {
+    for (group, state) in (1..).zip(groups.all()) {
         let choice = *state.health.choice().borrow();
         if !choice.is_well || groups.news().borrow().accepting_whole_group.contains(group) {
             continue;
         }
         let (upstream, server) = (state.health.upstream(), state.health.server(choice.server));
-        let answer = questions::ask_one(&upstream, &server, [group, groups.count()]).await;
+        let answer = questions::ask_one(&upstream, &server, [group, groups.founding_count()]).await;
         if let Ok(said) = answer {
             groups.tell_level(group, said.level);
         }
@@ -156,7 +164,7 @@ pub(crate) async fn learn_levels(groups: &Groups) {
 /// The map of slots and nodes that a client of the proxy `own` gets on the port for this group. `machines`
 /// has the proxy of each machine, if that proxy answers. A proxy that is not in `machines` runs beside its
 /// application, and names only itself.
-fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> ClusterMap {
+fn map(machines: &[Option<Proxy>], own: &Proxy, (group, sharding): (u8, Sharding)) -> ClusterMap {
     let alone = [Some(own.clone())];
     let machines = if machines.iter().flatten().any(|proxy| proxy.id == own.id) { machines } else { &alone };
     let id = |proxy: &Proxy, group: u8| format!("{}{group:08x}", proxy.id);
@@ -173,7 +181,8 @@ fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> Cl
         };
         in_turn.into_iter().filter_map(node).collect()
     };
-    ClusterMap { shards: (1..=groups).map(shard).collect(), myself: id(own, group), epoch: 1, offset: 1 }
+    let (shards, splits) = ((1..=sharding.groups()).map(shard).collect(), sharding.splits());
+    ClusterMap { shards, splits, myself: id(own, group), epoch: 1 + u64::from(splits), offset: 1 }
 }
 
 #[cfg(test)]
@@ -181,7 +190,7 @@ mod tests {
     use super::*;
 
     fn masters(machines: &[Option<Proxy>], own: &Proxy) -> Vec<String> {
-        let shards = map(machines, own, (1, 4)).shards;
+        let shards = map(machines, own, (1, Sharding::new(4, false).unwrap())).shards;
         shards.iter().map(|nodes| format!("{}:{}", nodes[0].host, nodes[0].port)).collect()
     }
 

@@ -32,7 +32,7 @@ impl Overview {
             return page.clone();
         }
         let mut asked = JoinSet::new();
-        for (place, known) in groups.all.iter().cloned().enumerate() {
+        for (place, known) in groups.all().iter().cloned().enumerate() {
             asked.spawn(async move { (place, state(known).await) });
         }
         let mut states = asked.join_all().await;

@@ -1,8 +1,8 @@
 //! Asks servers and other proxies to describe themselves, with the command `GROUP`, which needs no login.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use quorate_basis::address::Address;
@@ -17,11 +17,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::known_sharding::KnownSharding;
+
 /// The answer to `GROUP`.
 pub(crate) struct Said {
     /// The id of a server's cluster, or what a proxy says about itself.
     pub(crate) name: Bytes,
-    sharding: Sharding,
+    pub(crate) sharding: Sharding,
     leads: bool,
     /// The server's format level. 0 if the server's version is too old to report it.
     pub(crate) level: u16,
@@ -35,17 +37,16 @@ pub(crate) type Heard = io::Result<(Said, Box<dyn Socket>)>;
 /// A group of a sharded cluster, and the cluster id that the proxy accepts for that group.
 #[derive(Debug)]
 pub(crate) struct KnownGroup {
-    /// The number of this group, and the number of groups.
+    /// The number of this group, and the number of groups before any split.
     pub(crate) numbers: [u8; 2],
     pub(crate) claim: Claim,
-    /// The sharding that the first verified server of any group has reported.
-    sharding: Arc<OnceLock<Sharding>>,
+    pub(crate) sharding: Arc<KnownSharding>,
     /// Only the supervisor's map may name the cluster id. A server that answers may be of a retired cluster.
     pub(crate) awaits_supervisor: AtomicBool,
 }
 
 impl KnownGroup {
-    pub(crate) fn new(numbers: [u8; 2], sharding: Arc<OnceLock<Sharding>>) -> Self {
+    pub(crate) fn new(numbers: [u8; 2], sharding: Arc<KnownSharding>) -> Self {
         Self { numbers, claim: Claim::default(), sharding, awaits_supervisor: AtomicBool::new(false) }
     }
 
@@ -89,13 +90,19 @@ impl KnownGroup {
                 "it belongs to another cluster than before. If this group was restored, restart all proxies",
             ));
         }
-        if *self.sharding.get_or_init(|| sharding) != sharding {
-            return Err(io::Error::other(format!(
-                "it has whole-database-0 = {}, unlike another group: all groups must be created with the same setting",
-                sharding.has_whole_database_0()
-            )));
+        self.sharding.hear(sharding)
+    }
+
+    /// Whether the server of this verified connection has a majority. A read proves that, and fails after a
+    /// split. Without the permission to read, the server is asked for its group and its verdict.
+    pub(crate) async fn serves(&self, socket: &mut dyn Socket) -> bool {
+        match reads(socket).await {
+            Some(succeeds) => succeeds,
+            None => {
+                self.verify(socket).await.is_ok()
+                    && verdict(socket).await.is_ok_and(|(word, _)| word != NOT_SERVING)
+            }
         }
-        Ok(())
     }
 }
 
@@ -138,17 +145,17 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
     answers.into_iter().map(|(_, answer)| answer).collect()
 }
 
-/// Sends `GROUP`, and fails unless the server reports this group and this number of groups. A proxy is group
-/// 0.
+/// Sends `GROUP`, and fails unless the server reports this group, and this number of groups before any split.
+/// A proxy is group 0, and reports the number of groups that it knows.
 async fn said_by(socket: &mut dyn Socket, [group, groups]: [u8; 2]) -> io::Result<Said> {
     let unknown = || io::Error::other("its answer to GROUP is not that of Quorate");
     let items = ask(socket, &["GROUP"]).await?;
     let [Frame::Integer(own), Frame::Integer(code), rest @ ..] = &items[..] else { return Err(unknown()) };
     let sharding = Sharding::of_code(*code).ok_or_else(unknown)?;
-    if (*own, sharding.groups()) != (group.into(), groups) {
+    let founding = sharding.at_founding().groups();
+    if *own != i64::from(group) || founding < groups || founding > groups && group > 0 {
         return Err(io::Error::other(format!(
-            "it is group {own} of {}, not {group} of {groups}: check --groups and --servers",
-            sharding.groups()
+            "it is group {own} of {founding}, not {group} of {groups}: check --groups and --servers"
         )));
     }
     let [Frame::Bulk(name), rest @ ..] = rest else { return Err(unknown()) };
@@ -176,22 +183,23 @@ pub(crate) async fn map(upstream: &Upstream, server: &Arc<str>) -> Option<Map> {
     Map::parse(timeout(SILENCE, question).await.ok()?.ok()?.as_text()?)
 }
 
-/// Whether the server of this connection has a majority. A read proves that. If the connection has no
-/// permission to read, the server's own verdict must do.
-pub(crate) async fn serves(socket: &mut dyn Socket) -> bool {
-    reads_or_says(socket, |word| word != NOT_SERVING).await
-}
-
 /// Whether a read succeeds or, without the permission to read, the server's verdict is good enough.
 pub(crate) async fn reads_or_says(socket: &mut dyn Socket, is_enough: fn(&str) -> bool) -> bool {
+    match reads(socket).await {
+        Some(succeeds) => succeeds,
+        None => verdict(socket).await.is_ok_and(|(word, _)| is_enough(&word)),
+    }
+}
+
+/// Whether a read succeeds. `None` if the connection has no permission to read.
+async fn reads(socket: &mut dyn Socket) -> Option<bool> {
     match call(socket, &["DBSIZE"]).await {
-        Ok(Frame::Integer(_)) => true,
         Ok(Frame::Error(text))
             if text.starts_with(b"NOAUTH Authentication") || text.starts_with(b"NOPERM") =>
         {
-            verdict(socket).await.is_ok_and(|(word, _)| is_enough(&word))
+            None
         }
-        Ok(_) | Err(_) => false,
+        reply => Some(matches!(reply, Ok(Frame::Integer(_)))),
     }
 }
 

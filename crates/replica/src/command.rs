@@ -5,7 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use quorate_keyspace::slots::SPLIT_REFUSAL;
 use quorate_keyspace::{Command, CommandError};
+use quorate_raft::Entry;
 use quorate_storage::ClusterId;
 
 use crate::cluster::members::{MembersCall, MembersReply};
@@ -54,6 +56,21 @@ pub enum Operation {
     Backup(BackupCall),
     /// A `MEMBERS` command, which the leader answers.
     Members(Box<MembersCall>),
+    /// Entries of the parent for the leader of a child that follows. The reply is an array of two positions
+    /// in the parent's log, each as index and term: the last entry that this leader has proposed, and the
+    /// last one that it has applied. It is nil if the group does not follow.
+    Follow(Box<ParentEntries>),
+}
+
+/// A piece of the parent's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ParentEntries {
+    /// The cluster id of the parent.
+    pub parent: ClusterId,
+    /// The parent's replicated time when it handed the entries out.
+    pub clock_ms: u64,
+    /// Entries that the parent has applied, in their order.
+    pub entries: Vec<Entry>,
 }
 
 /// A retried read.
@@ -76,7 +93,9 @@ impl Operation {
             Self::InSession(_, LoggedWrite::Once { is_counted: true, command, .. }) => {
                 Some(command).filter(|command| !command.is_write())
             }
-            Self::Write(_) | Self::InSession(..) | Self::Backup(_) | Self::Members(_) => None,
+            Self::Write(_) | Self::InSession(..) | Self::Backup(_) | Self::Members(_) | Self::Follow(_) => {
+                None
+            }
         }
     }
 
@@ -86,7 +105,7 @@ impl Operation {
             Self::Read(command) => Some(command),
             Self::Reread(read) => Some(&read.command),
             Self::Write(write) | Self::InSession(_, write) => write.command(),
-            Self::Backup(_) | Self::Members(_) => None,
+            Self::Backup(_) | Self::Members(_) | Self::Follow(_) => None,
         }
     }
 
@@ -210,6 +229,15 @@ pub enum ReplyError {
     OtherUser,
     /// Not executed: the databases of an import are in use; the text says which.
     ImportRefused(String),
+    /// Not executed: the command was routed before this group was split.
+    Split {
+        /// The number of groups after that split.
+        groups: u8,
+    },
+    /// A `DEL` or `UNLINK` has run before this group was split, and a retry has only some of its keys.
+    CountLost,
+    /// Not executed: this step of a split is not possible; the text says why.
+    SplitRefused(String),
     /// An ACL rule is wrong, so the users were not changed.
     WrongRule(RuleError),
     /// Not executed: the cluster's format level is too low for this command, so servers of an older version
@@ -232,6 +260,9 @@ pub enum ReplyError {
     },
 }
 
+const NO_LEADER: &str =
+    "CLUSTERDOWN no leader: too few servers are alive or connected; not executed, try again";
+const BEING_CREATED: &str = "TRYAGAIN starting: the cluster is being created; not executed";
 const IN_DOUBT: &str =
     "INDOUBT no confirmation in time: the command may or may not take effect, now or later";
 const SESSION_EXPIRED: &str =
@@ -243,6 +274,8 @@ const OUT_OF_ORDER: &str = "TRYAGAIN an earlier command of this connection must 
 /// Relays recognize the beginning of this text.
 const READ_NOT_STORED: &str = "TRYAGAIN the reply cannot be stored: this read is too long, or there is no room; not executed: continue \
      the session without STORED";
+const COUNT_LOST: &str = "PARTIAL these keys were deleted before their group was split, and the number of deleted keys \
+     was lost with a connection";
 /// This error must be final, because a retry cannot succeed.
 const READ_OVERTAKEN: &str = "ERR the reply to this read was lost with a connection, and the commands behind it have run. Upgrade \
      Quorate's client library or proxy, whose later versions prevent this";
@@ -250,9 +283,7 @@ const READ_OVERTAKEN: &str = "ERR the reply to this read was lost with a connect
 impl fmt::Display for ReplyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ClusterDown => f.write_str(
-                "CLUSTERDOWN no leader: too few servers are alive or connected; not executed, try again",
-            ),
+            Self::ClusterDown => f.write_str(NO_LEADER),
             Self::NotServing(why) => write!(f, "TRYAGAIN {why}"),
             // Redis clients know this class, and try again.
             Self::Loading(why) => write!(f, "LOADING {why}; not executed"),
@@ -293,7 +324,13 @@ impl fmt::Display for ReplyError {
             ),
             Self::BackupFailed(why) => write!(f, "ERR backup snapshot unavailable: {why}"),
             Self::Moved { leader } => write!(f, "MOVED 0 {leader}"),
-            Self::MembersRefused(why) | Self::ImportRefused(why) => write!(f, "ERR {why}"),
+            Self::MembersRefused(why) | Self::ImportRefused(why) | Self::SplitRefused(why) => {
+                write!(f, "ERR {why}")
+            }
+            Self::Split { groups } => {
+                write!(f, "{SPLIT_REFUSAL}{groups} since this connection began; not executed: connect again")
+            }
+            Self::CountLost => f.write_str(COUNT_LOST),
             Self::InDoubt => f.write_str(IN_DOUBT),
             Self::SessionExpired => f.write_str(SESSION_EXPIRED),
             Self::Denied { user } => write!(
@@ -301,21 +338,15 @@ impl fmt::Display for ReplyError {
                 "NOPERM user {} has no permission for this command, or not for all of its keys",
                 user.escape_ascii()
             ),
-            Self::NeedsUpgrade { is_new: true, .. } => {
-                f.write_str("TRYAGAIN starting: the cluster is being created; not executed")
-            }
+            Self::NeedsUpgrade { is_new: true, .. } => f.write_str(BEING_CREATED),
             Self::NeedsUpgrade { command, is_new: false } => write!(
                 f,
                 "ERR '{command}' can be used when the upgrade of all servers is finished: run `quorate upgrade finish`"
             ),
             Self::OtherUser => f.write_str("NOPERM this session was opened by another user"),
             Self::WrongRule(error) => write!(f, "ERR {error}"),
-            Self::StaleSequence { seq } => {
-                write!(
-                    f,
-                    "STALESEQ sequence {} was acknowledged by the client; its reply is forgotten",
-                    seq.0
-                )
+            Self::StaleSequence { seq: Seq(seq) } => {
+                write!(f, "STALESEQ sequence {seq} was acknowledged by the client; its reply is forgotten")
             }
             Self::SequenceReused { seq } => write!(f, "ERR sequence {} was used for another command", seq.0),
         }

@@ -158,12 +158,16 @@ pub fn distance_ms(election_timeout_ms: u64) -> u64 {
 /// If the placements differ. The text gives the reason and the remedy.
 pub fn check_placement(wanted: Placement, found: Placement) -> Result<(), String> {
     sabotage!(check_placement());
+    // The settings name the groups with which the cluster was founded, whatever has split since.
+    let [wanted, found] = [wanted, found].map(Placement::at_birth);
     if found == wanted {
         return Ok(());
     }
     let flags = match found.is_alone() {
         true => "without --group and --groups".to_owned(),
-        false => format!("with --group {} --groups {}", found.group(), found.groups()),
+        false => {
+            format!("with --group {} --groups {}", found.group(), found.sharding().at_founding().groups())
+        }
     };
     let is_whole = found.sharding().has_whole_database_0();
     let flags = match found.is_alone() || is_whole == wanted.sharding().has_whole_database_0() {

@@ -49,6 +49,7 @@ mod backups;
 mod catch_up;
 mod checks;
 mod eviction;
+mod following;
 mod founding;
 mod log_pieces;
 mod log_reads;
@@ -83,6 +84,7 @@ pub(crate) struct Group {
     // What a leader proposes and confirms.
     proposals: Proposals,
     founding: FoundingProposal,
+    followed: following::Proposed,
     index_requests: IndexRequests,
     pub(crate) memory_limit: MemoryLimit,
     eviction: Eviction,
@@ -149,6 +151,7 @@ impl Group {
             index_requests: IndexRequests::default(),
             proposals: Proposals::new(config.raft.uncommitted_bytes_max),
             founding: FoundingProposal::new(config, founding_level),
+            followed: None,
             level_max: config.level_max,
             apply_slice: ApplySlice::new(config.apply_bytes_max),
             seen_leader: (Term::ZERO, None),
@@ -352,7 +355,7 @@ impl Group {
             return;
         }
         sabotage!(note_flags(&self.founding.entry, self.memory_limit.own));
-        let amended = self.held.amended(entry);
+        let (amended, was_following) = (self.held.amended(entry), self.machine.following().is_some());
         self.gateway.marks.applies(entry.position, self.machine.level());
         match self.machine.apply(amended.as_ref().unwrap_or(entry), &mut self.gateway) {
             Ok(None) => {}
@@ -389,6 +392,10 @@ impl Group {
             && limit != FULL_DISK
         {
             self.memory_limit.in_log = Some(limit);
+        }
+        if was_following && self.machine.following().is_none() {
+            // Clients are waiting, so the gateway asks for its session at once.
+            self.gateway.resend_all();
         }
         self.transfers.applied(entry.cost(), self.machine.work());
         self.eviction.applied(entry.position.index);

@@ -21,6 +21,7 @@ mod places;
 pub(crate) mod replies;
 pub mod session;
 pub mod snapshot;
+pub mod splits;
 pub mod users;
 
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use crate::machine::migrations::Migrations;
 use crate::machine::past_work::PastWork;
 use crate::machine::session::{GatewayAdmission, Sessions};
 use crate::machine::snapshot::MachineSnapshot;
+use crate::machine::splits::Lineage;
 use crate::machine::users::{Caller, Users};
 
 /// The maximum number of expired sessions that one entry removes, so that no entry takes long.
@@ -105,6 +107,7 @@ pub struct Machine {
     pub(crate) import: Option<Import>,
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
+    lineage: Lineage,
 }
 
 impl std::fmt::Debug for Machine {
@@ -136,6 +139,7 @@ impl Machine {
         self.keyspace.forget_time();
         self.set_import(None);
         self.forget_migrations();
+        self.end_split();
         self.archive = self.archive.inherited();
         let mut new = Self { cluster, sessions: Sessions::default(), membership: None, ..self };
         new.remember(Vec::new());
@@ -212,6 +216,7 @@ impl Machine {
         let moves = import
             ^ self.moves.digest()
             ^ self.archive.digest()
+            ^ self.lineage_record().map_or(0, |record| record.digest())
             ^ u64::from(placement.group() - 1) << 8
             ^ u64::from(placement.sharding().code() - 1);
         let state = data.wrapping_add(mix(limits ^ level << 48)).wrapping_add(self.users.digest() ^ moves);
@@ -241,6 +246,7 @@ impl Machine {
             import: self.import.clone(),
             moves: self.moves.clone(),
             archive: self.archive,
+            lineage: self.lineage_record(),
             gateways,
             clients,
             keyspace: self.keyspace.snapshot(),
@@ -276,6 +282,7 @@ impl Machine {
             import,
             moves,
             archive: ArchiveMark::default(),
+            lineage: Lineage::default(),
         }
     }
 
@@ -329,32 +336,46 @@ impl Machine {
             Payload::Data(payload) => {
                 let payload = entry::parse(payload)
                     .map_err(|malformed| CannotApply { position: entry.position, why: malformed.0 })?;
-                match payload {
-                    // Two leaders may both have proposed a founding entry. The first one counts.
-                    EntryPayload::Founding(_) if self.limits.is_some() => {}
-                    EntryPayload::Founding(FoundingEntry { seed, limits, placement }) => {
-                        self.keyspace.set_placement(placement);
-                        self.limits = Some(limits);
-                        self.set_seed(seed);
-                    }
-                    EntryPayload::Level(level) => {
-                        let knew_migrations = self.knows_migrations();
-                        self.level = self.level.max(level);
-                        self.keyspace.set_level(self.level);
-                        if self.knows_migrations() && !knew_migrations {
-                            self.begin_migrations();
-                        }
-                    }
-                    EntryPayload::Batch { stamp_ms, memory_bytes_max, items } => {
-                        let batch = Batch::new(entry.position.index, memory_bytes_max);
-                        self.apply_batch(batch, stamp_ms, &items, observer);
-                        asks_for_digest = items.contains(&Item::Check);
-                    }
+                // A child that follows must have exactly the state of its parent.
+                if self.following().is_none() || matches!(payload, EntryPayload::Follow(_)) {
+                    asks_for_digest = self.apply_payload(entry.position.index, payload, observer);
                 }
             }
         }
         self.applied = entry.position;
         Ok(asks_for_digest.then(|| self.digest()))
+    }
+
+    /// Applies the content of the entry at `index`. Returns whether the entry asks for the digest.
+    fn apply_payload(
+        &mut self,
+        index: Index,
+        payload: EntryPayload,
+        observer: &mut impl ApplyObserver,
+    ) -> bool {
+        match payload {
+            // Two leaders may both have proposed a founding entry. The first one counts.
+            EntryPayload::Founding(_) if self.limits.is_some() => {}
+            EntryPayload::Founding(FoundingEntry { seed, limits, placement }) => {
+                self.keyspace.set_placement(placement);
+                self.limits = Some(limits);
+                self.set_seed(seed);
+            }
+            EntryPayload::Level(level) => {
+                let knew_migrations = self.knows_migrations();
+                self.level = self.level.max(level);
+                self.keyspace.set_level(self.level);
+                if self.knows_migrations() && !knew_migrations {
+                    self.begin_migrations();
+                }
+            }
+            EntryPayload::Batch { stamp_ms, memory_bytes_max, items } => {
+                self.apply_batch(Batch::new(index, memory_bytes_max), stamp_ms, &items, observer);
+                return items.contains(&Item::Check);
+            }
+            EntryPayload::Follow(followed) => self.follow(index, *followed),
+        }
+        false
     }
 
     pub(crate) fn apply_batch(

@@ -56,7 +56,7 @@ impl Member {
     pub(crate) fn request(&mut self, request: Request, out: &mut Outbox) {
         let Request { connection, tag, caller, operation } = request;
         let to = (connection, tag);
-        if let Some(error) = self.group.not_ready() {
+        if let Some(error) = self.group.not_ready_for(&operation) {
             self.group.put_off(connection, &operation);
             return out.answer(to, Reply::Error(error));
         }
@@ -65,21 +65,26 @@ impl Member {
             Operation::Reread(read) => self.group.queue_reread(to, caller, *read),
             Operation::Backup(call) => self.group.backup(to, caller, call, out),
             Operation::Members(call) => self.members(to, &call, out),
+            Operation::Follow(entries) => {
+                let reply = self.group.follow(&entries, self.is_stuck(), out);
+                out.answer(to, reply);
+            }
             Operation::Write(write) => match self.group.as_read(&write) {
                 Some(command) => self.group.queue_read(to, caller, command, None),
-                None => self.write(to, &caller, write, out),
+                None => self.write(to, caller, write, out),
             },
             Operation::InSession(cluster, write) => match self.group.foreign(cluster, &write) {
                 Some(reply) => out.answer(to, reply),
-                None => self.write(to, &caller, write, out),
+                None => self.write(to, caller, write, out),
             },
         }
     }
 
-    fn write(&mut self, to: (ConnectionId, u64), caller: &Caller, mut write: LoggedWrite, out: &mut Outbox) {
+    fn write(&mut self, to: (ConnectionId, u64), caller: Caller, mut write: LoggedWrite, out: &mut Outbox) {
+        let caller = self.group.machine.for_log(caller);
         let refusal = self.group.admit(&mut write).err().or_else(|| self.refusal(&write));
         match refusal {
-            None => self.group.queue_write(to, caller, &mut write),
+            None => self.group.queue_write(to, &caller, &mut write),
             Some(reply) => out.answer(to, reply),
         }
     }

@@ -34,8 +34,10 @@ use crate::transfer::backup::Backups;
 use crate::transfer::snapshot_worker::Worked;
 use crate::wire::{HeldAnswer, PeerEnvelope, ServiceMessage};
 
+mod splits;
 mod state_machine;
 
+pub(crate) use splits::*;
 pub(crate) use state_machine::*;
 
 thread_local! {

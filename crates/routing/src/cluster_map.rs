@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use quorate_keyspace::Placement;
+use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::SLOTS;
 use quorate_resp::Encoder;
 
@@ -31,6 +31,8 @@ impl ClusterNode {
 pub struct ClusterMap {
     /// For each group its master, and then the replicas.
     pub shards: Vec<Vec<ClusterNode>>,
+    /// How many of the groups come from splits.
+    pub splits: u8,
     /// The id of the node that answers.
     pub myself: String,
     /// The configuration epoch, which grows when a master changes.
@@ -41,10 +43,14 @@ pub struct ClusterMap {
 
 impl ClusterMap {
     fn ranges(&self) -> impl Iterator<Item = (RangeInclusive<u16>, &[ClusterNode])> {
+        let placements = self.sharding().into_iter().flat_map(Sharding::placements);
+        placements.zip(&self.shards).map(|(placement, nodes)| (placement.slots(), &nodes[..]))
+    }
+
+    /// How the slots are divided among the shards.
+    pub(crate) fn sharding(&self) -> Option<Sharding> {
         let groups = self.shards.len() as u8;
-        (1..)
-            .zip(&self.shards)
-            .filter_map(move |(group, nodes)| Some((Placement::new(group, groups)?.slots(), &nodes[..])))
+        Sharding::new(groups.checked_sub(self.splits)?, false)?.grown_to(groups)
     }
 
     /// The master and the replicas in the shard of the node that answers. A node that is missing from the map

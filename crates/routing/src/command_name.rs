@@ -1,9 +1,18 @@
-//! The name of a command in flight, kept to report a `CROSSSLOT` error to the operator.
+//! What a router keeps of a command in flight.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
 
 use crate::target::WRAPPED_AT;
+
+/// A command on keys that is in flight.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SentCommand {
+    /// For reporting a `CROSSSLOT` error to the operator.
+    pub(crate) name: CommandName,
+    /// The encoded command, for sending it again after a split. Empty if the router would not do that.
+    pub(crate) copy: Bytes,
+}
 
 /// The beginning of a command's first word, padded with zeros. It is a copy, because the word itself would
 /// keep a whole buffer in memory.

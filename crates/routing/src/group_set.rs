@@ -36,6 +36,11 @@ impl GroupSet {
         self.0 == 0
     }
 
+    /// The groups of this set whose numbers are at most `last`.
+    pub(crate) fn up_to(self, last: u8) -> Self {
+        Self(self.0 & u16::MAX >> (u16::BITS - u32::from(last)))
+    }
+
     pub(crate) fn without(self, others: Self) -> Self {
         Self(self.0 & !others.0)
     }

@@ -2,9 +2,9 @@
 //! client, and passes each command on to the group that has its keys.
 //!
 //! A router has a *group connection* to each group that it uses. The router never fails over by itself: the
-//! relay at the other end of each group connection does that. So this crate retries no command, and has no
-//! socket and no clock. `quorate proxy` connects the router to real relays, and the simulator connects it to
-//! models.
+//! relay at the other end of each group connection does that. So this crate has no socket and no clock. It
+//! sends a command again only if the command's group has refused it after a split. `quorate proxy` connects
+//! the router to real relays, and the simulator connects it to models.
 //!
 //! Two more terms are used throughout:
 //!
@@ -22,6 +22,7 @@
 //! | `round` | commands for several groups, and how their replies are merged |
 //! | `split` | with parallel groups, divides a command such as `MGET` by group, and joins the replies |
 //! | `reply_order` | with parallel groups, puts the replies of the groups into the order of the commands |
+//! | `scan` | the cursor of `SCAN`, which goes through all groups |
 //! | `session` | the session of a client that numbers its own commands, as the client libraries do |
 //! | `subscriptions` | the subscriptions of a client, which exist in all available groups |
 //! | `scripts` | records which groups have a script, so that `EVALSHA` works in every group |
@@ -33,7 +34,7 @@
 //! | `claim` | ties each group to the cluster id that the proxy found first |
 //! | `shared_map` | the reply to `GROUP MAP` |
 //! | `group_set` | a set of group numbers |
-//! | `command_name` | the name of a command, kept to report `CROSSSLOT` errors |
+//! | `command_name` | what is kept of a command in flight, to report `CROSSSLOT` errors and to send it again |
 //! | `replies` | helpers that encode and inspect commands and replies |
 //! | `sabotage` | deliberate bugs for the simulator |
 
@@ -62,6 +63,7 @@ mod round;
 mod router;
 #[cfg(feature = "sabotage")]
 mod sabotage;
+mod scan;
 mod scripts;
 mod session;
 mod settings;
@@ -78,7 +80,7 @@ pub use cluster_map::{ClusterMap, ClusterNode};
 pub use group_set::GroupSet;
 pub use node::Node;
 pub use reply_order::HELD_BYTES_MAX;
-pub use router::{Activity, Output, ParallelGroups, Router, ToGroups};
+pub use router::{Activity, Output, ParallelGroups, Router, ToGroups, groups_in_refusal};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
 pub use shared_map::SharedMap;

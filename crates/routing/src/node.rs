@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::commands;
 use quorate_keyspace::slots::slot_of;
-use quorate_keyspace::{Flags, Home, Placement};
+use quorate_keyspace::{Flags, Home};
 use quorate_resp::{Encoder, Frame, Protocol};
 
 use crate::replies::{decoded, error, first_text, head, is_error};
@@ -95,8 +95,7 @@ impl Node {
             (b"shards", []) => map.shards(reply),
             (b"nodes", []) => map.nodes(reply),
             (b"info", []) => {
-                let placements =
-                    serving.iter().filter_map(|group| Placement::new(group, map.shards.len() as u8));
+                let placements = serving.iter().filter_map(|group| map.sharding()?.placement(group));
                 map.info(placements.map(|placement| placement.slots().len() as u16).sum(), reply);
             }
             (b"myid", []) => reply.bulk(map.myself.as_bytes()),
@@ -128,7 +127,13 @@ impl Node {
         let kind = if subcommand.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };
         let share = |channel: &Bytes, total: i64| match counts {
             Some(counts) => counts.subscribers(kind, channel) as i64,
-            None if Home::Slot(slot_of(channel)).group(self.map.shards.len() as u8) == self.group => total,
+            None if self
+                .map
+                .sharding()
+                .is_some_and(|it| Home::Slot(slot_of(channel)).group(it) == self.group) =>
+            {
+                total
+            }
             None => 0,
         };
         let own = match (subcommand, all) {

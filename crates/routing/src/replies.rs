@@ -3,6 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{Encoder, Frame, Protocol, ReplyDecoder, ReplyLimits, encode_command};
 
+use crate::Words;
+
 pub(crate) const OK: Bytes = Bytes::from_static(b"+OK\r\n");
 pub(crate) const QUEUED: Bytes = Bytes::from_static(b"+QUEUED\r\n");
 
@@ -10,6 +12,17 @@ pub(crate) fn command(words: &[impl AsRef<[u8]>]) -> Bytes {
     let mut bytes = BytesMut::new();
     encode_command(&mut bytes, words);
     bytes.freeze()
+}
+
+/// The reverse of [`command`]. The words share the memory of `command`.
+pub(crate) fn words_of(command: &Bytes) -> Words {
+    let mut rest = head(command, b'*').map_or(&[][..], |(_, words)| words);
+    std::iter::from_fn(|| {
+        let (length, after) = head(rest, b'$')?;
+        rest = after.get(length + 2..)?;
+        Some(command.slice_ref(&after[..length]))
+    })
+    .collect()
 }
 
 /// Encodes a reply that is identical in RESP2 and RESP3.

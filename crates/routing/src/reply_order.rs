@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 
 use crate::GroupSet;
-use crate::command_name::CommandName;
+use crate::command_name::SentCommand;
 use crate::split::Split;
 
 /// The most commands of one client that are in flight to several groups, or whose replies are held. Further
@@ -22,13 +22,14 @@ pub(crate) struct Unanswered {
     pub(crate) groups: GroupSet,
     /// `None` if the command has gone to one group as a whole.
     pub(crate) split: Option<Split>,
-    pub(crate) name: CommandName,
+    pub(crate) command: SentCommand,
     pub(crate) is_silent: bool,
 }
 
 impl Unanswered {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.split.as_ref().map_or(0, Split::bytes)
+        // The copy of a whole command shares its memory with the command that a relay holds.
+        size_of::<Self>() + self.split.as_ref().map_or(0, |split| split.bytes() + self.command.copy.len())
     }
 }
 
@@ -210,8 +211,8 @@ mod tests {
 
     fn send(order: &mut ReplyOrder, group: u8) {
         order.sent(group, Purpose::Answer);
-        let (groups, name) = (GroupSet::of(group), CommandName::default());
-        order.push(Unanswered { groups, split: None, name, is_silent: false });
+        let (groups, command) = (GroupSet::of(group), SentCommand::default());
+        order.push(Unanswered { groups, split: None, command, is_silent: false });
     }
 
     #[test]

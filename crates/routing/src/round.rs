@@ -2,13 +2,13 @@
 //! merged into one answer. For example, `DBSIZE` asks each group and adds up the numbers.
 
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
 
-use crate::replies::{OK, command, decoded, encoded, error, first_text, head, is_error, text_of};
+use crate::replies::{OK, command, decoded, encoded, error, head, is_error, text_of};
 use crate::session::{SEPARATOR, part_of};
 use crate::target::WRAPPED_AT;
-use crate::{GroupSet, Words};
+use crate::{GroupSet, Words, groups_in_refusal};
 
 /// The end of the error for a sequence number that another command has used.
 const TAKEN: &[u8] = b"used for another command\r\n";
@@ -151,20 +151,6 @@ fn is_free(reply: &[u8]) -> bool {
     !is_error(reply) || reply.starts_with(b"-WRONGGROUP") || reply.starts_with(b"-CROSSSLOT")
 }
 
-/// The answer of a group to `SCAN`, with a cursor that also names the group.
-pub(crate) fn scanned(reply: Bytes, group: u8, groups: u8) -> Bytes {
-    let number = |text| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
-    let Some((cursor, keys)) = first_text(&reply).and_then(|(cursor, keys)| Some((number(cursor)?, keys)))
-    else {
-        return reply;
-    };
-    let cursor = match cursor {
-        0 => u64::from(group % groups),
-        _ => cursor.saturating_mul(GROUPS_MAX.into()) | u64::from(group - 1),
-    };
-    [&b"*2\r\n"[..], &encoded(|encoder| encoder.bulk(cursor.to_string().as_bytes())), keys].concat().into()
-}
-
 impl Round {
     /// Begins a round through `groups`, which must not be empty.
     pub(crate) fn new(
@@ -193,15 +179,25 @@ impl Round {
         self.left.iter().next()
     }
 
-    pub(crate) fn command_for(&self, group: u8) -> Bytes {
+    pub(crate) fn command_for(&self, group: u8, sharding: Sharding) -> Bytes {
         let mut words = self.words.clone();
         if let Some(at) = self.merge.session_at() {
-            words[at] = part_of(&words[at], group).unwrap_or_default();
+            words[at] = part_of(&words[at], group, sharding).unwrap_or_default();
         }
         // The session does not exist in a group that was down when the session was opened, so that group has
         // used none of the session's sequence numbers.
         let is_unwrapped = matches!(self.merge, Merge::Free { .. }) && words[1].is_empty();
         command(&words[if is_unwrapped { WRAPPED_AT } else { 0 }..])
+    }
+
+    /// Adds a group that has come from a split. If its parent has already answered, it did so before the
+    /// split, and that answer holds for both groups.
+    pub(crate) fn add_child(&mut self, parent: u8, child: u8) {
+        sabotage!(add_child());
+        self.left.set(child, self.left.contains(parent));
+        let opened = self.replies.iter().find(|(group, _)| *group == parent && self.merge == Merge::Opened);
+        let inherited = opened.map(|(_, session)| (child, session.clone()));
+        self.replies.extend(inherited);
     }
 
     /// Continues the round without this group, which has failed. The client gets an error only if no group
@@ -226,6 +222,16 @@ impl Round {
     /// The error of a group in which the client's session has expired.
     pub(crate) fn expired(&self) -> Option<&Bytes> {
         self.replies.iter().map(|(_, reply)| reply).find(|reply| reply.starts_with(b"-SESSIONEXPIRED"))
+    }
+
+    /// The error that makes a client with a session retry the round, if a group has refused it because of a
+    /// split that the proxy does not know yet.
+    pub(crate) fn retry_after_split(&self) -> Option<Bytes> {
+        let (_, refusal) = self.replies.iter().find(|(_, reply)| groups_in_refusal(reply).is_some())?;
+        let [done, _] = self.outcome();
+        let has_changed = matches!(self.merge, Merge::Written | Merge::Changed) && !done.is_empty();
+        let in_doubt = || error(&format!("INDOUBT this has run only in {done}: {}", text_of(refusal)));
+        Some(if has_changed { in_doubt() } else { refusal.clone() })
     }
 
     /// The answer to `ONCE … EXISTS`.

@@ -18,6 +18,7 @@ mod in_session;
 mod in_transaction;
 mod learning;
 mod outages;
+mod resending;
 mod waiting;
 mod watching;
 mod with_id;
@@ -31,14 +32,17 @@ use quorate_keyspace::{Home, Sharding};
 
 use self::expected::Expected;
 pub use self::in_parallel::{Activity, ParallelGroups};
+use self::resending::Resending;
+pub use self::resending::groups_in_refusal;
 use self::waiting::Waiting;
 use crate::client_ids::ClientId;
-use crate::command_name::CommandName;
+use crate::command_name::{CommandName, SentCommand};
 use crate::debugger::Debugger;
 use crate::node::Node;
 use crate::replies::{OK, command, encoded, error, is_error, name_full_group};
 use crate::reply_order::ReplyOrder;
-use crate::round::{Round, Unsettled, scanned};
+use crate::round::{Round, Unsettled};
+use crate::scan::scanned;
 use crate::scripts::SentScripts;
 use crate::session::Session;
 use crate::settings::{Change, Settings};
@@ -88,7 +92,7 @@ pub struct Router {
     /// Only the number of groups in `sharding` is certain, because no group has served yet.
     awaits_sharding: bool,
     serving: GroupSet,
-    /// The answer to `GROUP`.
+    /// The text with which the proxy describes itself in the answer to `GROUP`.
     description: Bytes,
     map: SharedMap,
     /// The node that the client has connected to, if it is a client of Redis Cluster.
@@ -107,8 +111,9 @@ pub struct Router {
     parallel: ReplyOrder,
     /// The next command waits only because the groups are not used in parallel.
     waits_between_groups: bool,
-    /// The names of those commands in `sent` that have keys.
-    names: VecDeque<CommandName>,
+    /// Those commands in `sent` that have keys.
+    commands: VecDeque<SentCommand>,
+    resending: Resending,
     /// The router's own commands in flight. On each group connection, they are answered before the commands
     /// in `sent`.
     asides: VecDeque<Aside>,
@@ -141,14 +146,7 @@ impl Router {
     /// Creates the router of a new client. The groups in `serving` can serve.
     /// `proxy` is the text with which the proxy describes itself in the answer to `GROUP`.
     pub fn new(sharding: Sharding, serving: GroupSet, proxy: &str, node: Option<Node>) -> Self {
-        // A proxy is not a group, so it reports the group number 0.
-        let description = encoded(|encoder| {
-            encoder.array(3);
-            encoder.integer(0);
-            encoder.integer(sharding.groups().into());
-            encoder.bulk(proxy.as_bytes());
-        });
-        Self::described(sharding, serving, description, node)
+        Self::described(sharding, serving, Bytes::copy_from_slice(proxy.as_bytes()), node)
     }
 
     /// Makes the router answer `GROUP MAP` with this map, which all routers of a proxy share.
@@ -160,7 +158,7 @@ impl Router {
         Self {
             sharding,
             awaits_sharding: false,
-            serving,
+            serving: serving.up_to(sharding.groups()),
             description,
             map: SharedMap::default(),
             current: node.as_ref().map_or(1, |node| node.group),
@@ -173,7 +171,8 @@ impl Router {
             parallel_groups: ParallelGroups::Off,
             parallel: ReplyOrder::default(),
             waits_between_groups: false,
-            names: VecDeque::new(),
+            commands: VecDeque::new(),
+            resending: Resending::new(sharding, serving),
             asides: VecDeque::new(),
             round: None,
             rounds: 0,
@@ -206,7 +205,7 @@ impl Router {
     /// How many commands have no answer yet. This number changes whenever the router makes progress for its
     /// client.
     pub fn unanswered(&self) -> usize {
-        self.waiting.len() + self.sent.len() + self.parallel.len()
+        self.waiting.len() + self.sent.len() + self.parallel.len() + self.resending.len()
     }
 
     /// Whether the client must be disconnected, after it has received the bytes in [`Output::client`].
@@ -230,7 +229,8 @@ impl Router {
         let parts = self.round.as_ref().map_or(0, Round::bytes)
             + self.transaction.as_ref().map_or(0, Transaction::bytes)
             + self.scripts.bytes()
-            + self.parallel.bytes();
+            + self.parallel.bytes()
+            + self.resending.bytes();
         self.waiting_bytes + parts + self.sent_bytes + self.settings.bytes() + self.subscriptions.bytes()
     }
 
@@ -251,7 +251,7 @@ impl Router {
 
     /// Tells the router which groups can serve.
     pub fn serving(&mut self, serving: GroupSet, out: &mut Output) {
-        self.serving = serving;
+        (self.serving, self.resending.serving) = (serving.up_to(self.sharding.groups()), serving);
         if self.subscriptions.has_gap(serving) {
             self.end();
         }
@@ -288,21 +288,27 @@ impl Router {
             }
             return;
         }
+        self.resending.is_refused |= self.is_split_refusal(&reply);
         if let Some(Aside { script, .. }) = self.take_aside(group) {
             script.iter().for_each(|text| self.remembered(text, group, &reply));
         } else if self.parallel.expects(group) && (group != self.current || self.sent.is_empty()) {
             self.received_in_parallel(group, reply);
         } else if let Some((expected, is_silent)) = self.take_expected()
+            && let Some(expected) = if self.resending.is_refused {
+                self.resend(expected, is_silent, &reply)
+            } else {
+                Some(expected)
+            }
             && let Some(answer) = self.answer_for(expected, group, reply, out)
         {
-            self.tell(answer, is_silent, out);
+            self.tell_in_turn(answer, is_silent, out);
         }
         self.tell_parallel_answers(out);
         self.advance(out);
         if self.is_idle() {
             // An idle client must not keep the memory of its longest pipeline. The next command also gets
             // memory that is in the processor's cache.
-            (self.waiting, self.sent, self.names) = Default::default();
+            (self.waiting, self.sent, self.commands) = Default::default();
         }
     }
 
@@ -310,8 +316,8 @@ impl Router {
     fn answer_for(&mut self, expected: Expected, group: u8, reply: Bytes, out: &mut Output) -> Option<Bytes> {
         self.end_if_setting_is_given_up(&expected, &reply);
         let reply = expected.refusal_for(&reply).unwrap_or(reply);
-        if let Some(name) = self.names.pop_front_if(|_| expected.has_keys()) {
-            out.cross_slots.extend(name.if_cross_slot(&reply));
+        if let Some(command) = self.commands.pop_front_if(|_| expected.has_keys()) {
+            out.cross_slots.extend(command.name.if_cross_slot(&reply));
         }
         match expected {
             Expected::Keys => {
@@ -323,6 +329,7 @@ impl Router {
                 return Some(reply);
             }
             Expected::Exec(changes) => {
+                self.resending.transaction = None;
                 // A transaction that has not run answers with nil.
                 if !is_error(&reply) && !matches!(&reply[..], b"*-1\r\n" | b"_\r\n") {
                     changes.into_iter().for_each(|change| self.settings.change(change, group));
@@ -337,7 +344,7 @@ impl Router {
                 let reply = self.with_id(&words, reply, out);
                 return Some(self.as_node(&words, reply));
             }
-            Expected::Scan => return Some(scanned(reply, group, self.sharding.groups())),
+            Expected::Scan => return Some(scanned(reply, group, self.sharding)),
             Expected::Replaced(other) => return Some(other),
             Expected::Setting(setting) if is_error(&reply) && setting.is_needed() => {
                 self.cannot_use(group, reply, out);
@@ -346,6 +353,7 @@ impl Router {
             Expected::Use => self.used(group, reply, out),
             Expected::Probe => self.probed(group, reply, out),
             Expected::Sharding => self.cannot_use(group, reply, out),
+            Expected::LaterScan => self.refuse_scan(reply, out),
             Expected::Multi => self.begun(group, &reply, out),
             Expected::Round => self.answered_in_round(group, reply),
             Expected::Number => self.is_ending |= is_error(&reply),
@@ -375,12 +383,16 @@ impl Router {
         } else if self.transaction.is_some() {
             self.fail_transaction(&refusal);
         } else {
-            self.answer(refusal, out);
+            let partial = self.waiting.front().and_then(|next| next.partial.as_ref());
+            self.answer(partial.map_or(refusal.clone(), |split| split.join(&[(group, refusal)], false)), out);
         }
     }
 
     fn advance(&mut self, out: &mut Output) {
         while !self.is_ending && !self.sent.back().is_some_and(|(last, _)| last.holds_next()) {
+            if self.sharding != self.resending.latest && !self.follow_splits(out) {
+                return;
+            }
             let goes_on = match self.waiting.front() {
                 _ if self.round.is_some() => self.continue_round(out),
                 None => false,
@@ -411,6 +423,12 @@ impl Router {
     fn begin(&mut self, target: Target, out: &mut Output) -> bool {
         let plain = Expected::Answer { blocks: false };
         match target {
+            Target::Keys { group, .. }
+                if self.node.is_some()
+                    && let Some(moved) = self.moved(group) =>
+            {
+                self.answer(moved, out)
+            }
             Target::Keys { group, blocks: false } => self.pass_keys(group, out),
             Target::Keys { group, blocks: true } => {
                 self.tell_id_to_servers();
@@ -431,6 +449,7 @@ impl Router {
             Target::Scan { group, cursor } => {
                 self.pass_with(group, (1, cursor.to_string().into()), Expected::Scan, out)
             }
+            Target::LaterScan(group) => self.ask_about_split(group, out),
             Target::Once { group } => self.pass_once(group, out),
             Target::Watch(group) => self.watch(group, out),
             Target::Unwatch => self.unwatch(out),
@@ -441,7 +460,7 @@ impl Router {
             Target::Subscription { kind, begins } => self.begin_subscription(kind, begins),
             Target::Use => self.begin_session(out),
             Target::Multi => {
-                self.transaction = Some(Transaction::new(self.settings.database(), self.watched));
+                self.transaction = Some(self.new_transaction());
                 self.answer(OK, out)
             }
             Target::Caching => {
@@ -456,7 +475,7 @@ impl Router {
                 out.client.extend((!is_on).then_some(OK));
                 true
             }
-            Target::Group => self.answer(self.description.clone(), out),
+            Target::Group => self.answer(self.describe(), out),
             Target::Map => self.answer(self.map.reply(), out),
             Target::Reset => self.reset(out),
             Target::Quit => self.quit(out),
@@ -482,11 +501,22 @@ impl Router {
             debugger: self.debugger,
             parallel_groups: self.parallel_groups,
             awaits_sharding: self.awaits_sharding,
+            resending: Resending::new(self.resending.latest, self.resending.serving),
             ..new
         };
         self.subscriptions.counts = counts;
         out.client.extend_from_slice(b"+RESET\r\n");
         true
+    }
+
+    /// The answer to `GROUP`. A proxy is not a group, so it reports the group number 0.
+    fn describe(&self) -> Bytes {
+        encoded(|encoder| {
+            encoder.array(3);
+            encoder.integer(0);
+            encoder.integer(self.sharding.groups().into());
+            encoder.bulk(&self.description);
+        })
     }
 
     fn quit(&mut self, out: &mut Output) -> bool {
@@ -507,7 +537,7 @@ impl Router {
             .into_iter()
             .find(|groups| !groups.is_empty())
             .unwrap_or(self.serving);
-        let whole = Home::Database(database).group(self.sharding.groups());
+        let whole = Home::Database(database).group(self.sharding);
         let likely = if self.sharding.spreads(database) { self.current } else { whole };
         if good.contains(likely) { likely } else { good.iter().next().unwrap_or(likely) }
     }
@@ -518,7 +548,8 @@ impl Router {
 
     /// Removes the next command. Returns its words, and whether the client wants no answer.
     fn take_next(&mut self) -> (Words, bool) {
-        let Waiting { words, bytes, .. } = self.waiting.pop_front().expect("the caller has looked at it");
+        let Waiting { words, bytes, is_silent, .. } =
+            self.waiting.pop_front().expect("the caller has looked at it");
         self.waiting_bytes -= bytes;
         (self.scripts.is_next_spread, self.waits_between_groups) = (false, false);
         self.session.iter_mut().for_each(|session| session.next += 1);
@@ -527,7 +558,7 @@ impl Router {
         // commands in between.
         let is_of_relay = words.first().is_some_and(|name| is_word(name, "session"));
         self.caching.take_if(|_| self.transaction.is_none() && !is_of_relay);
-        (words, std::mem::take(&mut self.silence.1) || self.silence.0)
+        (words, std::mem::take(&mut self.silence.1) || self.silence.0 || is_silent)
     }
 
     /// Answers the next command without sending it to a group. Returns false if earlier commands are still in

@@ -206,3 +206,34 @@ pub(crate) fn await_sharding() -> Option<()> {
 pub(crate) fn is_health_check(is_spread: bool) -> Option<bool> {
     is_on("health-check-waits-for-database-0").then_some(is_spread)
 }
+
+/// After a split, a command for all groups leaves the child out.
+pub(crate) fn add_child() -> Option<()> {
+    is_on("round-without-child").then_some(())
+}
+
+/// The offer of parallel groups at the end of a session's id is taken for the part of a child.
+pub(crate) fn without_offer(session: &[u8]) -> Option<&[u8]> {
+    is_on("offer-taken-for-part").then_some(session)
+}
+
+/// If one group refuses its part of a command after a split, all parts are sent again.
+pub(crate) fn keep_parts() -> Option<()> {
+    is_on("all-parts-resent").then_some(())
+}
+
+/// A setting such as `SELECT` takes effect before the refused commands that were sent earlier.
+pub(crate) fn holds_settings() -> Option<bool> {
+    is_on("setting-overtakes-refused").then_some(false)
+}
+
+/// After a split, a transaction is sent again without its `MULTI`.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn beginning() -> Option<Option<Bytes>> {
+    is_on("resent-without-multi").then_some(None)
+}
+
+/// A transaction runs although a split has ended the connection on which its keys were watched.
+pub(crate) fn lose_watch() -> Option<()> {
+    is_on("watch-forgotten-in-split").then_some(())
+}

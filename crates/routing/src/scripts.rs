@@ -139,6 +139,12 @@ impl SentScripts {
         self.own.set(text, (group, false), SENT_BYTES_MAX);
     }
 
+    /// Records that this group was split, so that a command with a script may have gone to its child instead.
+    pub(crate) fn doubt(&mut self, parent: u8) {
+        self.own.scripts.iter_mut().for_each(|(_, groups)| groups.set(parent, false));
+        self.is_next_spread = false;
+    }
+
     /// Clears both lists, because groups have forgotten scripts. Each script then goes to all groups when a
     /// client sends it again.
     pub(crate) fn forget(&mut self) {

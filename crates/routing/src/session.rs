@@ -12,6 +12,7 @@
 //! attempt.
 
 use bytes::Bytes;
+use quorate_keyspace::Sharding;
 use quorate_keyspace::commands::is_word;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_resp::parse_integer;
@@ -31,10 +32,20 @@ pub(crate) const PARALLEL_OFFER: &[u8] = b",parallel";
 const ID_BYTES_MAX: usize = 128 * GROUPS_MAX as usize;
 
 /// The part of a session's id that belongs to this group. There is none if the group was down when the
-/// session was opened.
-pub(crate) fn part_of(session: &Bytes, group: u8) -> Option<Bytes> {
-    let part = session.split(|byte| *byte == SEPARATOR).nth(usize::from(group - 1));
-    part.filter(|part| !part.is_empty()).map(|part| session.slice_ref(part))
+/// session was opened. A group that did not exist yet has a copy of its parent's part.
+pub(crate) fn part_of(session: &Bytes, mut group: u8, sharding: Sharding) -> Option<Bytes> {
+    let parts = without_offer(session).split(|byte| *byte == SEPARATOR);
+    loop {
+        match parts.clone().nth(usize::from(group - 1)) {
+            Some(part) => return (!part.is_empty()).then(|| session.slice_ref(part)),
+            None => group = sharding.parent_of(group)?,
+        }
+    }
+}
+
+fn without_offer(session: &[u8]) -> &[u8] {
+    sabotage!(without_offer(session));
+    session.strip_suffix(PARALLEL_OFFER).unwrap_or(session)
 }
 
 /// The router's state for the session that the client named in `SESSION USE`.
@@ -130,8 +141,8 @@ impl Session {
     }
 
     /// The `SESSION USE` that the connection to this group still needs, if any.
-    pub(crate) fn missing_use(&self, group: u8, has_watched: bool) -> Option<Bytes> {
-        let part = part_of(&self.id, group)
+    pub(crate) fn missing_use(&self, (group, sharding): (u8, Sharding), has_watched: bool) -> Option<Bytes> {
+        let part = part_of(&self.id, group, sharding)
             .filter(|_| has_watched || self.counted[usize::from(group - 1)].is_none())?;
         let (first, latest) = (self.first.to_string(), self.latest.to_string());
         let mut words = vec![&b"SESSION"[..], b"USE", &part, first.as_bytes(), latest.as_bytes()];

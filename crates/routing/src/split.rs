@@ -13,14 +13,13 @@ const MALFORMED: &str = "ERR a group has not answered with one value for each ke
 /// The groups of a command in database 0 that can be split. `None` for any other command, and if all keys
 /// have one home.
 pub(crate) fn groups_of_slots(words: &[Bytes], sharding: Sharding) -> Option<GroupSet> {
-    let groups = sharding.groups();
     let arguments = words.get(1..).filter(|arguments| arguments.len() > 1)?;
     // A key without its value makes the whole command invalid, so no group may run a part of it.
     let step = commands::find(words)?.words_per_key().filter(|step| arguments.len() % step == 0)?;
     let mut homes = arguments.iter().step_by(step).map(|key| sharding.home(0, key));
     let first = homes.next()?;
-    let others: GroupSet = homes.filter(|home| *home != first).map(|home| home.group(groups)).collect();
-    (!others.is_empty()).then(|| others.iter().chain([first.group(groups)]).collect())
+    let others: GroupSet = homes.filter(|home| *home != first).map(|home| home.group(sharding)).collect();
+    (!others.is_empty()).then(|| others.iter().chain([first.group(sharding)]).collect())
 }
 
 pub(crate) fn is_write(words: &[Bytes]) -> bool {
@@ -33,31 +32,59 @@ pub(crate) struct Split {
     /// The group of each key, in the order of the keys.
     owners: Vec<u8>,
     is_write: bool,
+    /// The replies from an earlier attempt, of which another group has refused its part after a split.
+    earlier: Vec<(u8, Bytes)>,
 }
 
 impl Split {
     /// Splits a command for which [`groups_of_slots`] has returned groups. Also returns the command for each
-    /// of these groups, in the order of their numbers.
-    pub(crate) fn of(words: &[Bytes], sharding: Sharding) -> (Self, Vec<Bytes>) {
+    /// of these groups, in the order of their numbers. `before` is an earlier attempt, whose answered parts
+    /// are left out.
+    pub(crate) fn of(words: &[Bytes], sharding: Sharding, before: Option<&Self>) -> (Self, Vec<(u8, Bytes)>) {
         let step = commands::find(words).and_then(quorate_keyspace::Spec::words_per_key).unwrap_or(1);
         let mut parts: Vec<Vec<&[u8]>> = vec![vec![&words[0]]; sharding.groups().into()];
         let mut owners = Vec::with_capacity(words.len() / step);
-        for of_key in words[1..].chunks(step) {
-            let group = sharding.group_of(0, &of_key[0]);
-            parts[usize::from(group - 1)].extend(of_key.iter().map(|word| &word[..]));
+        let earlier = before.map(|before| before.earlier.clone()).unwrap_or_default();
+        let answered: GroupSet = earlier.iter().map(|(group, _)| *group).collect();
+        for (at, of_key) in words[1..].chunks(step).enumerate() {
+            let done = before.map(|before| before.owners[at]).filter(|owner| answered.contains(*owner));
+            let group = done.unwrap_or_else(|| sharding.group_of(0, &of_key[0]));
+            if done.is_none() {
+                parts[usize::from(group - 1)].extend(of_key.iter().map(|word| &word[..]));
+            }
             owners.push(group);
         }
-        let commands = parts.iter().filter(|part| part.len() > 1).map(|part| command(part)).collect();
-        (Self { owners, is_write: is_write(words) }, commands)
+        let parts = (1..).zip(parts).filter(|(_, part)| part.len() > 1);
+        let commands = parts.map(|(group, part)| (group, command(&part))).collect();
+        (Self { owners, is_write: is_write(words), earlier }, commands)
+    }
+
+    /// Keeps the replies of the groups that have not refused their parts, for the next attempt.
+    pub(crate) fn keep(&mut self, replies: impl Iterator<Item = (u8, Bytes)>) {
+        sabotage!(keep_parts());
+        self.earlier.extend(replies);
+    }
+
+    /// The groups that must still run a part.
+    pub(crate) fn groups_left(&self, words: &[Bytes], sharding: Sharding) -> GroupSet {
+        Self::of(words, sharding, Some(self)).1.iter().map(|(group, _)| *group).collect()
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.owners.capacity()
+        self.owners.capacity() + self.earlier.iter().map(|(_, reply)| reply.len()).sum::<usize>()
     }
 
     /// Joins the replies of the groups, of which there is at least one. `can_retry` says that the client has
     /// a session, so that a retry runs only in the groups that have not run the command.
     pub(crate) fn join(&self, replies: &[(u8, Bytes)], can_retry: bool) -> Bytes {
+        if self.earlier.is_empty() {
+            self.join_all(replies, can_retry)
+        } else {
+            self.join_all(&[&self.earlier, replies].concat(), can_retry)
+        }
+    }
+
+    fn join_all(&self, replies: &[(u8, Bytes)], can_retry: bool) -> Bytes {
         let errors = || replies.iter().map(|(_, reply)| reply).filter(|reply| is_error(reply));
         let Some(error_of_group) = errors().min_by_key(|reply| rank(reply)) else {
             return self.join_results(replies);
@@ -147,8 +174,9 @@ mod tests {
     }
 
     fn joined(line: &'static str, [one, two]: [&'static str; 2], can_retry: bool) -> String {
-        let answer =
-            Split::of(&words(line), two_groups()).0.join(&[(1, one.into()), (2, two.into())], can_retry);
+        let answer = Split::of(&words(line), two_groups(), None)
+            .0
+            .join(&[(1, one.into()), (2, two.into())], can_retry);
         String::from_utf8(answer.into()).unwrap()
     }
 
@@ -165,8 +193,8 @@ mod tests {
 
     #[test]
     fn keys_and_values_keep_their_order() {
-        let parts = [command(&words("mset b 2")), command(&words("mset a 1 d 3 a 4"))];
-        assert_eq!(Split::of(&words("mset a 1 b 2 d 3 a 4"), two_groups()).1, parts);
+        let parts = [(1, command(&words("mset b 2"))), (2, command(&words("mset a 1 d 3 a 4")))];
+        assert_eq!(Split::of(&words("mset a 1 b 2 d 3 a 4"), two_groups(), None).1, parts);
         let replies = ["*2\r\n$-1\r\n$0\r\n\r\n", "*2\r\n$2\r\n\r\n\r\n_\r\n"];
         assert_eq!(joined("mget a b d b", replies, false), "*4\r\n$2\r\n\r\n\r\n$-1\r\n_\r\n$0\r\n\r\n");
         assert_eq!(joined("mget a b", ["*1\r\n$9\r\n", "*0\r\n"], false), format!("-{MALFORMED}\r\n"));

@@ -16,6 +16,7 @@ use quorate_resp::parse_integer;
 
 use crate::client_ids::id_of_proxy;
 use crate::round::Merge;
+use crate::scan;
 use crate::settings::{Change, Setting};
 use crate::subscriptions::Kind;
 
@@ -35,6 +36,7 @@ const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER ar
 const WORDS_OF_ROUNDS: [&str; 9] =
     ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser"];
 const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
+const OWN_SPLITS: &str = "ERR GROUP EXPECT is for proxies";
 const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with sharding: use RESP3";
 
 /// Whether the router sends this command to whichever group serves, because it has no rule for the command.
@@ -79,6 +81,8 @@ pub(crate) enum Target {
         group: u8,
         cursor: u64,
     },
+    /// `SCAN` with a cursor from a proxy that knows of more splits. This group would have split next.
+    LaterScan(u8),
     /// `ONCE` for this group. A client's session consists of one session, or *part*, in each group.
     Once {
         group: u8,
@@ -118,7 +122,7 @@ impl Target {
         let Some(key) = spec.keys_in(arguments).next() else {
             return Self::without_keys(spec, arguments, database, sharding);
         };
-        match sharding.home_of_argument(spec, database, key).map(|home| home.group(sharding.groups())) {
+        match sharding.home_of_argument(spec, database, key).map(|home| home.group(sharding)) {
             Some(group) if spec.name == "watch" => Self::Watch(group),
             Some(group) => Self::Keys { group, blocks: spec.is_blocking() },
             None => Self::Refused(OWN_CHANGES),
@@ -135,33 +139,24 @@ impl Target {
     }
 
     fn without_keys(spec: &Spec, arguments: &[Bytes], database: u8, sharding: Sharding) -> Self {
-        let (groups, is_spread) = (sharding.groups(), sharding.spreads(database));
+        let is_spread = sharding.spreads(database);
         let home = if is_spread { Home::Slot(0) } else { Home::Database(database) };
-        let own = Self::Keys { group: home.group(groups), blocks: false };
+        let own = Self::Keys { group: home.group(sharding), blocks: false };
         match (spec.name, arguments) {
             _ if is_for_whole_group(spec, arguments) => Self::Refused(OF_ONE_GROUP),
-            _ if spec.runs_script() && is_spread => Self::Script(home.group(groups)),
+            _ if spec.runs_script() && is_spread => Self::Script(home.group(sharding)),
             _ if spec.runs_script() => own,
             // A whole database lies entirely in one group, and its applications must not depend on other
             // groups.
-            _ if spec.sends.is_some() && !is_spread => Self::Channel(home.group(groups)),
+            _ if spec.sends.is_some() && !is_spread => Self::Channel(home.group(sharding)),
             (_, [channel, ..]) if spec.sends.is_some() => {
-                Self::Channel(Home::Slot(slot_of(channel)).group(groups))
+                Self::Channel(Home::Slot(slot_of(channel)).group(sharding))
             }
             ("dbsize", _) if is_health_check(database, is_spread) => Self::All(Merge::Sum),
             ("dbsize" | "keys" | "randomkey" | "flushdb" | "scan", _) if !is_spread => own,
             ("keys", _) => Self::All(Merge::List),
             ("randomkey", _) => Self::All(Merge::Random),
-            ("scan", [cursor, ..]) => {
-                match std::str::from_utf8(cursor).ok().and_then(|it| it.parse::<u64>().ok()) {
-                    Some(cursor) => {
-                        let (cursor, group) =
-                            (cursor / u64::from(GROUPS_MAX), cursor % u64::from(GROUPS_MAX));
-                        Self::Scan { group: (group as u8 + 1).min(groups), cursor }
-                    }
-                    None => Self::Invalid,
-                }
-            }
+            ("scan", [cursor, ..]) => scan::target(cursor, sharding),
             ("script|load", _) => Self::All(Merge::Loaded),
             ("script|remember", _) => Self::Refused(OWN_NUMBERS),
             ("script|exists", _) => Self::All(Merge::Known),
@@ -185,6 +180,7 @@ impl Target {
             (b"unwatch", _, 1) => Self::Unwatch,
             (b"group", _, 1) => Self::Group,
             (b"group", b"map", 2) => Self::Map,
+            (b"group", b"expect", _) => Self::Refused(OWN_SPLITS),
             (b"reset", _, 1) => Self::Reset,
             (b"quit", ..) => Self::Quit,
             (b"select", _, 2) => {

@@ -35,6 +35,9 @@ pub(crate) struct Transaction {
     pub(crate) fallback: Option<u8>,
     held: Vec<Bytes>,
     held_bytes: usize,
+    /// The commands that the group has received, for sending them again after a split. They share their
+    /// memory with the commands that a relay holds.
+    pub(crate) sent: Vec<Bytes>,
 }
 
 impl Transaction {
@@ -48,6 +51,7 @@ impl Transaction {
             fallback: None,
             held: Vec::new(),
             held_bytes: 0,
+            sent: Vec::new(),
         }
     }
 

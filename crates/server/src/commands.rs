@@ -24,6 +24,7 @@ pub(crate) mod sentinel;
 mod server;
 mod servers;
 mod session;
+mod splitting;
 pub(crate) mod supervision;
 mod syntax;
 pub(crate) mod table;

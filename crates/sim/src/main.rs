@@ -129,6 +129,9 @@ enum Command {
         /// Give most clusters the setting of the same name.
         #[arg(long, conflicts_with_all = ["sabotage", "parallel_groups"])]
         whole_database_0: bool,
+        /// Split groups while applications use them.
+        #[arg(long, conflicts_with_all = ["parallel_groups", "whole_database_0"])]
+        splits: bool,
     },
     /// Simulates groups that move between machines, with commands that are killed and run at once.
     Machines {
@@ -209,8 +212,8 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             Search { from, seeds }.one(&mut out, &name.unwrap_or_default())
         }
         Command::Groups { seeds, .. } if seeds.sabotage => seeds.search().all(&mut out, Some("groups")),
-        Command::Groups { seeds, trace, parallel_groups, whole_database_0 } => {
-            let setup = scenarios::setup(parallel_groups, whole_database_0);
+        Command::Groups { seeds, trace, parallel_groups, whole_database_0, splits } => {
+            let setup = scenarios::setup(parallel_groups, whole_database_0, splits);
             let run = if trace { scenarios::trace_groups } else { scenarios::groups };
             run(&mut out, seeds, setup)
         }

@@ -33,6 +33,25 @@ impl Relay {
     /// # Errors
     /// If the relay must leave this server.
     pub fn received<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
+        self.receive(reply, false, out)
+    }
+
+    /// Handles the error with which a group that was split refuses a command. No retry in this group could
+    /// succeed, so the client gets the error. That client must be a router, which sends the command again.
+    ///
+    /// # Errors
+    /// If the relay must leave this server.
+    pub fn refused_after_split<R: Reply>(&mut self, refusal: R, out: &mut Output<R>) -> Result<(), Leave> {
+        let is_answer = self.state == ConnectionState::AwaitingReplies && self.answered < self.sent;
+        if is_answer && let Some(error) = refusal.error() {
+            let command = &mut self.commands[self.answered];
+            command.refusal = command.refusal.take().or_else(|| command.request.with_starts(error));
+        }
+        self.receive(refusal, true, out)
+    }
+
+    #[inline]
+    fn receive<R: Reply>(&mut self, reply: R, is_final: bool, out: &mut Output<R>) -> Result<(), Leave> {
         if reply.is_push() && !matches!(self.state, ConnectionState::AwaitingMessages { .. }) {
             // Drop a push message during the setup: the caller may reuse connections, so the message is meant
             // for the previous client.
@@ -45,7 +64,7 @@ impl Relay {
         if self.reads.skips_reply && self.state == ConnectionState::AwaitingReplies {
             return self.on_renewal(&reply);
         }
-        if let Some(error) = reply.error().filter(|error| self.tries_again(error)) {
+        if let Some(error) = reply.error().filter(|error| !is_final && self.tries_again(error)) {
             self.reads.note(error);
             let is_last = self.state == ConnectionState::AwaitingReplies && self.answered + 1 == self.sent;
             if is_last && self.is_counted && error.starts_with(UNSENT.as_bytes()) {

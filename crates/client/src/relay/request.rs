@@ -261,6 +261,18 @@ impl Request {
             .map(|place| (words[place + keys - ids], place))
     }
 
+    /// For an `XREAD` that waits: this error, followed by ` STREAMS` and the ids after which the command
+    /// reads. The relay has replaced each `$` by an id, and the next attempt must begin at the same entries.
+    pub(super) fn with_starts(&self, error: &[u8]) -> Option<Bytes> {
+        sabotage!(with_starts());
+        let words: Vec<&[u8]> = words(&self.bytes).collect();
+        let keys = 1 + words.iter().position(|word| word.eq_ignore_ascii_case(b"streams"))?;
+        let ids = &words[keys + (words.len() - keys) / 2..];
+        let are_plain = ids.iter().all(|id| !id.is_empty() && id.iter().all(u8::is_ascii_graphic));
+        (self.role == Role::ReadNew && are_plain)
+            .then(|| [&[error, b"STREAMS"], ids].concat().join(&b' ').into())
+    }
+
     /// Replaces the first `$` by the id of the stream's last entry, taken from this reply to `XREAD … +`.
     pub(super) fn start_after(&mut self, last: &impl Reply) {
         let Some((_, place)) = self.unknown_start().filter(|_| last.error().is_none()) else {

@@ -113,7 +113,8 @@ impl Server {
                 | Operation::InSession(..)
                 | Operation::Reread(_)
                 | Operation::Backup(_)
-                | Operation::Members(_) => panic!("{operation:?}"),
+                | Operation::Members(_)
+                | Operation::Follow(_) => panic!("{operation:?}"),
             };
             answers.push(Answer { connection, tag, reply: Reply::Data(reply) });
         }

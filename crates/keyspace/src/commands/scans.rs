@@ -15,7 +15,6 @@ use super::keys::type_name;
 use crate::KEY_TABLES;
 use crate::costs::{KEY_TABLE_NS, PAGE_NS, SORTED_KEY_NS, charge_for, charged};
 use crate::data_budget::charge_ns;
-use crate::database::is_expired;
 use crate::error::CommandError;
 use crate::glob::{matches, steps_max};
 use crate::key_table::{KeyTable, POSITIONS};
@@ -71,7 +70,7 @@ fn part_of_table<'a>(
         }
         charged(charge_for(SORTED_KEY_NS, value.key().len()))?;
         (examined.count, last) = (examined.count + 1, Some(position));
-        examined.values.extend((!is_expired(value.meta(), state.now_ms())).then_some(value));
+        examined.values.extend(view.shows(value).then_some(value));
     }
     view.context.charge(examined.count as u64 + 1)?;
     Ok(examined)
@@ -160,7 +159,7 @@ fn candidates<'a>(view: &View<'a>, number: usize, position: u64) -> Result<Vec<R
     let before = key_table.ordered_from(state.hasher(), 0).take_while(|(other, _)| *other < position);
     for (_, value) in key_table.ordered_from(state.hasher(), position).chain(before) {
         charged(charge_for(SORTED_KEY_NS, value.key().len()))?;
-        values.extend((!is_expired(value.meta(), state.now_ms())).then_some(value));
+        values.extend(view.shows(value).then_some(value));
         if values.len() == CANDIDATES_MAX {
             break;
         }

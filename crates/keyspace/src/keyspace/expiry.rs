@@ -10,15 +10,19 @@ impl Keyspace {
     /// removed yet count as missing.
     pub fn advance(&mut self, now_ms: u64, count_max: u64) {
         self.now_ms = self.now_ms.max(now_ms);
-        let (mut left, hasher, imported) = (count_max, self.hasher, self.imported);
-        let databases = (0..)
-            .zip(&mut self.databases[..self.databases_used])
-            .filter(|(number, _)| !imported.contains(*number));
-        for (number, database) in databases {
+        let (mut left, imported) = (count_max, self.imported);
+        for number in (0..self.databases_used as u8).filter(|number| !imported.contains(*number)) {
             while left > 0
-                && let Some(key) = database.remove_expired(hasher, self.now_ms, &mut self.discarded)
+                && let Some(key) = self.databases[usize::from(number)].remove_expired(
+                    self.hasher,
+                    self.now_ms,
+                    &mut self.discarded,
+                )
             {
                 left -= 1;
+                if self.is_foreign(number, &key) {
+                    continue;
+                }
                 self.expired += 1;
                 self.history.add(self.version, number, Some(&key), "expired", true);
                 self.news.changes(number, &key, 0);
@@ -26,6 +30,7 @@ impl Keyspace {
             }
         }
         self.remove_expired_fields(left);
+        self.continue_parting();
     }
 
     fn remove_expired_fields(&mut self, mut left: u64) {
@@ -38,16 +43,19 @@ impl Keyspace {
         // Raises the version, so that transactions that watch one of the hashes fail.
         self.version += 1;
         let (at, imported) = ((self.hasher, self.now_ms, self.version), self.imported);
-        let databases = (0..)
-            .zip(&mut self.databases[..self.databases_used])
-            .filter(|(number, _)| !imported.contains(*number));
-        for (number, database) in databases {
+        for number in (0..self.databases_used as u8).filter(|number| !imported.contains(*number)) {
             while left > 0
-                && let Some((key, count)) =
-                    database.remove_expired_fields(at, left as usize, &mut self.discarded)
+                && let Some((key, count)) = self.databases[usize::from(number)].remove_expired_fields(
+                    at,
+                    left as usize,
+                    &mut self.discarded,
+                )
             {
                 left -= count as u64;
-                let exists = database.find(self.hasher.hash(&key), &key).is_some();
+                if self.is_foreign(number, &key) {
+                    continue;
+                }
+                let exists = self.find(number, &key).is_some();
                 self.history.add(self.version, number, Some(&key), "hexpired", !exists);
                 self.news.changes(number, &key, 0);
                 self.news.happens_in("hash", "hexpired", number, &key);
@@ -68,6 +76,7 @@ impl Keyspace {
     /// Makes the replicated time unknown until the next call of [`Keyspace::advance`].
     pub fn forget_time(&mut self) {
         self.now_ms = 0;
+        self.forget_slice_time();
     }
 
     /// The earliest deadline of all keys and fields, even if it has passed already.

@@ -11,7 +11,10 @@ impl Keyspace {
 
     /// For each database with keys: its number, how many keys it has, and how many of them have a TTL.
     pub fn sizes(&self) -> impl Iterator<Item = (usize, u64, u64)> {
-        let sizes = self.databases.iter().map(|database| (database.keys, database.deadlines.len() as u64));
+        let sizes = (0..).zip(&self.databases).map(|(number, database)| {
+            let keys = self.own_keys(number);
+            (keys, keys.min(database.deadlines.len() as u64))
+        });
         sizes.enumerate().filter(|(_, (keys, _))| *keys > 0).map(|(number, (keys, due))| (number, keys, due))
     }
 

@@ -267,12 +267,12 @@ impl Writer {
         Ok(answers)
     }
 
-    pub(crate) fn scan(&self, database: u8) -> ClusterScan {
-        let whole = usize::from(Home::Database(database).group(self.count() as u8) - 1);
-        ClusterScan {
+    pub(crate) fn scan(&self, database: u8) -> anyhow::Result<ClusterScan> {
+        let whole = usize::from(Home::Database(database).group(self.sharding()?) - 1);
+        Ok(ClusterScan {
             groups: (0..self.count()).filter(|group| database == 0 || *group == whole).collect(),
             scan: Scan::new(database),
-        }
+        })
     }
 
     /// The next key names of a scan, or `None` at its end.

@@ -88,7 +88,7 @@ fn compare(shard: &Source, writer: &Writer, different: &mut Differences) -> anyh
     }
     for database in databases_of(&mut old)?.into_iter().filter(|database| usize::from(*database) < DATABASES)
     {
-        let mut scan = writer.scan(database);
+        let mut scan = writer.scan(database)?;
         while let Some(names) = writer.names(&mut scan)? {
             // The cluster still has a key if that key has expired on the source since the scan.
             let names = only_in_cluster(&names, &mut old)?;

@@ -190,7 +190,7 @@ impl<'a> Comparison<'a> {
             }
         }
         // Find the keys that only the cluster has. All other keys were compared above, or have changed since.
-        let (mut scan, mut seen) = (self.writer.scan(database), 0);
+        let (mut scan, mut seen) = (self.writer.scan(database)?, 0);
         while !holders.is_empty()
             && let Some(names) = self.writer.names(&mut scan)?
         {

@@ -168,7 +168,7 @@ impl<'a> Executor<'a> {
         let followers = &mut self.followers[self.copied_from..];
         let mut shards = followers.iter_mut().map(open).collect::<anyhow::Result<Vec<_>>>()?;
         for database in databases_in(databases) {
-            let mut scan = writer.scan(database);
+            let mut scan = writer.scan(database)?;
             while let Some(names) = writer.names(&mut scan)? {
                 for (follower, old) in followers.iter_mut().zip(&mut shards) {
                     let names = only_in_cluster(&names, old)?;

@@ -94,7 +94,7 @@ impl Executor<'_> {
     pub(super) fn count_copies(&self, shares: &[Share]) -> anyhow::Result<Vec<CopyCount>> {
         let mut counts = vec![CopyCount::default(); shares.len()];
         for database in databases_in(self.databases()).filter(|_| !shares.is_empty()) {
-            let mut scan = self.writer.scan(database);
+            let mut scan = self.writer.scan(database)?;
             while let Some(mut names) = self.writer.names(&mut scan)? {
                 names.retain(|name| {
                     !self.writer.is_record(name) && shares.iter().any(|it| it.has(name.0, &name.1))

@@ -108,7 +108,7 @@ impl Follower<'_> {
     /// Deletes the keys of this shard in one database. The record stays before the command that has emptied
     /// the shard, so the next import repeats a deletion that was interrupted.
     fn empty_share(&mut self, database: u8) -> anyhow::Result<()> {
-        let mut scan = self.writer.scan(database);
+        let mut scan = self.writer.scan(database)?;
         while let Some(mut names) = self.writer.names(&mut scan)? {
             names.retain(|name| self.source.share.flushes(name) && !self.writer.is_record(name));
             for names in names.chunks(KEYS_MAX) {

@@ -13,6 +13,7 @@ mod parallel_groups;
 mod plain_port;
 mod relays;
 mod router;
+mod splitting;
 mod tools;
 mod whole_database_0;
 

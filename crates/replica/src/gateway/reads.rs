@@ -8,13 +8,17 @@ use crate::command::{Reply, ReplyError};
 use crate::event::ChangedKey;
 use crate::long_read::{LONG_READS_MAX, LongRead};
 use crate::machine::Machine;
+use crate::machine::users::Caller;
 use crate::request::Answer;
 
 impl Gateway {
     /// Answers a read from the current state.
     pub(crate) fn answer(&mut self, read: AttachedRead, state: &Machine) {
         let AttachedRead { connection, tag, caller, command, retry } = read;
-        if let Some(reply) = retry.and_then(|number| state.answer_retry(*number, &caller, &command)) {
+        let retried = retry.and_then(|number| state.answer_retry(*number, &caller, &command));
+        // A read without a stored reply here may have one in the child of a split.
+        let is_stored = matches!(retried, Some(Reply::Data(_)));
+        if let Some(reply) = fence(state, &caller).filter(|_| !is_stored).or(retried) {
             return self.answers.push(Answer { connection, tag, reply });
         }
         let ReadContext { clock_ms, clock_known_ms, seed } = &mut self.context;
@@ -63,4 +67,10 @@ impl Gateway {
     pub(crate) fn has_long_reads(&self) -> bool {
         self.long_reads_running > 0
     }
+}
+
+#[inline]
+fn fence(state: &Machine, caller: &Caller) -> Option<Reply> {
+    sabotage!(fence_of_reads());
+    state.fence(caller.splits()?)
 }

@@ -156,7 +156,7 @@ impl Group {
                 continue;
             }
             if let BackupCall::Log { after, count, stored_ms } = asked.call {
-                self.hear_archiver(stored_ms);
+                stored_ms.into_iter().for_each(|stored_ms| self.hear_archiver(stored_ms));
                 self.ask_log_piece(asked.to, after, count, out);
                 continue;
             }

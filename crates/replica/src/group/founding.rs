@@ -33,8 +33,7 @@ impl Group {
     /// Stops a server whose settings name another group than its state.
     pub(super) fn check_placement(&self, out: &mut Outbox) {
         if self.machine.limits().is_some()
-            && let Err(why) =
-                check_placement(self.founding.entry.placement, self.machine.keyspace().placement())
+            && let Err(why) = check_placement(self.founding.entry.placement, self.machine.own_placement())
         {
             out.actions.halt.get_or_insert(why);
         }
@@ -47,6 +46,14 @@ impl Group {
         let term = Some(self.node.term());
         if self.machine.limits().is_some() || self.founding.proposed == term {
             return true;
+        }
+        let placement = self.founding.entry.placement;
+        if placement.sharding().splits() > 0 {
+            let group = placement.group();
+            out.actions.halt = Some(format!(
+                "group {group} has no data, and only a split can create it: check --group and --groups"
+            ));
+            return false;
         }
         if self.founding.level > LEVEL_FIRST {
             // After a restart, the founding entry may be in the log without being applied yet. Then the

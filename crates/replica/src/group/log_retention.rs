@@ -10,6 +10,7 @@
 //! |---|---|
 //! | a follower that is away | the end of the log, up to the size of the data. For more, a snapshot is cheaper. Followers keep these entries too, because they may lead next. |
 //! | a follower that catches up | what that follower needs (`catch_up`) |
+//! | the child of a split | what the child has not followed yet. After the split's `Commit`, even without room |
 //! | the archive | what is not stored yet, up to [`Group::held_bytes_max`] |
 //!
 //! A new server would replay a log that still has its first entry, which takes far longer than loading a
@@ -196,6 +197,13 @@ impl Group {
         let slice_end = outline.tail_start(outline.bytes_after(start).saturating_sub(TRIM_BYTES));
         let (kept_after, lacks_room) = self.kept_after();
         let through_min = if self.is_snapshot_quicker() { start.max(Index(1)) } else { start };
+        // A child that has not taken over yet could never serve without these entries.
+        let is_committed = self.machine.split_attempt().is_some_and(|attempt| attempt.commit.is_some());
+        let kept_after = self
+            .machine
+            .needed_by_child_after()
+            .filter(|_| is_committed)
+            .map_or(kept_after, |needed| needed.min(kept_after));
         let through = kept_after.min(slice_end).max(through_min).min(snapshot.index);
         let compaction = Compaction { snapshot, through };
         self.retention.trimmed = (compaction, self.uptime_ms);
@@ -231,7 +239,11 @@ impl Group {
         let for_archive = self
             .archived_ms()
             .map(|_| self.retention.archived.index.max(outline.tail_start(self.held_bytes_max())));
-        let wanted = [for_absent, for_archive, self.catch_ups.needed_after()].into_iter().flatten().min();
+        let wanted =
+            [for_absent, for_archive, self.catch_ups.needed_after(), self.machine.needed_by_child_after()]
+                .into_iter()
+                .flatten()
+                .min();
         let (wanted, fitting) = (wanted.unwrap_or(KEEP_NOTHING), outline.tail_start(self.log_room_bytes()));
         (tail.min(wanted.max(fitting)), wanted < fitting)
     }

@@ -257,10 +257,16 @@ impl Group {
         // One entry removes only some of the expired keys.
         let has_expired_keys = keyspace.next_deadline_ms().is_some_and(|due| due <= keyspace.now_ms());
         let is_read = self.proposals.has_read && keyspace.next_expiry_ms().is_some_and(|due| due < clock_ms);
+        let is_parting = keyspace.has_slices_left();
         // If the memory limit was lowered, keys must be evicted even without writes.
         let is_idle = self.node.commit() == self.node.last().index;
         let must_evict = is_idle && !self.evictions(0).items.is_empty();
-        if (is_due || self.has_memory_again()) && is_quiet || has_expired_keys || is_read || must_evict {
+        if (is_due || self.has_memory_again()) && is_quiet
+            || has_expired_keys
+            || is_read
+            || must_evict
+            || is_parting
+        {
             self.propose_time_entry(out);
         }
     }

@@ -41,6 +41,11 @@ impl Group {
     /// Tracks the progress of the replay. Called at the end of each step, because a replay is long only if
     /// entries are left then.
     pub(super) fn note_replay(&mut self) {
+        // The time for which a child has followed its parent must not make its clients wait afterwards.
+        if self.machine.following().is_some() {
+            self.replay.from = self.machine.applied();
+            return;
+        }
         // The other servers have continued while this server applied what was committed before its start.
         self.replay.is_over |= self.is_current()
             && (!self.has_backlog()

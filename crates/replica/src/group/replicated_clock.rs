@@ -128,7 +128,8 @@ impl Group {
     /// expire too early.
     pub(super) fn time_ms(&mut self) -> Option<u64> {
         sabotage!(time_ms(self));
-        if !self.is_leader() {
+        // A child that follows takes the time from its parent, and makes no entries of its own.
+        if !self.is_leader() || self.machine.following().is_some() {
             return None;
         }
         if !self.clock.is_known {
@@ -179,17 +180,28 @@ impl Group {
         let is_by_another = entries.last().is_some_and(|entry| !is_own(entry));
         let latest = entries.iter().rev().take_while(|entry| !is_own(entry)).find_map(|entry| {
             let Payload::Data(payload) = &entry.payload else { return None };
-            Some((entry::batch_head(payload)?.0, entry.position.term))
+            Some((entry::batch_head(payload)?.0, entry.position.term, entry::is_follow(payload)))
         });
         if is_by_another {
             // Writes that this server proposed when it led may be lost now, and then their times do not
             // count.
             self.clock.stamp_ms = self.machine.now_ms();
         }
-        if let Some((stamp_ms, term)) = latest {
+        if let Some((stamp_ms, term, is_of_parent)) = latest {
             self.clock.follow(stamp_ms, term);
+            if is_of_parent {
+                self.take_parents_time(stamp_ms);
+            }
             self.tell_time();
         }
+    }
+
+    /// Continues the replicated time of the parent, which this child follows. The wall clocks must not
+    /// decide: if they are ahead of the parent's time, keys and sessions would expire early.
+    pub(super) fn take_parents_time(&mut self, clock_ms: u64) {
+        sabotage!(take_parents_time());
+        self.clock.reach(clock_ms);
+        self.clock.is_known = true;
     }
 
     /// Advances the clock to the time of the state. Called after each applied entry.

@@ -1,12 +1,14 @@
 //! Checks the writes of clients, and converts them to their form in the log.
 
-use quorate_keyspace::levels::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_LARGE_VALUES};
+use quorate_keyspace::levels::{
+    LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_GROUP_SPLITS, LEVEL_OF_LARGE_VALUES,
+};
 use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_keyspace::{Command, CommandError, Context, Keyspace, Reply as Data};
 use quorate_storage::ClusterId;
 
 use super::Group;
-use crate::command::{Operation, Reply, ReplyError, Reread};
+use crate::command::{Operation, Reply, ReplyError, Reread, SessionId};
 use crate::config::{OLD_WRITE_BYTES_MAX, WRITE_BYTES_MAX};
 use crate::event::ConnectionId;
 use crate::gateway::pending::WaitingRead;
@@ -45,7 +47,7 @@ impl Group {
     /// Queues a retried read. A session of another cluster has stored nothing here.
     pub(crate) fn queue_reread(&mut self, to: (ConnectionId, u64), caller: Caller, read: Reread) {
         let Reread { session, seq, command } = read;
-        let retry = (session.cluster == self.cluster).then(|| Box::new((session.key, seq)));
+        let retry = self.machine.may_have_session(session).then(|| Box::new((session.key, seq)));
         self.queue_read(to, caller, command, retry);
     }
 
@@ -84,6 +86,9 @@ impl Group {
             {
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new: false }))
             }
+            LoggedWrite::Split(_) if self.machine.level() < LEVEL_OF_GROUP_SPLITS => {
+                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "group|split", is_new: false }))
+            }
             LoggedWrite::ChangeUsers(change) if self.machine.lacks_rules_of(change) => {
                 Err(self.machine.needs_upgrade("db="))
             }
@@ -95,6 +100,7 @@ impl Group {
             | LoggedWrite::JoinImport { .. }
             | LoggedWrite::EndImport { .. }
             | LoggedWrite::ChangeUsers(_)
+            | LoggedWrite::Split(_)
             | LoggedWrite::KeepAlive
             | LoggedWrite::Refused { .. }
             | LoggedWrite::Skipped { .. } => Ok(()),
@@ -102,11 +108,12 @@ impl Group {
     }
 
     /// The reply to a write whose session belongs to another cluster; `None` if the session belongs to this
-    /// cluster.
+    /// cluster, or came to it in a split.
     pub(crate) fn foreign(&self, cluster: ClusterId, write: &LoggedWrite) -> Option<Reply> {
         let ends = matches!(write, LoggedWrite::CloseSession { .. } | LoggedWrite::ExtendSession { .. });
-        (cluster != self.cluster)
-            .then(|| if ends { Reply::NIL } else { Reply::Error(ReplyError::SessionExpired) })
+        let is_own = cluster == self.cluster
+            || write.session().is_some_and(|key| self.machine.may_have_session(SessionId { cluster, key }));
+        (!is_own).then(|| if ends { Reply::NIL } else { Reply::Error(ReplyError::SessionExpired) })
     }
 
     fn extends_sessions(&self) -> bool {

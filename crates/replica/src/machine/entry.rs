@@ -7,6 +7,7 @@
 //! | 1, batch | replicated time in ms (8), the leader's memory limit in bytes (8), items to the end |
 //! | 2, founding | version (2), the seed of the key hashes (8), the limits of the state, 8 bytes each, in the order of [`StateLimits`]; in version 2, the number of this group (1) and of all groups (1) |
 //! | 3, level | the format level at which the cluster works from here on (2), see [`crate::cluster::versions`] |
+//! | 4, follow | an entry of the parent, in the log of the child of a split: the parent's replicated time in ms (8), its memory limit in bytes (8), the entry's term (8) and index (8), and its payload if it has one; since format level 13 |
 //!
 //! and an item of a batch is one of
 //!
@@ -40,6 +41,8 @@
 //! | 40, note the archive | the replicated time in ms until which everything is stored (8) |
 //! | 41, forget the archive | |
 //! | 42 and 43 | as 27 and 28, with `follows` (4) after the acknowledged number; since format level 13. A refused or skipped write marks that field with the byte 3 |
+//! | 44, routed | the number of splits by which the write was routed (1), then 22 or the write; since format level 13 |
+//! | 45, a step of a split | its kind (1), and its fields (`writes/splits.rs`); since format level 13 |
 //!
 //! A write without a user belongs to [`Caller::default`].
 
@@ -52,12 +55,16 @@ use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Seq, SessionKey};
 use crate::machine::disk_shortage::{DiskShortage, SHORTAGE_BYTES_MAX};
 use crate::machine::migrations::MigrationStep;
+use crate::machine::splits::SplitStep;
 use crate::machine::users::{Caller, UserChange};
 
+mod followed;
 mod limits;
 mod skipped;
 mod writes;
 
+pub use followed::Followed;
+pub(crate) use followed::{follow, is_follow};
 pub use limits::StateLimits;
 pub(crate) use skipped::{amended, describe_write};
 pub use skipped::{without, write_at, writes_of};
@@ -67,6 +74,7 @@ pub use writes::{encode_write, encode_write_of};
 const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
+const PAYLOAD_FOLLOW: u8 = 4;
 const FOUNDING_VERSION: u16 = 1;
 /// The version of the founding entry in a sharded cluster. Other clusters keep version 1, so that older
 /// binaries can still read their logs.
@@ -101,6 +109,8 @@ pub enum EntryPayload {
     /// The cluster works at this format level from here on. Ignored if the format level is not higher than
     /// before.
     Level(u16),
+    /// An entry of the parent that this child of a split follows.
+    Follow(Box<Followed>),
 }
 
 /// What all servers of a cluster must agree on before the first write.
@@ -250,6 +260,8 @@ pub enum LoggedWrite {
     },
     /// The operator has ended the archive on purpose. Since format level 12.
     ForgetArchive,
+    /// A step in the split of this group. Since format level 13.
+    Split(SplitStep),
     /// Does nothing. An idle gateway sends this write to keep its session alive.
     KeepAlive,
     /// Replaces a write that the leader has refused. The write's sequence number is used up and answered with
@@ -318,6 +330,7 @@ impl LoggedWrite {
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
+            | Self::Split(_)
             | Self::KeepAlive => None,
         }
     }
@@ -336,6 +349,7 @@ impl LoggedWrite {
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
+            | Self::Split(_)
             | Self::KeepAlive
             | Self::Refused { .. }
             | Self::Skipped { .. } => None,
@@ -370,6 +384,7 @@ impl LoggedWrite {
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
+            | Self::Split(_)
             | Self::KeepAlive
             | Self::Refused { .. }
             | Self::Skipped { .. } => None,
@@ -468,10 +483,11 @@ pub fn evict(database: u8, key: &[u8], version: u64) -> Bytes {
     out.freeze()
 }
 
-/// The replicated time and the memory limit in the payload of a batch.
+/// The replicated time and the memory limit in the payload of a batch, or of a followed entry.
 pub fn batch_head(payload: &[u8]) -> Option<(u64, u64)> {
     let (kind, rest) = payload.split_first()?;
-    let (stamp, rest) = rest.split_first_chunk().filter(|_| *kind == PAYLOAD_BATCH)?;
+    let (stamp, rest) =
+        rest.split_first_chunk().filter(|_| [PAYLOAD_BATCH, PAYLOAD_FOLLOW].contains(kind))?;
     Some((u64::from_le_bytes(*stamp), u64::from_le_bytes(*rest.first_chunk()?)))
 }
 
@@ -506,6 +522,7 @@ pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
             reader.end()?;
             Ok(EntryPayload::Level(level))
         }
+        PAYLOAD_FOLLOW => Ok(EntryPayload::Follow(Box::new(followed::parse(reader)?))),
         _ => Err(Malformed("an unknown kind of entry")),
     }
 }

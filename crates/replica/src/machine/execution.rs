@@ -1,8 +1,12 @@
 //! Runs one write of a log entry.
 
+use std::sync::Arc;
+
 use quorate_keyspace::{Command, Context, Limits};
+use quorate_raft::Index;
 
 use super::entry::{self, DISCARDED, LoggedWrite, OnceName, StateLimits, UserWrite};
+use super::migrations::MigrationStep;
 use super::users::Caller;
 use super::{Batch, Machine, denied};
 use crate::command::{Reply, ReplyError, SessionId};
@@ -17,6 +21,9 @@ impl Machine {
         let user = &caller.login().user;
         if write.session().is_some_and(|session| self.sessions.is_of_other(session, user)) {
             return Reply::Error(ReplyError::OtherUser);
+        }
+        if let Some(reply) = self.reply_after_split(caller, write) {
+            return reply;
         }
         let is_allowed = self.is_allowed(caller, write);
         match write {
@@ -54,23 +61,18 @@ impl Machine {
                 };
                 self.run_once(&name, limits, run, Ok(()))
             }
-            LoggedWrite::OpenSession { ttl_ms } => {
-                let key = batch.take_session_key();
-                match self.sessions.open_client(key, (user, *ttl_ms), self.now_ms(), limits) {
-                    Ok(()) => Reply::Session(SessionId { cluster: self.cluster, key }),
-                    Err(error) => Reply::Error(error),
-                }
-            }
-            LoggedWrite::CloseSession { session } => {
-                if self.sessions.close_client(*session) {
-                    Reply::OK
-                } else {
-                    Reply::NIL
-                }
-            }
+            LoggedWrite::OpenSession { ttl_ms } => self.open_session(batch, (user, *ttl_ms), limits),
+            LoggedWrite::CloseSession { session } => match self.sessions.close_client(*session) {
+                true => Reply::OK,
+                false => Reply::NIL,
+            },
             LoggedWrite::ExtendSession { session } => {
                 self.sessions.extend_client(*session, self.now_ms());
                 Reply::OK
+            }
+            LoggedWrite::Split(step) => self.take_split_step(Index(batch.next_key.index), *step),
+            LoggedWrite::Migration(step) if self.is_splitting() && **step != MigrationStep::Look => {
+                Self::refuse_during_split()
             }
             LoggedWrite::JoinImport { session, number, databases } => {
                 self.join_import(*session, *number, *databases)
@@ -83,6 +85,19 @@ impl Machine {
             LoggedWrite::KeepAlive => Reply::OK,
             LoggedWrite::Refused { shortage, once } => self.refuse(shortage, once.as_ref(), limits),
             LoggedWrite::Skipped { once } => self.skip(once.as_ref(), limits),
+        }
+    }
+
+    fn open_session(
+        &mut self,
+        batch: &mut Batch,
+        asked: (&Arc<[u8]>, Option<u64>),
+        limits: &StateLimits,
+    ) -> Reply {
+        let key = batch.take_session_key();
+        match self.sessions.open_client(key, asked, self.now_ms(), limits) {
+            Ok(()) => Reply::Session(SessionId { cluster: self.cluster, key }),
+            Err(error) => Reply::Error(error),
         }
     }
 

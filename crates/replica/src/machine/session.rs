@@ -268,6 +268,12 @@ impl Sessions {
             .is_some_and(|client| seq > client.floor.max(client.refused) && client.replies.get(seq).is_none())
     }
 
+    /// Whether the session is open, and nothing has run under this sequence number.
+    pub(crate) fn is_unused(&self, key: SessionKey, seq: Seq, now_ms: u64) -> bool {
+        let client = self.clients.get(key).filter(|client| client.deadline_ms > now_ms);
+        client.is_some_and(|client| seq > client.floor && client.replies.get(seq).is_none())
+    }
+
     /// Makes the refusal of this command final, so that no duplicate runs later. The commands are numbered in
     /// the order in which they run, so it is enough to store the highest refused number.
     pub(crate) fn refuse_client(&mut self, key: SessionKey, seq: Seq) {
@@ -328,6 +334,11 @@ impl Sessions {
         let previous = self.gateways.insert(key, gateway);
         assert!(previous.is_none(), "a session key was used twice");
         self.deadlines.insert((deadline_ms, key));
+    }
+
+    /// Closes the sessions of all gateways, because their servers belong to another group.
+    pub(crate) fn close_gateways(&mut self) {
+        std::mem::take(&mut self.gateway_of).into_values().for_each(|key| self.close_gateway(key));
     }
 
     fn close_gateway(&mut self, key: SessionKey) {

@@ -28,7 +28,8 @@
 //! | n | the format level ([`crate::cluster::versions`]); missing while it is 1 |
 //! | n length, bytes | the scripts ([`quorate_keyspace::scripts::Scripts::to_bytes`]); missing if there are none |
 //! | n length, bytes | below level 11 the open import (`import.rs`), from level 11 on all migrations (`migrations/encoding.rs`); missing if there is none |
-//! | 1, 1 | the number of this group, and of all groups; missing without sharding |
+//! | 1, 1 | the number of this group, and of all groups; missing without sharding. Since level 13, 0 and 0 say that the next field has both |
+//! | n length, bytes | the group's part in splits (`splits/encoding.rs`); missing if it has none |
 //! | n, n, 1 | the archive, in the order of [`ArchiveMark`]; missing below level 12 |
 //! | n | number of parts of the last changes; missing below level 9 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
@@ -80,6 +81,7 @@ use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::GatewaySession;
+use crate::machine::splits::LineageRecord;
 use crate::machine::users::Users;
 use quorate_keyspace::levels::LEVEL_OF_EXTENDED_SESSIONS;
 
@@ -94,6 +96,8 @@ const HAS_SCRIPTS: u8 = 16;
 const HAS_CHANGES: u8 = 32;
 const HAS_IMPORT: u8 = 64;
 const HAS_GROUP: u8 = 128;
+/// Takes the place of the encoded placement if the group has a part in splits.
+const LINEAGE_FOLLOWS: [u8; 2] = [0, 0];
 /// The most bytes of an encoded membership.
 const MEMBERSHIP_BYTES_MAX: u64 = 2 * (MEMBERS_MAX * (MEMBER_INFO_BYTES_MAX + 64)) as u64;
 
@@ -122,6 +126,7 @@ pub struct MachineSnapshot {
     pub(crate) import: Option<Import>,
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
+    pub(crate) lineage: Option<LineageRecord>,
     pub(crate) gateways: BTreeMap<SessionKey, GatewaySession>,
     pub(crate) clients: Clients,
     pub(crate) keyspace: KeyspaceSnapshot,

@@ -66,7 +66,12 @@ pub struct User {
 /// [`Caller::default`] is the caller in a cluster whose users were never changed: the default user, without a
 /// password.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Caller(Option<Arc<Login>>);
+pub struct Caller {
+    login: Option<Arc<Login>>,
+    /// The number of splits that the sender knew when it chose this group for the command. `None` if the
+    /// sender does not route commands. In the log, `None` stands for 0.
+    splits: Option<u8>,
+}
 
 /// The content of a [`Caller`]: the user, the password, and the version of the permissions with which the
 /// command was checked.
@@ -283,30 +288,43 @@ impl Users {
 impl Caller {
     /// The system user who owns the server process, and may do everything.
     pub fn owner() -> Self {
-        Self(Some(Arc::new(Login { user: Arc::default(), checked: 0, password: 0 })))
+        Self::new(Login { user: Arc::default(), checked: 0, password: 0 })
     }
 
     /// The caller with this login.
     pub fn new(login: Login) -> Self {
         let is_first = login == **FIRST;
-        Self((!is_first).then(|| Arc::new(login)))
+        Self { login: (!is_first).then(|| Arc::new(login)), splits: None }
+    }
+
+    /// This caller, for a command that was routed by this number of splits.
+    #[must_use]
+    #[inline]
+    pub fn routed_by(self, splits: Option<u8>) -> Self {
+        Self { splits, ..self }
+    }
+
+    /// The number of splits by which the command was routed.
+    #[inline]
+    pub fn splits(&self) -> Option<u8> {
+        self.splits
     }
 
     /// This caller with its check reset, so that the replica checks the permissions itself.
     #[must_use]
     pub fn unchecked(&self) -> Self {
         let Login { user, password, .. } = self.login();
-        Self::new(Login { user: Arc::clone(user), checked: 0, password: *password })
+        Self::new(Login { user: Arc::clone(user), checked: 0, password: *password }).routed_by(self.splits)
     }
 
     /// The user and password of this caller.
     pub fn login(&self) -> &Login {
-        self.0.as_ref().unwrap_or(&FIRST)
+        self.login.as_ref().unwrap_or(&FIRST)
     }
 
-    /// Whether this caller is [`Caller::default`], which takes no room in the log.
+    /// Whether this caller has the login of [`Caller::default`], which takes no room in the log.
     pub(crate) fn is_first(&self) -> bool {
-        self.0.is_none()
+        self.login.is_none()
     }
 }
 
@@ -392,6 +410,8 @@ impl User {
             | LoggedWrite::ExtendSession { .. }
             | LoggedWrite::Refused { .. }
             | LoggedWrite::Skipped { .. } => return true,
+            // Only the owner of the server splits a group.
+            LoggedWrite::Split(_) => return false,
             LoggedWrite::OpenSession { .. } => Action::OPEN_SESSION,
             LoggedWrite::CloseSession { .. } => Action::CLOSE_SESSION,
             LoggedWrite::DiscardOnce { .. } => Action::ONCE,

@@ -56,11 +56,19 @@ fn problem(own: Term, level_max: u16, message: &PeerMessage) -> Option<&'static 
         Payload::Noop | Payload::Membership(_) => None,
         Payload::Data(payload) => match entry::parse(payload) {
             Err(_) => Some("an invalid log entry"),
-            Ok(EntryPayload::Batch { stamp_ms, .. }) => is_impossible(stamp_ms).then_some(TIME),
-            Ok(EntryPayload::Founding(_)) => None,
-            Ok(EntryPayload::Level(level)) => (level > level_max).then_some("log entries of a newer binary"),
+            Ok(payload) => problem_in(&payload, level_max),
         },
     })
+}
+
+fn problem_in(payload: &EntryPayload, level_max: u16) -> Option<&'static str> {
+    match payload {
+        EntryPayload::Batch { stamp_ms, .. } => is_impossible(*stamp_ms).then_some(TIME),
+        EntryPayload::Follow(followed) if is_impossible(followed.clock_ms) => Some(TIME),
+        EntryPayload::Follow(followed) => problem_in(followed.payload.as_ref()?, level_max),
+        EntryPayload::Founding(_) => None,
+        EntryPayload::Level(level) => (*level > level_max).then_some("log entries of a newer binary"),
+    }
 }
 
 const TIME: &str = "an impossible time";

@@ -326,7 +326,9 @@ impl Replica {
         // A state that was restored from a backup still carries the id of the backup's cluster.
         let is_restored = machine.as_ref().is_some_and(|machine| machine.cluster() != cluster);
         let machine = match machine {
-            Some(machine) if is_restored => Some(Box::new(machine.into_new_cluster(cluster))),
+            Some(machine) if is_restored => {
+                Some(Box::new(machine.into_cluster_of(cluster, self.config.placement)))
+            }
             machine => machine,
         };
         let in_state = machine.as_ref().and_then(|machine| machine.membership());

@@ -83,8 +83,9 @@ pub enum BackupCall {
         after: Position,
         /// The number of bytes; the reply has at most [`BACKUP_PIECE_BYTES_MAX`], or one entry.
         count: usize,
-        /// Everything until this replicated time in ms is safe in the archive; 0 if nothing is yet.
-        stored_ms: u64,
+        /// Everything until this replicated time in ms is safe in the archive; 0 if nothing is yet. `None` if
+        /// the entries are for the child of a split, and not for an archive.
+        stored_ms: Option<u64>,
     },
 }
 

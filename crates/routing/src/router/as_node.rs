@@ -7,11 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_keyspace::commands::{self, is_word};
 use quorate_keyspace::scripts::scope::{WHOLE_GROUP, is_for_whole_group};
+use quorate_keyspace::slots::slot_of;
 use quorate_keyspace::{Flags, Spec};
 use quorate_resp::Protocol;
 
 use super::{Router, Waiting};
 use crate::node::{Node, is_key_event};
+use crate::replies::error;
 use crate::subscriber_counts::{NodeCounts, SubscriberCounts};
 use crate::target::Target;
 
@@ -44,7 +46,7 @@ impl Router {
         let is_script =
             self.sharding.spreads(database) && spec.is_some_and(|spec| is_script_without_keys(spec, words));
         let concerns_group = is_script
-            || matches!(target, Target::Scan { .. })
+            || matches!(target, Target::Scan { .. } | Target::LaterScan(_))
             || matches!(target, Target::All(merge) if merge.concerns_data());
         let is_in_other_group = self.transaction.as_ref().and_then(|it| it.group).is_some_and(|it| it != own);
         if concerns_group && !is_in_other_group {
@@ -77,6 +79,20 @@ impl Router {
         // another group.
         let is_for_any_group = matches!(target, Target::Any) && self.can_ask(own);
         if is_for_other_database || is_for_any_group { Target::OfNode(own) } else { target }
+    }
+
+    /// The redirection for the next command, if a split has moved its keys from this node's group to `group`.
+    /// The node could run the command. But its client would then never ask for the new map, and would leave
+    /// the child out of `SCAN` and `FLUSHALL`.
+    pub(super) fn moved(&self, group: u8) -> Option<Bytes> {
+        let node = self.node.as_ref().filter(|node| node.group != group && self.session.is_none())?;
+        let mut ancestors = std::iter::successors(Some(group), |group| self.sharding.parent_of(*group));
+        ancestors.find(|ancestor| *ancestor == node.group)?;
+        let (words, master) = (self.next_words(), node.map.shards.get(usize::from(group - 1))?.first()?);
+        let spec = commands::find(words).filter(|_| self.sharding.spreads(self.settings.database()))?;
+        let mut slots = spec.keys_in(&words[spec.names()..]).map(|key| slot_of(key));
+        let slot = slots.next().filter(|first| slots.all(|slot| slot == *first))?;
+        Some(error(&format!("MOVED {slot} {}:{}", master.host, master.port)))
     }
 
     /// Whether this group serves, and has the client's subscriptions if the client has any.

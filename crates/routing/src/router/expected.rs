@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Waiting;
-use crate::command_name::CommandName;
+use crate::command_name::SentCommand;
 use crate::replies::error;
 use crate::settings::{Change, Setting};
 
@@ -42,6 +42,8 @@ pub(super) enum Expected {
     /// The router has sent `PING`, because it does not know the sharding yet. It learns the sharding before
     /// any server replies, so this reply is the error of the relay that has given up.
     Sharding,
+    /// The router has sent `DBSIZE`, because the cursor of a `SCAN` claims that this group was split.
+    LaterScan,
     Multi,
     Ignored,
     Round,
@@ -59,7 +61,13 @@ impl Expected {
             | Self::Number
             | Self::Ignored => false,
             Self::Exec(changes) | Self::Any(_, changes) => !changes.is_empty(),
-            Self::Setting(_) | Self::Use | Self::Probe | Self::Sharding | Self::Multi | Self::Round => true,
+            Self::Setting(_)
+            | Self::Use
+            | Self::Probe
+            | Self::Sharding
+            | Self::LaterScan
+            | Self::Multi
+            | Self::Round => true,
         }
     }
 
@@ -74,13 +82,16 @@ impl Expected {
         (!reply.starts_with(b"-NOAUTH")).then(|| error(text))
     }
 
-    /// Whether the command has keys, so that its name is in `Router::names`.
+    /// Whether the command has keys, so that it is in `Router::commands`.
     pub(super) fn has_keys(&self) -> bool {
-        matches!(self, Self::Keys | Self::CrossSlot(_) | Self::Answer { .. } | Self::Exec(_) | Self::Watch)
+        matches!(
+            self,
+            Self::Keys | Self::CrossSlot(_) | Self::Answer { .. } | Self::Exec(_) | Self::Watch | Self::Scan
+        )
     }
 
     pub(super) fn bytes(&self) -> usize {
-        size_of::<(Self, bool, CommandName)>()
+        size_of::<(Self, bool, SentCommand)>()
             + if let Self::Any(command, _) = self { command.bytes } else { 0 }
     }
 }

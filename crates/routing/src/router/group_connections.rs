@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
 
 use super::{Aside, Expected, Output, Router, ToGroups, Waiting};
-use crate::command_name::CommandName;
+use crate::command_name::{CommandName, SentCommand};
 use crate::replies::command;
 use crate::settings::{Change, Setting};
 
@@ -108,13 +108,33 @@ impl Router {
     pub(super) fn pass_now(&mut self, group: u8, expected: Expected, out: &mut Output) -> bool {
         self.send_caching(group, out);
         let (words, is_silent) = self.take_next();
-        self.send_words(group, &words, (expected, is_silent), out);
+        let encoded = command(&words);
+        self.note_sent(&words, &expected, || encoded.clone());
+        self.send(group, encoded, (expected, is_silent), out);
         true
     }
 
-    fn send_words(&mut self, group: u8, words: &[Bytes], expected: (Expected, bool), out: &mut Output) {
-        self.names.extend(expected.0.has_keys().then(|| CommandName::of(words)));
-        self.send(group, command(words), expected, out);
+    /// Keeps what the router needs when this command is answered. `encoded` returns the client's command.
+    pub(super) fn note_sent(
+        &mut self,
+        words: &[Bytes],
+        expected: &Expected,
+        encoded: impl FnOnce() -> Bytes,
+    ) {
+        if !expected.has_keys() {
+            return;
+        }
+        let mut sent = self.sent_command(words, encoded);
+        if let Some(transaction) = self.transaction.as_mut().filter(|_| !sent.copy.is_empty()) {
+            transaction.sent.push(std::mem::take(&mut sent.copy));
+        }
+        self.commands.push_back(sent);
+    }
+
+    /// A client with a session retries by itself, so the router keeps no copy of its commands.
+    pub(super) fn sent_command(&self, words: &[Bytes], encoded: impl FnOnce() -> Bytes) -> SentCommand {
+        let copy = if self.session.is_none() { encoded() } else { Bytes::new() };
+        SentCommand { name: CommandName::of(words), copy }
     }
 
     pub(super) fn send_caching(&mut self, group: u8, out: &mut Output) {
@@ -135,8 +155,9 @@ impl Router {
             return false;
         }
         let (mut words, is_silent) = self.take_next();
+        self.note_sent(&words, &expected, || command(&words));
         words[at] = word;
-        self.send_words(group, &words, (expected, is_silent), out);
+        self.send(group, command(&words), (expected, is_silent), out);
         true
     }
 

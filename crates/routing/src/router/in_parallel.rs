@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::{Expected, Output, Router};
 use crate::GroupSet;
-use crate::command_name::CommandName;
 use crate::replies::{command, error, is_error, name_full_group};
 use crate::reply_order::{Answered, Purpose, Unanswered};
 use crate::session::{Session, is_expired};
@@ -98,6 +97,9 @@ impl Router {
 
     /// Sends the next command, which does not block. `first` is the group of its first key.
     pub(super) fn pass_keys(&mut self, first: u8, out: &mut Output) -> bool {
+        if let Some(partial) = self.waiting.front().and_then(|next| next.partial.as_ref()) {
+            return self.pass_in_parallel(partial.groups_left(self.next_words(), self.sharding), out);
+        }
         let of_slots = self.groups_of_slots();
         if let Some(text) = of_slots.and_then(|_| self.refusal_of_slots()) {
             return self.refuse_slots(first, text, out);
@@ -138,7 +140,7 @@ impl Router {
             return false;
         }
         let (words, is_silent) = self.take_next();
-        self.names.push_back(CommandName::of(&words));
+        self.note_sent(&words, &Expected::CrossSlot(text), Bytes::new);
         self.send(group, command(&["PING"]), (Expected::CrossSlot(text), is_silent), out);
         true
     }
@@ -169,14 +171,20 @@ impl Router {
         self.upkeep.0 |= self.session.is_some();
         // All parts have the same sequence number, each in the session of its own group.
         let (number, caching) = (self.session.as_ref().map_or(0, |it| it.next), self.caching.take());
+        let partial = self.waiting.front_mut().and_then(|next| next.partial.take());
         let (words, is_silent) = self.take_next();
-        let (split, parts) = if groups.iter().nth(1).is_some() {
-            let (split, parts) = Split::of(&words, self.sharding);
-            (Some(split), parts)
+        let (split, parts, sent) = if groups.iter().nth(1).is_some() || partial.is_some() {
+            let (split, parts) = Split::of(&words, self.sharding, partial.as_deref());
+            (Some(split), parts, self.sent_command(&words, || command(&words)))
         } else {
-            (None, vec![command(&words)])
+            let whole = command(&words);
+            (
+                None,
+                groups.iter().map(|group| (group, whole.clone())).collect(),
+                self.sent_command(&words, || whole),
+            )
         };
-        for (group, part) in groups.iter().zip(parts) {
+        for (group, part) in parts {
             self.renew_session(group, out);
             caching.iter().for_each(|it| self.send_in_parallel(group, it.clone(), Purpose::Caching, out));
             if let Some(at) = self.session.as_mut().and_then(|session| session.missing_number(group, number))
@@ -185,7 +193,7 @@ impl Router {
             }
             self.send_in_parallel(group, part, Purpose::Answer, out);
         }
-        self.parallel.push(Unanswered { groups, split, name: CommandName::of(&words), is_silent });
+        self.parallel.push(Unanswered { groups, split, command: sent, is_silent });
         true
     }
 
@@ -213,19 +221,27 @@ impl Router {
         while self.sent.is_empty()
             && let Some(Answered { command, replies, messages }) = self.parallel.take_answered()
         {
-            let answer = match &command.split {
-                Some(split) => split.join(&replies, self.session.is_some()),
-                None => replies[0].1.clone(),
-            };
-            // `PARTIAL` hides this error, but the later commands must still go to a new session.
-            for (_, expired) in replies.iter().filter(|(_, reply)| is_expired(reply)) {
-                self.session.iter_mut().for_each(|session| session.note(expired));
+            if self.resending.is_refused && self.is_resent(&command, &replies) {
+                self.resend_parts(command, replies);
+            } else {
+                self.tell_parallel_answer(&command, &replies, out);
             }
-            out.cross_slots.extend(command.name.if_cross_slot(&answer));
-            let answer = self.if_overtaken(answer, command.groups);
-            self.tell(answer, command.is_silent, out);
             out.client.extend_from_slice(&messages);
         }
+    }
+
+    fn tell_parallel_answer(&mut self, unanswered: &Unanswered, replies: &[(u8, Bytes)], out: &mut Output) {
+        let answer = match &unanswered.split {
+            Some(split) => split.join(replies, self.session.is_some()),
+            None => replies[0].1.clone(),
+        };
+        // `PARTIAL` hides this error, but the later commands must still go to a new session.
+        for (_, expired) in replies.iter().filter(|(_, reply)| is_expired(reply)) {
+            self.session.iter_mut().for_each(|session| session.note(expired));
+        }
+        out.cross_slots.extend(unanswered.command.name.if_cross_slot(&answer));
+        let answer = self.if_overtaken(answer, unanswered.groups);
+        self.tell_in_turn(answer, unanswered.is_silent, out);
     }
 
     /// Replaces `SESSIONEXPIRED` from these groups, if a later command has gone to another group. After the

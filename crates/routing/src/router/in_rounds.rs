@@ -22,7 +22,7 @@ impl Router {
         let words = self.next_words();
         let id = merge.session_at().map(|at| &words[at]);
         let mut groups: GroupSet = (1..=self.sharding.groups())
-            .filter(|group| id.is_none_or(|id| part_of(id, *group).is_some()))
+            .filter(|group| id.is_none_or(|id| part_of(id, *group, self.sharding).is_some()))
             .collect();
         if let Merge::Free { owner } = merge {
             // In a whole database, every command with a key goes to the same group.
@@ -95,9 +95,11 @@ impl Router {
         }
         // If the client's session does not exist in this group, the relay of the group connection numbers the
         // command.
-        let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
+        let has_part =
+            self.session.as_ref().is_some_and(|session| part_of(&session.id, group, self.sharding).is_some());
         let is_numbered = round.merge == Merge::Written || round.merge == Merge::Loaded && has_part;
-        let (command, number) = (round.command_for(group), is_numbered.then_some(round.number));
+        let (command, number) =
+            (round.command_for(group, self.sharding), is_numbered.then_some(round.number));
         let is_ready = match number {
             Some(number) => self.prepare_numbered(group, number, out),
             None => self.prepare(group, out),
@@ -145,7 +147,8 @@ impl Router {
         self.learn_from(&round);
         self.rounds += 1;
         let (is_silent, is_opening) = (round.is_silent, round.merge == Merge::Opened);
-        let answer = round.finish(self.sharding.groups(), self.rounds);
+        let retry = round.retry_after_split().filter(|_| self.session.is_some());
+        let answer = retry.unwrap_or_else(|| round.finish(self.sharding.groups(), self.rounds));
         let answer = if is_opening { self.opened(answer) } else { answer };
         self.tell(answer, is_silent, out);
         out.client.extend_from_slice(&messages);

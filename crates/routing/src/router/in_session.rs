@@ -43,7 +43,7 @@ impl Router {
         for group in self.serving.iter() {
             let has_transaction = self.transaction.is_some() && group == self.current;
             let is_free = !(self.is_busy(group) || has_transaction || self.has_aside(group));
-            let Some(part) = part_of(&id, group).filter(|_| is_free) else { continue };
+            let Some(part) = part_of(&id, group, self.sharding).filter(|_| is_free) else { continue };
             self.send_aside(group, command(&[&b"SESSION"[..], b"EXTEND", &part]), None, out);
         }
         self.upkeep.1 = id;
@@ -70,8 +70,9 @@ impl Router {
         session.has_lost_watch |= self.session.as_ref().is_some_and(|before| before.has_lost_watch);
         // If a group connection does not use the session, its relay may have reconnected unnoticed, which
         // loses the watched keys.
-        let had_part =
-            |group| self.session.as_ref().is_some_and(|before| part_of(&before.id, group).is_some());
+        let had_part = |group| {
+            self.session.as_ref().is_some_and(|before| part_of(&before.id, group, self.sharding).is_some())
+        };
         session.has_lost_watch |= self.watched.is_some_and(|group| !had_part(group));
         self.session.iter().for_each(|before| session.take_over(before));
         // Extend the session at once, unless this router has opened or extended it. A client that reconnects
@@ -105,7 +106,10 @@ impl Router {
     /// The `SESSION USE` that this group needs, if the next command need not wait for its reply. Waiting
     /// would cost one round trip for each group.
     pub(super) fn renewal(&self, group: u8) -> Option<Bytes> {
-        self.session.as_ref().filter(|session| session.can_renew(group))?.missing_use(group, false)
+        self.session
+            .as_ref()
+            .filter(|session| session.can_renew(group))?
+            .missing_use((group, self.sharding), false)
     }
 
     /// Whether the connection to this group uses the client's session, or the client has no session. If not,
@@ -113,12 +117,12 @@ impl Router {
     pub(super) fn continue_session(&mut self, group: u8, begins_transaction: bool, out: &mut Output) -> bool {
         let Some(session) = &self.session else { return true };
         self.upkeep.0 = true;
-        if part_of(&session.id, group).is_none() {
+        if part_of(&session.id, group, self.sharding).is_none() {
             // While the group is down, a new session would have no part there either. So wait until the group
             // serves.
             self.send_first(group, command(&["DBSIZE"]), Expected::Probe, out);
         } else if let Some(command) =
-            session.missing_use(group, begins_transaction && has_lost_watch(session))
+            session.missing_use((group, self.sharding), begins_transaction && has_lost_watch(session))
         {
             self.send_first(group, command, Expected::Use, out);
         } else {
@@ -150,7 +154,8 @@ impl Router {
     /// no part in the group, `WATCH` does not get `SESSIONEXPIRED`, because a transaction behind it could
     /// then run in the next session.
     pub(super) fn pass_watch(&mut self, group: u8, out: &mut Output) -> bool {
-        let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
+        let has_part =
+            self.session.as_ref().is_some_and(|session| part_of(&session.id, group, self.sharding).is_some());
         self.prepare(group, out)
             && (!has_part || self.continue_session(group, false, out))
             && self.pass_now(group, Expected::Watch, out)
@@ -159,7 +164,7 @@ impl Router {
     /// Sends the next command, a `ONCE`, to this group, with the group's part in place of the whole session
     /// id.
     pub(super) fn pass_once(&mut self, group: u8, out: &mut Output) -> bool {
-        match part_of(&self.next_words()[1], group) {
+        match part_of(&self.next_words()[1], group, self.sharding) {
             Some(part) => self.pass_with(group, (1, part), Expected::Answer { blocks: false }, out),
             None => self.answer(error(NO_PART), out),
         }
@@ -195,7 +200,7 @@ impl Router {
         sabotage!(missing_part());
         let session = self.session.as_ref()?;
         (1..=self.sharding.groups())
-            .any(|group| part_of(&session.id, group).is_none())
+            .any(|group| part_of(&session.id, group, self.sharding).is_none())
             .then(|| error(NEVER_RUN))
     }
 
@@ -215,7 +220,7 @@ impl Router {
 
     /// Whether the client has a session that was opened while this group was down.
     pub(super) fn lacks_part(&self, group: u8) -> bool {
-        self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_none())
+        self.session.as_ref().is_some_and(|session| part_of(&session.id, group, self.sharding).is_none())
     }
 
     /// Replaces the error "the command was not sent" by `CLUSTERDOWN` for a client with a session. The

@@ -46,7 +46,9 @@ impl Router {
             (Target::All(Merge::Sum), _) if self.sharding.has_whole_database_0() => {
                 self.collect(Target::Keys { group: self.group_of_database_0(), blocks: false }, out)
             }
-            (Target::All(_) | Target::Scan { .. }, _) => self.refuse(error(NEEDS_ALL), out),
+            (Target::All(_) | Target::Scan { .. } | Target::LaterScan(_), _) => {
+                self.refuse(error(NEEDS_ALL), out)
+            }
             (Target::Refused(text), _) => self.refuse(error(text), out),
             (
                 Target::Subscription { .. }
@@ -74,8 +76,10 @@ impl Router {
             }
             (Target::Invalid | Target::Exec, Stage::Open) => self.send_multi(None, out),
             (target @ (Target::Exec | Target::Discard), Stage::Begun(group)) => {
-                let changes =
-                    self.transaction.take().map(|it| it.changes).filter(|_| matches!(target, Target::Exec));
+                let (changes, sent) = self.transaction.take().map(|it| (it.changes, it.sent)).unzip();
+                let changes = changes.filter(|_| matches!(target, Target::Exec));
+                // If keys were watched, a split ends the transaction like a change of those keys.
+                self.resending.transaction = sent.filter(|_| self.watched.is_none());
                 self.end_watch();
                 if let Some(number) = self.session.as_ref().map(|session| session.next) {
                     self.send_number(group, number, out);
@@ -149,6 +153,9 @@ impl Router {
         self.transaction().stage = Stage::Begun(group);
         // If the group refuses a held command, it also refuses `EXEC`.
         for held in self.transaction().take_held() {
+            if self.session.is_none() {
+                self.transaction().sent.push(held.clone());
+            }
             self.send(group, held, (Expected::Ignored, true), out);
         }
     }

@@ -21,11 +21,23 @@ impl Router {
         self.awaits_sharding
     }
 
-    /// Tells the router the sharding that the servers have reported. The caller must do that before it passes
-    /// on a server's reply, or names a group in [`Self::serving`]. Those calls let the waiting commands
-    /// continue.
+    /// The newest sharding that the router was told.
+    pub fn known_sharding(&self) -> Sharding {
+        self.resending.latest
+    }
+
+    /// Tells the router the sharding that the servers have reported, and again after each split. The caller
+    /// must do that before it passes on a server's reply, or names a group in [`Self::serving`]. Those calls
+    /// let the waiting commands continue. A child of a split must be named as serving at once, so that a
+    /// command for all groups waits for it and does not fail.
     pub fn learn_sharding(&mut self, sharding: Sharding) {
-        (self.sharding, self.awaits_sharding) = (sharding, false);
+        if !std::mem::take(&mut self.awaits_sharding) {
+            return self.learn_splits(sharding);
+        }
+        // Group connections may be open already, so the router adopts the splits like any later ones.
+        self.sharding = sharding.at_founding().grown_to(self.sharding.groups()).unwrap_or(sharding);
+        self.resending.latest = self.sharding;
+        self.learn_splits(sharding);
         if matches!(self.sent.front(), Some((Expected::Sharding, _))) {
             // The group of the `PING` may still be down.
             self.take_expected();

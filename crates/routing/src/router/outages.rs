@@ -38,7 +38,10 @@ impl Router {
     /// Otherwise a `PING` to a failed group would hold up the commands for healthy groups.
     fn leave_current_group(&mut self, out: &mut Output) {
         let group = self.current;
-        if self.transaction.is_some() || !self.sent.iter().all(|sent| self.can_leave(sent)) {
+        if self.transaction.is_some()
+            || self.resending.is_refused
+            || !self.sent.iter().all(|sent| self.can_leave(sent))
+        {
             return;
         }
         if self.subscriptions.groups().contains(group) {
@@ -93,6 +96,7 @@ impl Router {
             | Expected::Replaced(_)
             | Expected::Probe
             | Expected::Sharding
+            | Expected::LaterScan
             | Expected::Multi
             | Expected::Ignored => false,
         }

@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 
 use bytes::Bytes;
 
+use crate::split::Split;
 use crate::{GroupSet, Words};
 
 /// The memory that a word of a command needs in addition to its bytes.
@@ -12,17 +13,22 @@ const WORD_BYTES: usize = 64;
 /// A command of the client that was not sent yet.
 #[derive(Debug)]
 pub(super) struct Waiting {
-    /// The command, or the error that the client gets for it.
+    /// The command, or the answer that the client gets for it.
     pub(super) words: Result<Words, Bytes>,
     pub(super) bytes: usize,
     /// The result of [`groups_of_slots`](crate::split::groups_of_slots). The router looks at a waiting
     /// command after each reply, and must not hash all its keys each time.
     pub(super) groups_of_slots: OnceCell<Option<GroupSet>>,
+    /// The client wants no answer, or has it from an earlier attempt.
+    pub(super) is_silent: bool,
+    /// An earlier attempt in several groups, some of which have run their parts.
+    pub(super) partial: Option<Box<Split>>,
 }
 
 impl Waiting {
     pub(super) fn new(words: Result<Words, Bytes>) -> Self {
-        let bytes = WORD_BYTES + words.iter().flatten().map(|word| WORD_BYTES + word.len()).sum::<usize>();
-        Self { words, bytes, groups_of_slots: OnceCell::new() }
+        let of_words = |words: &Words| words.iter().map(|word| WORD_BYTES + word.len()).sum();
+        let bytes = WORD_BYTES + words.as_ref().map_or_else(Bytes::len, of_words);
+        Self { words, bytes, groups_of_slots: OnceCell::new(), is_silent: false, partial: None }
     }
 }

@@ -42,6 +42,7 @@ impl Router {
     /// Forgets the watched keys, and returns their group.
     pub(super) fn end_watch(&mut self) -> Option<u8> {
         self.session.iter_mut().for_each(|session| session.has_lost_watch = false);
+        self.resending.has_lost_watch = false;
         self.watched.take()
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn log(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let number = |at: usize| parse::<u64>(call.argument(at)).ok_or(CommandError::NotAnInteger);
     let after = Position::new(Term(number(3)?), Index(number(2)?));
     let count = parse(call.argument(4)).ok_or(CommandError::NotAnInteger)?;
-    ask(BackupCall::Log { after, count, stored_ms: number(5)? })
+    ask(BackupCall::Log { after, count, stored_ms: Some(number(5)?) })
 }
 
 /// `BACKUP FORGET`: the operator has ended the archive on purpose, so its age is no longer reported as a

@@ -107,6 +107,7 @@ pub(super) fn map(server: &Server) -> Result<ClusterMap, CommandError> {
     let (status, nodes) = (server.replica.status(), all_nodes(server)?);
     let node = |(id, Address { host, port })| ClusterNode { id: run_id(server, id), host, port };
     Ok(ClusterMap {
+        splits: 0,
         shards: vec![nodes.into_iter().map(node).collect()],
         myself: run_id(server, server.config.id),
         epoch: status.term.0,

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use quorate_basis::clock::now_ms;
 use quorate_basis::groups::GROUP_PORT_STEP;
 use quorate_basis::log_output;
+use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_layout::map::Map;
 use quorate_raft::NodeId;
 use quorate_replica::Replica;
@@ -58,7 +59,7 @@ struct ServerView {
     report: Option<Report>,
 }
 
-/// `GROUP [VERDICT | MAP]`, and the subcommands for the supervisor.
+/// `GROUP [VERDICT | MAP | EXPECT splits]`, and the subcommands for the supervisor.
 pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     match &call.arguments[1..] {
         [] => claim(call),
@@ -67,6 +68,14 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             let groups =
                 supervision::group_map(call.server).map(|map| (call.server.config.placement().group(), map));
             answer(call, &Map { groups: groups.into_iter().collect(), ..Map::default() })
+        }
+        [word, splits] if is_word(word, "expect") => {
+            let splits = u8::try_from(super::integer(splits)?).ok().filter(|splits| *splits < GROUPS_MAX);
+            route_by(call, splits.ok_or(CommandError::NotAnInteger)?);
+            call.ok()
+        }
+        [word, step, arguments @ ..] if is_word(word, "split") && call.client.identity.is_owner() => {
+            super::splitting::run(step, arguments)
         }
         _ if call.client.identity.is_owner() => supervision::run(call),
         _ => Err(CommandError::Syntax),
@@ -94,7 +103,12 @@ fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let Some(machine) = replica.as_ref().and_then(Replica::machine).filter(|it| it.limits().is_some()) else {
         return Err(CommandError::Text("TRYAGAIN this server does not know its group yet".to_owned()));
     };
+    if machine.following().is_some() {
+        // The split may still be cancelled, so no proxy may take this cluster for the group.
+        return Err(CommandError::Text("LOADING this new group has not taken over its keys yet".to_owned()));
+    }
     let (placement, status) = (machine.keyspace().placement(), server.replica.status());
+    route_by(call, placement.sharding().splits());
     let mut reply = call.reply();
     reply.array(5 + usize::from(server.config.zone.is_some()));
     reply.integer(placement.group().into());
@@ -104,6 +118,13 @@ fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     reply.integer(status.level.unwrap_or_default().into());
     server.config.zone.iter().for_each(|zone| reply.bulk(zone.as_bytes()));
     Ok(Outcome::Answered)
+}
+
+/// Makes this group refuse the client's commands once there are more than this number of splits.
+fn route_by(call: &Call<'_>, splits: u8) {
+    if let Some(client) = call.server.clients.states().get_mut(call.client.id) {
+        client.splits = Some(splits);
+    }
 }
 
 /// `SERVERS`.

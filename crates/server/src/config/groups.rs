@@ -21,14 +21,18 @@ impl ServeConfig {
 
     /// The group of this server and the sharding, which decide the keys that it stores.
     pub(crate) fn placement(&self) -> Placement {
-        self.sharding().placement(self.group.unwrap_or(1)).expect("checked at the start")
+        let group = self.group.unwrap_or(1);
+        self.sharding().grown_to(group).and_then(|it| it.placement(group)).expect("checked at the start")
     }
 
     /// In a sharded cluster, gives this group its own ports and its own data directory.
     pub(super) fn enter_group(&mut self) -> Result<(), String> {
         let (groups, data) = (self.groups, self.data.display());
+        // A group beyond the founding groups comes from a split, and begins with a backup of its parent.
+        let may_be_child =
+            |group| groups > 1 && group <= GROUPS_MAX && has_data(&self.data.join(directory_of(group)));
         let group = match self.group {
-            Some(group) if group > groups => {
+            Some(group) if group > groups && !may_be_child(group) => {
                 return Err(format!(
                     "--group {group} needs the number of all groups, which is {groups}: set --groups"
                 ));
@@ -54,7 +58,8 @@ impl ServeConfig {
                 directory_of(group)
             ));
         }
-        if let Some(other) = (groups + 1..=GROUPS_MAX).find(|it| has_data(&self.data.join(directory_of(*it))))
+        if let Some(other) =
+            (groups.max(group) + 1..=GROUPS_MAX).find(|it| has_data(&self.data.join(directory_of(*it))))
         {
             return Err(format!(
                 "--data {data} has the data of group {other}, but --groups is {groups}: the number of groups \

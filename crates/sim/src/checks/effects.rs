@@ -101,7 +101,7 @@ impl Effects {
                     self.stamp_ms = Some(stamp_ms);
                     self.record.expect(items);
                 }
-                Ok(EntryPayload::Founding(_) | EntryPayload::Level(_)) => {}
+                Ok(EntryPayload::Founding(_) | EntryPayload::Level(_) | EntryPayload::Follow(_)) => {}
                 Err(malformed) => return Err(format!("entry {}: {malformed:?}", entry.position)),
             }
         }
@@ -180,6 +180,7 @@ impl ApplyObserver for Record {
                 | LoggedWrite::ChangeUsers(_)
                 | LoggedWrite::NoteArchive { .. }
                 | LoggedWrite::ForgetArchive
+                | LoggedWrite::Split(_)
                 | LoggedWrite::KeepAlive
                 | LoggedWrite::Refused { .. }
                 | LoggedWrite::Skipped { .. },

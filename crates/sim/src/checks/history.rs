@@ -139,9 +139,10 @@ impl Outcome {
 
     fn of_error(error: &ReplyError) -> Self {
         match error {
-            ReplyError::InDoubt | ReplyError::SessionExpired | ReplyError::StaleSequence { .. } => {
-                Self::Unknown
-            }
+            ReplyError::InDoubt
+            | ReplyError::SessionExpired
+            | ReplyError::StaleSequence { .. }
+            | ReplyError::CountLost => Self::Unknown,
             ReplyError::ClusterDown
             | ReplyError::TooSlow { .. }
             | ReplyError::DiskFull(_)
@@ -160,6 +161,8 @@ impl Outcome {
             | ReplyError::Moved { .. }
             | ReplyError::MembersRefused(_)
             | ReplyError::ImportRefused(_)
+            | ReplyError::Split { .. }
+            | ReplyError::SplitRefused(_)
             | ReplyError::Denied { .. }
             | ReplyError::OtherUser
             | ReplyError::NeedsUpgrade { .. }

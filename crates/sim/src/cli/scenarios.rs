@@ -50,8 +50,9 @@ impl SeedArgs {
     }
 }
 
-pub(crate) fn setup(parallel_groups: bool, whole_database_0: bool) -> Setup {
+pub(crate) fn setup(parallel_groups: bool, whole_database_0: bool, splits: bool) -> Setup {
     match (parallel_groups, whole_database_0) {
+        _ if splits => Setup::Splits,
         (_, true) => Setup::WholeDatabase0,
         (true, false) => Setup::ParallelGroups,
         (false, false) => Setup::Default,

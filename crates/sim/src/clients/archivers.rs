@@ -109,7 +109,11 @@ impl Archiver {
             None => (Question::Log, self.reports.stored_ms),
         };
         let count = self.prng.between(1, PIECE_BYTES_MAX) as usize;
-        self.ask(world, question, Operation::Backup(BackupCall::Log { after: self.last, count, stored_ms }));
+        self.ask(
+            world,
+            question,
+            Operation::Backup(BackupCall::Log { after: self.last, count, stored_ms: Some(stored_ms) }),
+        );
     }
 
     fn ask(&mut self, world: &mut World, question: Question, operation: Operation) {

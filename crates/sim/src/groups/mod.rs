@@ -44,6 +44,9 @@ pub enum Setup {
     /// In the first two scenarios, most clusters have `--whole-database-0`, and half have
     /// `--parallel-groups`. In `outages`, the proxies accept clients before they know the sharding.
     WholeDatabase0,
+    /// Only `outages`, in a cluster that grows by one to three splits. The servers take snapshots. A third of
+    /// the runs has no faults, and no command may fail in them.
+    Splits,
 }
 
 impl Setup {
@@ -53,6 +56,7 @@ impl Setup {
             Self::Default => (false, false),
             Self::ParallelGroups => (true, false),
             Self::WholeDatabase0 => (prng.chance(0.5), prng.chance(0.8)),
+            Self::Splits => (prng.chance(0.5), prng.chance(0.15)),
         }
     }
 }
@@ -76,6 +80,7 @@ pub fn run(seed: u64, setup: Setup) -> Result<Vec<u64>, String> {
         Setup::Default => &SCENARIOS,
         Setup::ParallelGroups => &PARALLEL_SCENARIOS,
         Setup::WholeDatabase0 => &WHOLE_SCENARIOS,
+        Setup::Splits => &[outages::run_splits],
     };
     // A panic counts as a violation, so that it is reported with its seed.
     let run = |scenario: &Scenario| {

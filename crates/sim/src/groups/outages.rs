@@ -8,6 +8,10 @@
 //! | `sharing` | shared connections, with the real multiplexers |
 //! | `faults` | the outages, and what "healthy" means |
 //! | `server`, `dispatch` | a real replica with the real `Clients` |
+//! | `disk` | a server's log and snapshots |
+//! | `splitter` | the operator who splits groups, and the invariants of a split |
+//! | `courier` | the promise that a blocked client misses nothing in a split |
+//! | `scout` | how a proxy hears of a split |
 //! | `uplink`, `health` | a real relay with its connection, and health checks |
 //! | `proxy`, `group_connection` | a proxy with real routers, and a router's connection to one group |
 //! | `package` | a client library of Quorate |
@@ -16,7 +20,9 @@
 //! | `workload` | the commands, and the check that each write runs once, in order and in the right database |
 
 mod application;
+mod courier;
 mod deserter;
+mod disk;
 mod dispatch;
 mod faults;
 mod group_connection;
@@ -24,8 +30,10 @@ mod health;
 mod network;
 mod package;
 mod proxy;
+mod scout;
 mod server;
 mod sharing;
+mod splitter;
 mod uplink;
 mod workload;
 
@@ -39,21 +47,31 @@ use crate::migrations::cluster::numbers_in;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use application::Application;
+use courier::Courier;
 use deserter::Deserter;
 use faults::{BREAKS_FOR, Fault, Record, State};
 use network::{Happening, Network, Process};
 use proxy::Proxy;
-use server::{GROUP_SIZE, Server, TICK};
+use server::{GROUP_SIZE, Server, TICK, servers_of};
+use splitter::{Order, Splitter};
 
 const APPLICATIONS: usize = 8;
 const PROXIES: usize = 2;
 /// The applications continue for this time after the last repair.
 const LAST_COMMANDS: Micros = 7 * SECOND;
+/// All splits must have ended within this time after the last commands.
+const LAST_SPLITS: Micros = 120 * SECOND;
 
 /// The configuration that the operator has chosen for this run.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 struct Settings {
+    /// The number of groups at the end of the run.
     groups: u8,
+    /// How many of those groups come from splits.
+    splits: u8,
+    /// Nothing fails in this run.
+    is_calm: bool,
     /// `--whole-database-0` of the servers.
     is_whole: bool,
     /// A proxy knows the sharding only after a group has served, as a real proxy does.
@@ -73,8 +91,10 @@ struct Settings {
 impl Settings {
     const SESSION_LIFE: Micros = SESSION_TTL_MS * MS / dispatch::SESSION_FACTOR;
 
+    /// The sharding at the end of the run.
     fn sharding(self) -> Sharding {
-        Sharding::new(self.groups, self.is_whole).expect("few groups")
+        let founding = Sharding::new(self.groups - self.splits, self.is_whole);
+        founding.and_then(|sharding| sharding.grown_to(self.groups)).expect("few groups")
     }
 }
 
@@ -91,6 +111,10 @@ struct Scenario {
     applications: Vec<Application>,
     /// Only in runs with shared connections.
     deserter: Option<Deserter>,
+    /// Only in runs with splits.
+    splitter: Option<Splitter>,
+    /// Only in runs with splits and without faults.
+    couriers: Vec<Courier>,
     /// The applications send nothing after this time.
     end: Micros,
 }
@@ -121,11 +145,18 @@ pub(super) fn run_whole_and_shared(seed: u64) -> Result<u64, String> {
     Scenario::new(seed, Setup::WholeDatabase0, true, false).run()
 }
 
+/// Half of these runs have shared connections.
+pub(crate) fn run_splits(seed: u64) -> Result<u64, String> {
+    Scenario::new(seed, Setup::Splits, seed.is_multiple_of(2), false).run()
+}
+
 /// Everything that the processes send each other during this seed, except health checks and messages between
 /// servers. The run with shared connections comes second, unless the first run fails.
 pub(super) fn trace(seed: u64, setup: Setup) -> String {
     let mut trace = String::new();
-    for is_shared in [false, true] {
+    for is_shared in
+        [false, true].into_iter().filter(|it| setup != Setup::Splits || *it == seed.is_multiple_of(2))
+    {
         let mut scenario = Scenario::new(seed, setup, is_shared, true);
         // To learn why the seed fails, the caller runs it without a trace.
         let has_failed = scenario.run().is_err();
@@ -142,14 +173,18 @@ impl Scenario {
         let mut prng = Prng::new(seed);
         let (is_parallel, is_whole) = setup.choose(&mut prng);
         let counts = if setup == Setup::Default { [1, 1, 2, 2, 3] } else { [2, 2, 2, 3, 3] };
+        let (splits, is_calm) =
+            if setup == Setup::Splits { (prng.between(1, 3) as u8, prng.chance(0.33)) } else { (0, false) };
         let settings = Settings {
-            groups: counts[prng.below(5) as usize],
+            groups: counts[prng.below(5) as usize] + splits,
+            splits,
+            is_calm,
             is_whole,
-            learns_sharding: setup == Setup::WholeDatabase0,
+            learns_sharding: matches!(setup, Setup::WholeDatabase0 | Setup::Splits),
             wait: prng.between(4, 12) * SECOND,
             retry_for: prng.between(5, 10) * SECOND,
             is_parallel,
-            has_older_group: prng.chance(0.15),
+            has_older_group: prng.chance(0.15) && splits == 0,
             held_bytes_max: if is_shared { prng.index(300) } else { usize::MAX },
         };
         let servers =
@@ -158,26 +193,36 @@ impl Scenario {
             .map(|(place, placement)| {
                 let is_older =
                     settings.has_older_group && place / GROUP_SIZE + 1 == usize::from(settings.groups);
-                Server::new(place, placement, Incarnation(prng.draw()), is_older)
+                Server::new(place, placement.at_birth(), Incarnation(prng.draw()), (is_older, settings))
             })
             .collect();
         let mut network = Network::new(prng, is_traced);
         network.note(format_args!("{settings:?}"));
-        let end = faults::plan(settings, &mut network) + LAST_COMMANDS;
+        let end = if is_calm { 0 } else { faults::plan(settings, &mut network) } + LAST_COMMANDS;
         if is_shared {
             network.sharing.limits = Some((64 << network.prng.below(5), 32 << network.prng.below(6)));
+        }
+        if is_shared && !is_calm {
             faults::plan_for_shared_connections(&mut network);
         }
         let applications =
             (0..APPLICATIONS).map(|place| Application::new(place, settings, &mut network)).collect();
+        let splitter = (splits > 0).then(|| Splitter::new(settings, &mut network));
         Self {
             settings,
             network,
-            record: Record::default(),
+            record: Record::new(settings),
+            splitter,
+            couriers: if is_calm {
+                Courier::all(settings, Process::Application(APPLICATIONS))
+            } else {
+                Vec::new()
+            },
             servers,
             proxies: Default::default(),
             applications,
-            deserter: is_shared.then(|| Deserter::new(Process::Application(APPLICATIONS), Process::Proxy(0))),
+            deserter: (is_shared && splits == 0)
+                .then(|| Deserter::new(Process::Application(APPLICATIONS), Process::Proxy(0))),
             end,
         }
     }
@@ -186,7 +231,7 @@ impl Scenario {
         self.processes().try_for_each(|process| self.repair(process))?;
         self.network.schedule.at(0, Happening::Tick);
         // This loop ends, because every command has a time limit.
-        while self.network.now() < self.end || !self.applications.iter().all(Application::is_idle) {
+        while self.is_sending() || !self.applications.iter().all(Application::is_idle) {
             match self.network.schedule.next().expect("each tick schedules the next one") {
                 Happening::Tick => self.tick()?,
                 Happening::Wake(process) => self.wake(process)?,
@@ -194,11 +239,37 @@ impl Scenario {
                     self.servers[place].give(event);
                     self.wake(Process::Server(place))?;
                 }
+                Happening::Split => self.split()?,
                 Happening::Fault(fault) => self.strike(fault)?,
             }
         }
         self.check_lists()?;
         Ok(self.applications.iter().map(|application| application.workload.confirmed()).sum())
+    }
+
+    /// Whether the applications still send commands.
+    fn is_sending(&self) -> bool {
+        self.network.now() < self.end
+            || self.splitter.as_ref().is_some_and(|it| it.is_busy(self.network.now()))
+    }
+
+    /// Lets the operator continue the splits.
+    fn split(&mut self) -> Result<(), String> {
+        let (Some(splitter), now) = (&mut self.splitter, self.network.now()) else { return Ok(()) };
+        if splitter.is_busy(now) && now > self.end + LAST_SPLITS {
+            return Err(format!("a split does not end: {splitter}"));
+        }
+        match splitter.work(&mut self.servers, &mut self.network)? {
+            None => {}
+            Some(Order::Found(group)) => servers_of(group).into_iter().try_for_each(|it| self.repair(it))?,
+            Some(Order::Discard(group)) => servers_of(group).into_iter().for_each(|it| self.kill(it)),
+            Some(Order::Rush(groups)) => {
+                self.couriers.iter_mut().for_each(|courier| courier.hurry(&mut self.network));
+                faults::plan_for_commit(self.settings, groups, &mut self.network);
+            }
+            Some(Order::Settle) => self.record.end_splits(now),
+        }
+        Ok(())
     }
 
     /// The servers and the proxies.
@@ -214,22 +285,31 @@ impl Scenario {
             }
         }
         self.deserter.iter_mut().try_for_each(|deserter| deserter.work(&self.record, &mut self.network))?;
+        self.couriers.iter_mut().try_for_each(|courier| courier.work(&mut self.network))?;
+        self.split()?;
         self.processes()
             .chain((0..APPLICATIONS).map(Process::Application))
             .try_for_each(|process| self.wake(process))
     }
 
     fn wake(&mut self, process: Process) -> Result<(), String> {
-        let network = &mut self.network;
+        let (is_sending, network) = (self.is_sending(), &mut self.network);
         match process {
-            // The deserter looks at its connection only at its next step.
+            // The deserter and the couriers look at their connections only at their next steps.
             Process::Application(APPLICATIONS) => Ok(()),
             Process::Application(place) => {
-                let result = self.applications[place].work(network.now() < self.end, &self.record, network);
+                let result = self.applications[place].work(is_sending, &self.record, network);
                 result.map_err(|violation| format!("{process:?} at {} ms: {violation}", network.now() / MS))
             }
             _ if self.record.state(process) != State::Running => Ok(()),
-            Process::Server(place) => self.servers[place].work(network),
+            Process::Server(place) => {
+                self.servers[place].work(network)?;
+                let Some((splitter, machine)) = self.splitter.as_mut().zip(self.servers[place].machine())
+                else {
+                    return Ok(());
+                };
+                splitter.watch(place, machine, &mut self.record, network.now())
+            }
             Process::Proxy(place) => {
                 self.proxies[place].iter_mut().for_each(|proxy| proxy.work(network));
                 Ok(())
@@ -282,6 +362,9 @@ impl Scenario {
     }
 
     fn repair(&mut self, process: Process) -> Result<(), String> {
+        if matches!(process, Process::Server(place) if !self.servers[place].exists()) {
+            return Ok(());
+        }
         let was_frozen = self.record.state(process) == State::Frozen;
         self.record.set(process, State::Running, self.network.now());
         match process {
@@ -317,6 +400,16 @@ impl Scenario {
                     servers.iter().filter_map(Server::machine).max_by_key(|machine| machine.applied());
                 let machine = machine.ok_or_else(|| format!("group {group} was never founded"))?;
                 workload.check_list(list, &numbers_in(machine, workload.database, key))?;
+                let mut others = self
+                    .servers
+                    .iter()
+                    .filter_map(Server::machine)
+                    .filter(|it| it.cluster() != machine.cluster());
+                if self.settings.is_calm
+                    && others.any(|it| it.keyspace().get(workload.database, key.as_bytes()).is_some())
+                {
+                    return Err(format!("{key} is still in another group than group {group}"));
+                }
             }
             let machines = self.servers.iter().filter_map(Server::machine);
             let is_misplaced =

@@ -19,6 +19,11 @@ fn a_whole_database_0_needs_no_tags() {
     passes(Setup::WholeDatabase0, 30);
 }
 
+#[test]
+fn groups_are_split_while_applications_use_them() {
+    passes(Setup::Splits, 60);
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {

@@ -55,7 +55,8 @@ impl Nodes {
     }
 
     fn master_of(&self, key: &str) -> u16 {
-        let group = Home::Slot(slot_of(key.as_bytes())).group(u8::try_from(self.masters.len()).unwrap());
+        let group = Home::Slot(slot_of(key.as_bytes()))
+            .group(quorate_keyspace::Sharding::new(self.masters.len().try_into().unwrap(), false).unwrap());
         self.masters[usize::from(group - 1)]
     }
 }

@@ -1,6 +1,7 @@
 //! Encodes and decodes the writes of a bundle. The header of `entry.rs` has a table of the format.
 
 mod migrations;
+mod splits;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -34,6 +35,8 @@ const WRITE_NOTE_ARCHIVE: u8 = 40;
 const WRITE_FORGET_ARCHIVE: u8 = 41;
 const WRITE_FOLLOWING: u8 = 42;
 const WRITE_DISCARD_FOLLOWING: u8 = 43;
+const WRITE_ROUTED: u8 = 44;
+const WRITE_SPLIT: u8 = 45;
 /// The byte that says who has given a refused or skipped write its sequence number in a client's session: the
 /// client (`ONCE`), or a server after `SESSION USE` (`COUNTED`, `FOLLOWING`). `NO_ONCE` means that the write
 /// has no client session.
@@ -49,6 +52,8 @@ const DISCARDS: Kinds = [WRITE_DISCARD_ONCE, WRITE_DISCARD_COUNTED, WRITE_DISCAR
 const NAMES: Kinds = [ONCE, COUNTED, FOLLOWING];
 /// The most bytes that identify the user of a write.
 const CALLER_BYTES_MAX: usize = 1 + 1 + USER_NAME_BYTES_MAX + 8 + 8;
+/// The bytes that say by how many splits a write was routed.
+const ROUTED_BYTES: usize = 2;
 /// The most bytes of a refused write.
 const REFUSED_BYTES_MAX: usize = REFUSED_PLAIN_BYTES_MAX + 12 + 8 + 8 + 4 + 4;
 
@@ -85,6 +90,9 @@ pub(crate) fn encode_write_in(room: &mut BytesMut, caller: &Caller, write: &Logg
 }
 
 fn put_caller(out: &mut BytesMut, caller: &Caller) {
+    if let Some(splits @ 1..) = caller.splits() {
+        out.put_slice(&[WRITE_ROUTED, splits]);
+    }
     if caller.is_first() {
         return;
     }
@@ -162,6 +170,10 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
             out.put_u64_le(*stored_ms);
         }
         LoggedWrite::ForgetArchive => out.put_u8(WRITE_FORGET_ARCHIVE),
+        LoggedWrite::Split(step) => {
+            out.put_u8(WRITE_SPLIT);
+            splits::put(out, step);
+        }
         LoggedWrite::KeepAlive => out.put_u8(WRITE_KEEP_ALIVE),
         LoggedWrite::Refused { shortage, once } => {
             out.put_u8(WRITE_REFUSED);
@@ -177,7 +189,8 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
 
 fn write_length_hint(caller: &Caller, write: &LoggedWrite) -> usize {
     let of_caller = if caller.is_first() { 0 } else { CALLER_BYTES_MAX };
-    of_caller
+    ROUTED_BYTES
+        + of_caller
         + match write {
             LoggedWrite::Plain(command) => 1 + command.bytes(),
             LoggedWrite::Once { command, .. } => 33 + command.bytes(),
@@ -189,7 +202,7 @@ fn write_length_hint(caller: &Caller, write: &LoggedWrite) -> usize {
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive
             | LoggedWrite::KeepAlive => 13,
-            LoggedWrite::ChangeUsers(_) | LoggedWrite::Migration(_) => 256,
+            LoggedWrite::ChangeUsers(_) | LoggedWrite::Migration(_) | LoggedWrite::Split(_) => 256,
             LoggedWrite::Refused { .. } | LoggedWrite::Skipped { .. } => REFUSED_BYTES_MAX,
         }
 }
@@ -242,9 +255,12 @@ fn put_session(out: &mut BytesMut, session: SessionKey) {
 /// Decodes a write. `caller` is the caller of the previous write: consecutive writes usually have the same
 /// user, and then share one allocation.
 pub(super) fn parse(reader: &mut Reader, caller: &mut Caller) -> Result<UserWrite, Malformed> {
-    let kind = reader.u8()?;
+    let (splits, kind) = match reader.u8()? {
+        WRITE_ROUTED => (Some(reader.u8()?), reader.u8()?),
+        kind => (None, kind),
+    };
     let is_of_user = kind == WRITE_OF_USER;
-    let found = if is_of_user { parse_caller(reader)? } else { Caller::default() };
+    let found = if is_of_user { parse_caller(reader)? } else { Caller::default() }.routed_by(splits);
     if found != *caller {
         *caller = found;
     }
@@ -301,6 +317,7 @@ fn parse_write(kind: u8, reader: &mut Reader) -> Result<LoggedWrite, Malformed> 
         WRITE_MIGRATION => Ok(LoggedWrite::Migration(Box::new(migrations::parse(reader)?))),
         WRITE_NOTE_ARCHIVE => Ok(LoggedWrite::NoteArchive { stored_ms: reader.u64()? }),
         WRITE_FORGET_ARCHIVE => Ok(LoggedWrite::ForgetArchive),
+        WRITE_SPLIT => Ok(LoggedWrite::Split(splits::parse(reader)?)),
         WRITE_KEEP_ALIVE => Ok(LoggedWrite::KeepAlive),
         WRITE_REFUSED => {
             Ok(LoggedWrite::Refused { shortage: DiskShortage::parse(reader)?, once: parse_once(reader)? })

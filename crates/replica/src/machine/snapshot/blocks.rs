@@ -41,7 +41,7 @@ use quorate_keyspace::load::DatabaseHead;
 use super::key_walk::KeyWalk;
 use super::{
     HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
-    MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
+    LINEAGE_FOLLOWS, MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
 };
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
@@ -239,7 +239,7 @@ fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
         out.put_slice(&bytes);
     }
     if has_group != 0 {
-        out.put_slice(&snapshot.placement.to_bytes());
+        put_placement(out, snapshot);
     }
     if snapshot.level >= LEVEL_OF_ARCHIVES {
         put_archive(out, snapshot.archive);
@@ -251,6 +251,14 @@ fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
     for count in [gateways.len() as u64, clients.count(), keyspace.heads.len() as u64, keyspace.keys] {
         put_number(out, count);
     }
+}
+
+fn put_placement(out: &mut BytesMut, snapshot: &MachineSnapshot) {
+    let Some(lineage) = &snapshot.lineage else { return out.put_slice(&snapshot.placement.to_bytes()) };
+    let bytes = lineage.to_bytes();
+    out.put_slice(&LINEAGE_FOLLOWS);
+    put_number(out, bytes.len() as u64);
+    out.put_slice(&bytes);
 }
 
 fn put_archive(out: &mut BytesMut, ArchiveMark { stored_ms, forgotten_ms, is_inherited }: ArchiveMark) {

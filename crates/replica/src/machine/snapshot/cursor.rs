@@ -9,7 +9,7 @@ use quorate_keyspace::long_strings::string_bytes_max;
 use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, Meta, Reply};
 use quorate_raft::NodeId;
 
-use super::{HAS_DEADLINE, KIND_SHIFT};
+use super::{HAS_DEADLINE, KIND_SHIFT, LINEAGE_FOLLOWS};
 use crate::command::{Seq, SessionKey};
 use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, Owner};
@@ -18,6 +18,7 @@ use crate::machine::import::{IMPORT_BYTES_MAX, Import};
 use crate::machine::migrations::{MIGRATIONS_BYTES_MAX, Migrations};
 use crate::machine::replies::{Recorded, Replies};
 use crate::machine::session::GatewaySession;
+use crate::machine::splits::{LINEAGE_BYTES_MAX, LineageRecord};
 use crate::machine::users::{USER_NAME_BYTES_MAX, USERS_BYTES_MAX, Users};
 
 use super::loader::LoadError;
@@ -225,8 +226,14 @@ impl<'a> Cursor<'a> {
         Ok(StateLimits::of_fields(fields))
     }
 
-    pub(super) fn placement(&mut self) -> Result<Placement, Stop> {
-        Placement::of_bytes([self.byte()?, self.byte()?]).ok_or(Stop::Wrong("there is no such group"))
+    pub(super) fn placement(&mut self) -> Result<(Placement, Option<LineageRecord>), Stop> {
+        let bytes = self.array()?;
+        if bytes != LINEAGE_FOLLOWS {
+            return Ok((Placement::of_bytes(bytes).ok_or(Stop::Wrong("there is no such group"))?, None));
+        }
+        let bytes = self.bytes(LINEAGE_BYTES_MAX, "the record of splits is too large")?;
+        let lineage = LineageRecord::parse(bytes).map_err(|malformed| Stop::Wrong(malformed.0))?;
+        Ok((lineage.placement(), Some(lineage)))
     }
 
     pub(super) fn archive(&mut self) -> Result<ArchiveMark, Stop> {

@@ -28,6 +28,7 @@ use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::Sessions;
+use crate::machine::splits::LineageRecord;
 use crate::machine::users::Users;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MIGRATIONS};
 
@@ -88,6 +89,7 @@ struct Head {
     import: Option<Import>,
     moves: Migrations,
     placement: Placement,
+    lineage: Option<LineageRecord>,
     archive: ArchiveMark,
 }
 
@@ -286,6 +288,9 @@ impl Splitter {
         machine.level = head.level;
         machine.keyspace.set_level(head.level);
         machine.keyspace.set_placement(head.placement);
+        if let Some(lineage) = head.lineage {
+            machine.set_lineage(lineage);
+        }
         machine.set_import(head.import);
         machine.set_migrations(head.moves);
         machine.archive = head.archive;
@@ -402,7 +407,8 @@ impl Splitter {
             true if level >= LEVEL_OF_MIGRATIONS => (None, cursor.moves()?),
             true => (Some(cursor.import()?), Migrations::default()),
         };
-        let placement = if contents & HAS_GROUP == 0 { Placement::ALONE } else { cursor.placement()? };
+        let (placement, lineage) =
+            if contents & HAS_GROUP == 0 { (Placement::ALONE, None) } else { cursor.placement()? };
         let archive = if level < LEVEL_OF_ARCHIVES { ArchiveMark::default() } else { cursor.archive()? };
         self.changes = if contents & HAS_CHANGES == 0 { 0 } else { cursor.number()? };
         let (gateways, clients) = (cursor.number()?, cursor.number()?);
@@ -427,6 +433,7 @@ impl Splitter {
             import,
             moves,
             placement,
+            lineage,
             archive,
         };
         self.head = Some(head);

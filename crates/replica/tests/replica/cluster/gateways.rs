@@ -148,7 +148,7 @@ fn each_gateway_of_a_new_cluster_opens_one_session() {
     let openings = log.entries_after(Index::ZERO).filter_map(|entry| match &entry.payload {
         Payload::Data(payload) => match entry::parse(payload) {
             Ok(EntryPayload::Batch { items, .. }) => Some(items),
-            Ok(EntryPayload::Founding(_) | EntryPayload::Level(_)) | Err(_) => None,
+            Ok(EntryPayload::Founding(_) | EntryPayload::Level(_) | EntryPayload::Follow(_)) | Err(_) => None,
         },
         Payload::Noop | Payload::Membership(_) => None,
     });

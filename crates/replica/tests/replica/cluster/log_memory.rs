@@ -392,7 +392,10 @@ fn the_log_leaves_room_for_the_next_snapshot() {
     let mut cluster = with_much_data();
     let (away, leader) = cluster.follower_and_leader();
     let stored_ms = cluster.status(leader).time_ms;
-    cluster.call(leader, Operation::Backup(BackupCall::Log { after: Position::ZERO, count: 1, stored_ms }));
+    cluster.call(
+        leader,
+        Operation::Backup(BackupCall::Log { after: Position::ZERO, count: 1, stored_ms: Some(stored_ms) }),
+    );
     cluster.cut.insert(away);
     cluster.run(100);
     let data = cluster.status(leader).memory.total();

@@ -115,7 +115,7 @@ impl Application {
     ) -> Result<(), String> {
         self.read(record, network)?;
         if may_send && self.is_idle() && network.now() >= self.next_commands_at {
-            if !self.workload.continues() && network.prng.chance(self.restlessness) {
+            if self.workload.may_reconnect() && network.prng.chance(self.restlessness) {
                 self.disconnect(record, network)?;
             }
             if let Some(Connection::Package(package)) = &mut self.connection

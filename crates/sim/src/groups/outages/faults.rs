@@ -53,6 +53,23 @@ pub(super) fn plan_for_shared_connections(network: &mut Network) {
     }
 }
 
+/// Schedules commands for the moment at which a split is committed, and often the short failure of a proxy or
+/// of a server in one of these groups.
+pub(super) fn plan_for_commit(settings: Settings, [parent, child]: [u8; 2], network: &mut Network) {
+    let (prng, latency) = (&mut network.prng, network.latency_max);
+    let mut faults = vec![(prng.below(latency), Fault::Rush), (prng.below(8 * latency), Fault::Rush)];
+    if !settings.is_calm && prng.chance(0.7) {
+        let processes =
+            [&proxies()[..], &servers_of(parent), &servers_of(parent), &servers_of(child)].concat();
+        let (process, at) = (*prng.pick(&processes).expect("there are processes"), prng.below(6 * latency));
+        let fault = if prng.chance(0.7) { Fault::Kill(process) } else { Fault::Freeze(process) };
+        faults.extend([(at, fault), (at + prng.below(3 * SECOND), Fault::Repair(process))]);
+    }
+    for (after, fault) in faults {
+        network.schedule.after(after, Happening::Fault(fault));
+    }
+}
+
 /// Schedules the faults of a run. Returns the time of the last repair.
 pub(super) fn plan(settings: Settings, network: &mut Network) -> Micros {
     let mut prng = network.prng.fork();
@@ -128,6 +145,10 @@ pub(super) struct Record {
     failures: Vec<(Micros, Process)>,
     /// When the last fault of a shared connection has ended, or was noticed.
     disturbed_until: Micros,
+    /// Nothing fails in this run.
+    is_calm: bool,
+    /// When the last split has ended. Before that, a command can depend on any group.
+    split_until: Micros,
 }
 
 /// The processes that commands depend on.
@@ -146,12 +167,31 @@ impl Needs<'_> {
 }
 
 impl Record {
+    pub(super) fn new(settings: Settings) -> Self {
+        let split_until = if settings.splits > 0 { Micros::MAX } else { 0 };
+        Self { is_calm: settings.is_calm, split_until, ..Self::default() }
+    }
+
+    /// Records that a server has applied the `Commit` of a split, which ends subscriptions and restarts the
+    /// time limits of refused commands.
+    pub(super) fn note_split(&mut self, now: Micros) {
+        self.disturbed_until = self.disturbed_until.max(now);
+    }
+
+    pub(super) fn end_splits(&mut self, now: Micros) {
+        self.split_until = now;
+        self.note_split(now);
+    }
+
     pub(super) fn state(&self, process: Process) -> State {
         self.states.get(&process).map_or(State::Dead, |(state, _)| *state)
     }
 
     pub(super) fn set(&mut self, process: Process, state: State, now: Micros) {
         self.states.insert(process, (state, now));
+        if now < self.split_until {
+            self.note_split(now);
+        }
         self.failures.extend((state != State::Running).then_some((now, process)));
     }
 
@@ -187,6 +227,9 @@ impl Record {
     /// the only failure.
     pub(super) fn is_healthy_since(&self, begin: Micros, needs: Needs<'_>) -> bool {
         let Some(settled) = begin.checked_sub(SETTLING) else { return false };
+        if self.is_calm || settled < self.split_until {
+            return self.is_calm;
+        }
         let runs = |process: &&Process| self.runs_since(settled, **process);
         let has_majority = |group| servers_of(group).iter().filter(runs).count() > GROUP_SIZE / 2;
         let failures = || self.failures.iter().filter(|(at, _)| *at > settled);

@@ -9,7 +9,7 @@ use quorate_raft::sabotage::is_on;
 use super::Settings;
 use super::health::{Health, SILENCE};
 use super::network::{Network, Process};
-use super::uplink::{End, Reading, Uplink};
+use super::uplink::{End, Fence, Reading, Uplink};
 use crate::world::schedule::MS;
 
 pub(super) struct GroupConnection {
@@ -23,10 +23,13 @@ pub(super) struct GroupConnection {
 }
 
 impl GroupConnection {
-    pub(super) fn new(proxy: Process, settings: Settings, network: &mut Network) -> Self {
+    pub(super) fn new(proxy: Process, (settings, splits): (Settings, u8), network: &mut Network) -> Self {
         let has_several_groups = settings.groups > 1;
         let mut uplink = Uplink::new(proxy, settings.wait, network);
         uplink.relay = std::mem::take(&mut uplink.relay).behind_router(has_several_groups);
+        let founding = settings.sharding().at_founding();
+        let routed = founding.grown_to(founding.groups() + splits).filter(|_| settings.splits > 0);
+        uplink.fence = routed.map(|routed| Fence { routed, known: 0, is_outdated: false });
         Self { proxy, uplink, has_several_groups, unread: Vec::new(), is_down: false }
     }
 
@@ -52,14 +55,18 @@ impl GroupConnection {
     /// Reads, connects and sends as far as possible. Returns the replies for the client.
     pub(super) fn work(
         &mut self,
-        takes_replies: bool,
+        (takes_replies, known_groups): (bool, u8),
         health: &mut Health,
         network: &mut Network,
     ) -> Vec<Bytes> {
+        self.uplink.fence.iter_mut().for_each(|fence| fence.known = known_groups);
         let is_held = !takes_replies && self.uplink.virtual_link().is_some() && !self.uplink.relay.is_idle();
         let reading = if is_held { Reading::Nothing } else { self.uplink.read(network) };
         if self.uplink.out.client.iter().any(|answer| matches!(answer, Answer::Reply(_))) {
             self.uplink.restart();
+        }
+        if self.uplink.fence.as_mut().is_some_and(|fence| std::mem::take(&mut fence.is_outdated)) {
+            health.scout.hurry();
         }
         match reading {
             Reading::Nothing | Reading::Replies => {}

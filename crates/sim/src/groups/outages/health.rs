@@ -8,6 +8,7 @@ use quorate_client::upstream;
 use quorate_resp::encode_command;
 
 use super::network::{Network, Process, Socket};
+use super::scout::Scout;
 use super::server::servers_of;
 use crate::world::schedule::{MS, Micros};
 
@@ -103,6 +104,9 @@ pub(super) struct Health {
     passed: (Micros, Micros),
     /// Whether the first check has ended.
     pub(super) is_checked: bool,
+    pub(super) scout: Scout,
+    /// The group has just come from a split. Until this time, it counts as serving and is checked often.
+    pub(super) young_until: Micros,
 }
 
 impl Health {
@@ -121,6 +125,8 @@ impl Health {
             begun_at: 0,
             passed: (0, 0),
             is_checked: false,
+            scout: Scout::default(),
+            young_until: 0,
         }
     }
 
@@ -165,6 +171,8 @@ impl Health {
         self.probes.drain(..).for_each(|mut probe| probe.cancel(network));
         (self.server, self.down_since, self.is_checked) = (server, down_since, true);
         self.passed = (self.begun_at, network.now());
-        (self.asks_all, self.next_check_at) = (false, network.now() + CHECK_EVERY);
+        self.young_until *= Micros::from(down_since.is_some());
+        let pause = if network.now() < self.young_until { 0 } else { CHECK_EVERY };
+        (self.asks_all, self.next_check_at) = (false, network.now() + pause);
     }
 }

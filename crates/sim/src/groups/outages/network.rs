@@ -33,6 +33,8 @@ pub(super) enum Happening {
     /// An event for the replica of this server. It is lost if the server is down.
     ForReplica(usize, Event),
     Fault(Fault),
+    /// A server has answered the operator who splits groups.
+    Split,
 }
 
 /// One end of a connection.

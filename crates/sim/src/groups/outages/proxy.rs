@@ -17,11 +17,13 @@ use crate::world::schedule::{MS, Micros, SECOND};
 const EXTEND_EVERY: Micros = EXTEND_EVERY_MS * MS / SESSION_FACTOR;
 /// How long a client that has left is kept while one of its commands has no answer.
 const CLOSED_WAIT: Micros = 10 * SECOND;
+/// How long the child of a split counts as serving before it has answered.
+const YOUNG_FOR: Micros = SECOND;
 
 pub(super) struct Proxy {
     own: Process,
     settings: Settings,
-    /// The health of each group.
+    /// The health of each group that the proxy knows.
     health: Vec<Health>,
     serving: GroupSet,
     knows_sharding: bool,
@@ -49,7 +51,9 @@ impl Proxy {
         Self {
             own,
             settings,
-            health: (1..=settings.groups).map(|group| Health::new(own, group, network)).collect(),
+            health: (1..=settings.groups - settings.splits)
+                .map(|group| Health::new(own, group, network))
+                .collect(),
             serving: GroupSet::default(),
             knows_sharding: !settings.learns_sharding,
             scripts: SharedScripts::default(),
@@ -63,16 +67,22 @@ impl Proxy {
             health.work(network);
             network.watch_shared(self.own, &servers_of(group), health);
         }
+        if self.settings.splits > 0 {
+            self.hear_of_splits(network);
+        }
+        let founding = self.settings.sharding().at_founding();
         // Like the real proxy, the model accepts clients only after the first health check of each group.
-        if !self.health.iter().all(|health| health.is_checked) {
+        if !self.health[..founding.groups().into()].iter().all(|health| health.is_checked) {
             return;
         }
+        let sharding = founding.grown_to(self.health.len() as u8).expect("few groups");
+        let serves = |health: &Health| health.is_well() || network.now() < health.young_until;
         let serving: GroupSet =
-            (1..).zip(&self.health).filter(|(_, it)| it.is_well()).map(|(group, _)| group).collect();
+            (1..).zip(&self.health).filter(|(_, it)| serves(it)).map(|(group, _)| group).collect();
         let has_changed = std::mem::replace(&mut self.serving, serving) != serving;
         self.knows_sharding |= !serving.is_empty();
         for socket in network.accept(self.own) {
-            let mut client = Client::new(socket, self.settings.groups, serving, network.now());
+            let mut client = Client::new(socket, self.settings, serving, network.now());
             if let Some(router) = &mut client.router {
                 router.await_sharding();
                 router.share_scripts(self.scripts.clone());
@@ -86,7 +96,7 @@ impl Proxy {
         }
         self.clients.retain_mut(|client| {
             if let Some(router) = client.router.as_mut().filter(|_| self.knows_sharding) {
-                router.learn_sharding(self.settings.sharding());
+                router.learn_sharding(sharding);
             }
             if let Some(router) = client.router.as_mut().filter(|_| has_changed) {
                 router.serving(serving, &mut client.out);
@@ -106,15 +116,31 @@ impl Proxy {
         });
         network.send_frames(self.own);
     }
+
+    fn hear_of_splits(&mut self, network: &mut Network) {
+        let reported =
+            self.health.iter_mut().filter_map(|it| it.scout.work((self.own, it.server), network)).max();
+        for child in self.health.len() as u8 + 1..=reported.unwrap_or(0) {
+            network.note(format_args!("{:?} hears of group {child}", self.own));
+            let mut health = Health::new(self.own, child, network);
+            health.young_until = network.now() + YOUNG_FOR;
+            self.health.push(health);
+        }
+    }
 }
 
 impl Client {
-    fn new(socket: Socket, groups: u8, serving: GroupSet, now: Micros) -> Self {
+    fn new(
+        socket: Socket,
+        Settings { groups, splits, .. }: Settings,
+        serving: GroupSet,
+        now: Micros,
+    ) -> Self {
         Self {
             socket,
             input: BytesMut::new(),
             decoder: CommandDecoder::new(CommandLimits::default()),
-            router: Sharding::new(groups, false)
+            router: Sharding::new(groups - splits, false)
                 .filter(|_| groups > 1)
                 .map(|it| Router::new(it, serving, "", None)),
             out: Output::default(),
@@ -168,13 +194,13 @@ impl Client {
         network: &mut Network,
     ) -> bool {
         self.follow(proxy, settings, network);
-        let mut has_replies = false;
+        let (mut has_replies, known_groups) = (false, health.len() as u8);
         for (at, health) in health.iter_mut().enumerate() {
             let Some(connection) = &mut self.connections[at] else { continue };
             let group = at as u8 + 1;
             let takes_replies =
                 self.router.as_ref().is_none_or(|it| it.takes_replies(group, settings.held_bytes_max));
-            let replies = connection.work(takes_replies, health, network);
+            let replies = connection.work((takes_replies, known_groups), health, network);
             let mut has_ended = connection.is_over();
             for reply in replies {
                 has_replies = true;
@@ -206,11 +232,12 @@ impl Client {
     }
 
     fn follow(&mut self, proxy: Process, settings: Settings, network: &mut Network) {
+        let splits = self.router.as_ref().map_or(0, Router::splits);
         for order in self.out.to_groups.drain(..) {
             match order {
                 ToGroups::Send(group, command) => {
                     self.connections[usize::from(group - 1)]
-                        .get_or_insert_with(|| GroupConnection::new(proxy, settings, network))
+                        .get_or_insert_with(|| GroupConnection::new(proxy, (settings, splits), network))
                         .command(command);
                 }
                 ToGroups::Close(group) => {

@@ -1,5 +1,4 @@
-//! One server of a group: the real [`Replica`] and the real [`Clients`], with a log in memory. Damaged disks
-//! and snapshots are left to the main simulation.
+//! One server of a group: the real [`Replica`] and the real [`Clients`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,20 +7,24 @@ use bytes::{Bytes, BytesMut};
 use quorate_frontend::{Backlog, ClientCommand, Clients, Input, Look, Output, Page, SentCommand, bytes_of};
 use quorate_keyspace::Placement;
 use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
-use quorate_raft::{Limits, NodeId, Restored};
+use quorate_raft::{Limits, NodeId};
 use quorate_replica::cluster::versions::Greeted;
+use quorate_replica::command::{Operation, Reply, ReplyError};
 use quorate_replica::event::ChangedKey;
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::{DiskWrite, Now, TICK_MS};
 use quorate_replica::wire::{PROTOCOL_VERSION, PeerEnvelope};
-use quorate_replica::{Actions, Config, ConnectionId, Event, Machine, Replica, Standing};
+use quorate_replica::{Actions, Config, ConnectionId, Event, Machine, Replica, Request, Standing};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
-use quorate_storage::{Identity, Incarnation, KnownBoots};
+use quorate_storage::{Identity, Incarnation, KnownBoots, Origin};
 
+use super::Settings;
+use super::disk::{Disk, Snapshot};
 use super::dispatch::{Handling, handling_of};
 use super::network::{Happening, Network, Process, Socket};
+use crate::groups::text;
 use crate::world::host::{host_of, node_id};
-use crate::world::schedule::{MS, Micros};
+use crate::world::schedule::{MS, Micros, SECOND};
 
 /// The number of servers in a group.
 pub(super) const GROUP_SIZE: usize = 3;
@@ -30,7 +33,12 @@ pub(super) const GROUP_SIZE: usize = 3;
 const TICK_FACTOR: u64 = 10;
 /// The time between two ticks of this simulation.
 pub(super) const TICK: Micros = TICK_FACTOR * TICK_MS * MS;
-const EPOCH_MS: u64 = 1_800_000_000_000;
+pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
+/// In runs without faults, the wall clocks jump ahead at this time. The replicated time must not follow them.
+const CLOCKS_JUMP_AT: Micros = 4 * SECOND;
+const JUMP_MS: u64 = 3_600_000;
+/// The connection of the operator who splits groups.
+const OPERATOR: ConnectionId = ConnectionId(u64::MAX);
 
 /// The servers of this group. Groups count from 1.
 pub(super) fn servers_of(group: u8) -> [Process; GROUP_SIZE] {
@@ -42,11 +50,14 @@ pub(super) struct Server {
     placement: Placement,
     /// The server refuses `SESSION USE … STORED`, and shares no connections.
     is_older: bool,
+    settings: Settings,
     // These three fields stand for the disk, and survive a crash.
     identity: Identity,
     boots: KnownBoots,
-    log: Restored,
+    disk: Disk,
     running: Option<Running>,
+    /// The answers to the operator, with their tags.
+    pub(super) answers: Vec<(u64, Reply)>,
 }
 
 /// Everything that a crash destroys.
@@ -74,7 +85,12 @@ struct Connection {
 }
 
 impl Server {
-    pub(super) fn new(place: usize, placement: Placement, incarnation: Incarnation, is_older: bool) -> Self {
+    pub(super) fn new(
+        place: usize,
+        placement: Placement,
+        incarnation: Incarnation,
+        (is_older, settings): (bool, Settings),
+    ) -> Self {
         let identity = Identity::new(node_id(place % GROUP_SIZE), incarnation);
         Self {
             place,
@@ -82,9 +98,37 @@ impl Server {
             is_older,
             identity,
             boots: KnownBoots::default(),
-            log: Restored::default(),
+            disk: Disk::default(),
             running: None,
+            answers: Vec::new(),
+            settings,
         }
+    }
+
+    /// Whether the server has a data directory. That of a child is restored from a backup of its parent.
+    pub(super) fn exists(&self) -> bool {
+        self.placement.sharding().splits() == 0 || self.identity.origin.is_some()
+    }
+
+    /// Gives the server a new data directory, with this backup and its digest if there is one.
+    pub(super) fn replace_directory(&mut self, incarnation: Incarnation, backup: Option<(Snapshot, u64)>) {
+        (self.identity, self.boots) = (Identity::new(self.node(), incarnation), KnownBoots::default());
+        self.identity.origin = backup.as_ref().map(|(it, digest)| Origin {
+            cluster: it.cluster,
+            position: it.position,
+            digest: *digest,
+        });
+        self.disk = backup.map(|(backup, _)| Disk::restored(backup)).unwrap_or_default();
+    }
+
+    /// A request of the operator, who is the owner of the server.
+    pub(super) fn request(tag: u64, operation: Operation) -> Event {
+        Event::Request(Request { connection: OPERATOR, tag, caller: Caller::owner(), operation })
+    }
+
+    fn clocks(&self, network: &Network) -> Now {
+        let jump_ms = if self.settings.is_calm && network.now() >= CLOCKS_JUMP_AT { JUMP_MS } else { 0 };
+        Now { wall_ms: EPOCH_MS + network.now() / MS + jump_ms, steady_us: network.now() }
     }
 
     pub(super) fn node(&self) -> NodeId {
@@ -112,8 +156,18 @@ impl Server {
             notice_ticks: 3,
             ..config.raft
         };
-        let (identity, boots, log) = (self.identity.clone(), self.boots.clone(), self.log.clone());
-        let (replica, actions) = Replica::new(config, identity, boots, log, None, clocks(network));
+        if self.settings.splits > 0 {
+            (config.log_bytes_max, config.log_tail_bytes) =
+                (1_000 << network.prng.below(5), network.prng.below(1_000));
+            (config.log_grows, config.log_tail_grows) = (false, false);
+        }
+        if self.settings.is_calm && self.identity.origin.is_some() {
+            // A child needs several steps for one piece of its parent's log, as it does under real load.
+            (config.apply_bytes_max, config.raft.apply_bytes_max) = (128, 128);
+        }
+        let (identity, boots, (log, machine)) =
+            (self.identity.clone(), self.boots.clone(), self.disk.recover()?);
+        let (replica, actions) = Replica::new(config, identity, boots, log, machine, self.clocks(network));
         self.running = Some(Running {
             own: Process::Server(self.place),
             replica,
@@ -161,9 +215,9 @@ impl Server {
         self.finish_writes(network);
         let Some(running) = &mut self.running else { return Ok(()) };
         running.read_connections(network);
-        let mut has_more_work = false;
+        let (mut has_more_work, now) = (false, self.clocks(network));
         while let Some(running) = self.running.as_mut().filter(|it| has_more_work || !it.inbox.is_empty()) {
-            let actions = running.replica.step(clocks(network), &mut running.inbox);
+            let actions = running.replica.step(now, &mut running.inbox);
             has_more_work = actions.has_more_work;
             self.perform(actions, network)?;
         }
@@ -176,16 +230,10 @@ impl Server {
 
     fn finish_writes(&mut self, network: &mut Network) {
         let now = network.now();
-        while let Some((_, write)) =
+        while let Some((_, mut write)) =
             self.running.as_mut().and_then(|it| it.unsynced.pop_front_if(|(at, _)| *at <= now))
         {
-            self.log.hard_state = write.hard_state.unwrap_or(self.log.hard_state);
-            if let Some(first) = write.entries.first() {
-                let kept =
-                    self.log.entries.partition_point(|entry| entry.position.index < first.position.index);
-                self.log.entries.truncate(kept);
-                self.log.entries.extend(write.entries);
-            }
+            self.disk.sync(&mut write);
             write.send_after.into_iter().for_each(|envelope| self.send(envelope, network));
             self.give(Event::Persisted(write.write));
         }
@@ -198,15 +246,27 @@ impl Server {
         network.schedule.after(network.latency_max / 2, Happening::ForReplica(to, Event::Peer(envelope)));
     }
 
-    fn perform(&mut self, actions: Actions, network: &mut Network) -> Result<(), String> {
+    fn perform(&mut self, mut actions: Actions, network: &mut Network) -> Result<(), String> {
         if let Some(why) = actions.halt {
             return Err(format!("server {} stops: {why}", self.place));
         }
-        if actions.begin_again.is_some() || !actions.snapshot_jobs.is_empty() {
+        if actions.begin_again.is_some() {
             return Err(format!(
-                "server {} wants a new data directory or a snapshot, although its log is short and intact",
+                "server {} wants a new data directory, although its own is intact",
                 self.place
             ));
+        }
+        let is_replaying = |reply: &Reply| matches!(reply, Reply::Error(ReplyError::Loading(why)) if why.contains("after a start"));
+        if self.settings.is_calm && actions.answers.iter().any(|answer| is_replaying(&answer.reply)) {
+            return Err(format!("server {} refuses a request, although it has caught up", self.place));
+        }
+        for job in actions.snapshot_jobs {
+            self.disk.work(job)?.into_iter().for_each(|news| self.give(Event::Snapshot(news)));
+        }
+        self.disk.compacted = actions.compact.map_or(self.disk.compacted, |compaction| compaction.through);
+        for answer in actions.answers.extract_if(.., |answer| answer.connection == OPERATOR) {
+            self.answers.push((answer.tag, answer.reply));
+            network.schedule.after(network.latency_max / 2, Happening::Split);
         }
         actions.send.into_iter().for_each(|envelope| self.send(envelope, network));
         for envelope in actions.announce {
@@ -240,10 +300,6 @@ impl Server {
         running.take_turns(network);
         Ok(())
     }
-}
-
-fn clocks(network: &Network) -> Now {
-    Now { wall_ms: EPOCH_MS + network.now() / MS, steady_us: network.now() }
 }
 
 impl Running {
@@ -309,6 +365,9 @@ impl Running {
         if self.is_older && words.iter().any(|word| word == "STORED") {
             return self.step_clients(Input::Refused(from, "ERR the upgrade is not finished"), network);
         }
+        if words[0] == "GROUP" {
+            return self.answer_group(from, words.get(2), network);
+        }
         let level = self.replica.machine().map_or(0, Machine::level);
         match handling_of(words, &self.clients, from, level) {
             Ok(Handling::Answer(answer)) => self.step_clients(Input::Answered(from, &answer), network),
@@ -321,6 +380,15 @@ impl Running {
             }
             Err(error) => self.step_clients(Input::Refused(from, &error), network),
         }
+    }
+
+    /// Answers `GROUP EXPECT <splits>` or `GROUP`, with only the number of groups.
+    fn answer_group(&mut self, from: ConnectionId, expected: Option<&Bytes>, network: &mut Network) {
+        if let Some(client) = self.clients.get_mut(from) {
+            client.splits = expected.and_then(|splits| text(splits).parse().ok());
+        }
+        let groups = self.replica.machine().map_or(0, |machine| machine.keyspace().placement().groups());
+        self.step_clients(Input::Answered(from, format!(":{groups}\r\n").as_bytes()), network);
     }
 
     /// Resumes the clients that wait for an element, for the end of their timeout, or for other servers.

@@ -5,7 +5,10 @@ use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, UNSENT};
 use quorate_client::time_limit::TimeLimit;
 use quorate_client::upstream::IDLE_AFTER;
+use quorate_keyspace::Sharding;
 use quorate_multiplex::{Ending, VirtualId};
+use quorate_resp::encode_command;
+use quorate_routing::groups_in_refusal;
 
 use super::dispatch::SESSION_FACTOR;
 use super::network::{Network, Process, Socket};
@@ -23,6 +26,8 @@ pub(super) struct Uplink {
     pub(super) relay: Relay,
     pub(super) out: Output<RawReply>,
     pub(super) limit: TimeLimit,
+    /// For a group connection in a cluster that splits.
+    pub(super) fence: Option<Fence>,
     owner: Process,
     link: Option<Link>,
     pause: Micros,
@@ -30,6 +35,16 @@ pub(super) struct Uplink {
     paused_until: Micros,
     /// When the client sent its last commands.
     used_at: Micros,
+}
+
+/// The numbers of groups that decide whether a reply is the refusal after a split.
+pub(super) struct Fence {
+    /// The sharding by which the router routed when it opened the group connection.
+    pub(super) routed: Sharding,
+    /// The number of groups that the proxy knows.
+    pub(super) known: u8,
+    /// A refusal has named more groups than that.
+    pub(super) is_outdated: bool,
 }
 
 struct Link {
@@ -70,6 +85,7 @@ impl Uplink {
             relay: Relay::new(network.prng.between(3, 100)),
             out: Output::default(),
             limit: TimeLimit::new(limit / MS),
+            fence: None,
             owner,
             link: None,
             pause: 0,
@@ -147,7 +163,12 @@ impl Uplink {
         let (input, replies) = (BytesMut::new(), RawReplies::default());
         self.link = Some(Link { socket, input, replies, peer, since: network.now(), is_rejected: false });
         self.limit.connected(network.now() / MS);
-        self.relay.connected(&[], &mut self.out);
+        let expect = self.fence.as_ref().map(|fence| {
+            let mut bytes = BytesMut::new();
+            encode_command(&mut bytes, &["GROUP", "EXPECT", &fence.routed.splits().to_string()]);
+            bytes.freeze()
+        });
+        self.relay.connected(expect.as_slice(), &mut self.out);
         true
     }
 
@@ -167,7 +188,16 @@ impl Uplink {
         let (received, mut reading) = (network.receive(*socket, input), Reading::Nothing);
         *is_rejected = received == Err(Ending::Closed) && matches!(socket, Socket::Virtual(..));
         while let Some(reply) = replies.decode(input).expect("servers and proxies send valid replies") {
-            if self.relay.received(reply, &mut self.out).is_err() {
+            let is_final =
+                self.fence.as_mut().zip(groups_in_refusal(&reply.0)).is_some_and(|(fence, groups)| {
+                    fence.is_outdated |= groups > fence.known;
+                    groups > fence.routed.groups() && groups <= fence.known
+                });
+            let received = match is_final {
+                true => self.relay.refused_after_split(reply, &mut self.out),
+                false => self.relay.received(reply, &mut self.out),
+            };
+            if received.is_err() {
                 return Reading::Unusable;
             }
             reading = Reading::Replies;

@@ -1,9 +1,12 @@
 //! The commands that an application sends, the correct answers, and the data that the groups must have at the
 //! end.
 
-use std::collections::BTreeMap;
+mod across_splits;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::relay::UNSENT;
+use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
 use quorate_routing::GroupSet;
 
@@ -51,6 +54,8 @@ pub(super) enum Expected {
     Stored,
     /// The `DEL` of those keys, with their number.
     Removed(usize),
+    /// An answer that is checked only in runs with splits.
+    AcrossSplits(across_splits::Check),
 }
 
 /// What the application knows about a write.
@@ -71,9 +76,19 @@ enum Sequel {
     Script(String),
     /// The remaining commands of a subscriber, in reverse order.
     Subscriber(Vec<&'static str>),
+    /// The `DEL` that follows an `MSET` after a pause.
+    Remove(Request),
+    /// The cursor of a `SCAN`.
+    Scan(String),
+    /// The application has changed this list after `WATCH`, if both have succeeded.
+    Watched {
+        list: usize,
+        has_failed: bool,
+    },
 }
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Workload {
     pub(super) database: u8,
     groups: u8,
@@ -93,6 +108,10 @@ pub(super) struct Workload {
     is_whole: bool,
     /// The last `MSET` was confirmed.
     has_stored: bool,
+    /// The final sharding, if the cluster is split during this run.
+    sharding: Option<Sharding>,
+    /// The lists that the current `KEYS` or `SCAN` must still return.
+    unlisted: BTreeSet<String>,
 }
 
 impl Workload {
@@ -103,7 +122,18 @@ impl Workload {
         let by_group: BTreeMap<u8, String> =
             keys.map(|key| (settings.sharding().group_of(database, key.as_bytes()), key)).collect();
         let lists = by_group.into_iter().map(|(group, key)| (key, group)).collect();
-        Self { database, groups, lists, has_package, is_worker, is_parallel, is_whole, ..Self::default() }
+        let sharding = (settings.splits > 0).then(|| settings.sharding());
+        Self {
+            sharding,
+            database,
+            groups,
+            lists,
+            has_package,
+            is_worker,
+            is_parallel,
+            is_whole,
+            ..Self::default()
+        }
     }
 
     /// Whether the next commands depend on earlier commands.
@@ -111,10 +141,17 @@ impl Workload {
         self.sequel.is_some()
     }
 
+    /// Whether the next commands can use another connection.
+    pub(super) fn may_reconnect(&self) -> bool {
+        matches!(self.sequel, None | Some(Sequel::Scan(_)))
+    }
+
     /// Records the end of the connection. The subscriptions have ended with it, and the server of the next
     /// connection may not know the application's script.
     pub(super) fn disconnected(&mut self) {
-        self.sequel.take_if(|sequel| matches!(sequel, Sequel::Script(_) | Sequel::Subscriber(_)));
+        self.sequel.take_if(|sequel| {
+            matches!(sequel, Sequel::Script(_) | Sequel::Subscriber(_) | Sequel::Watched { .. })
+        });
     }
 
     pub(super) fn confirmed(&self) -> u64 {
@@ -134,6 +171,9 @@ impl Workload {
         let key = self.lists[list].0.clone();
         if let Some(sequel) = self.sequel.take() {
             return self.go_on(sequel, list, prng);
+        }
+        if self.sharding.is_some() && prng.chance(0.3) {
+            return self.next_across_splits(list, prng);
         }
         match if self.is_worker && prng.chance(0.7) { 3 } else { prng.below(24) } {
             0 => vec![self.request_for_all("PING", Expected::Status("PONG"))],
@@ -190,7 +230,10 @@ impl Workload {
     }
 
     fn request(&self, list: usize, command: String, expected: Expected) -> Request {
-        Request { command, groups: [self.lists[list].1].into_iter().collect(), expected }
+        // A proxy hears of a child from its parent.
+        let groups =
+            std::iter::successors(Some(self.lists[list].1), |group| self.sharding?.parent_of(*group));
+        Request { command, groups: groups.collect(), expected }
     }
 
     fn request_for_all(&self, command: &str, expected: Expected) -> Request {
@@ -255,6 +298,9 @@ impl Workload {
                     Expected::KnownScript,
                 )]
             }
+            Sequel::Remove(request) => vec![request],
+            Sequel::Scan(cursor) => vec![self.scan(&cursor)],
+            Sequel::Watched { list, has_failed } => self.end_watch(list, has_failed),
             Sequel::Subscriber(mut commands) => {
                 let next = commands.split_off(prng.index(commands.len()));
                 self.sequel = (!commands.is_empty()).then_some(Sequel::Subscriber(commands));
@@ -269,6 +315,9 @@ impl Workload {
     /// # Errors
     /// If no outage can explain the answer.
     pub(super) fn answered(&mut self, request: &Request, answer: &Frame) -> Result<bool, String> {
+        if let (Some(Sequel::Watched { has_failed, .. }), Frame::Error(_)) = (&mut self.sequel, answer) {
+            *has_failed = true;
+        }
         let error = if let Frame::Error(error) = answer { text(error) } else { String::new() };
         let is_among = |beginnings: &[&str]| beginnings.iter().any(|beginning| error.starts_with(beginning));
         match (request.expected, answer) {
@@ -283,6 +332,7 @@ impl Workload {
                 return Ok(false);
             }
             _ if is_among(&NOT_EXECUTED) || is_among(&IN_DOUBT) => return Ok(false),
+            (Expected::AcrossSplits(check), _) => self.check_across_splits(check, request, answer)?,
             // The session was not closed, because of an outage.
             (Expected::Expired(_), Frame::Integer(_)) => return Ok(false),
             (Expected::Written(number), Frame::Integer(_) | Frame::Array(_)) => {

@@ -51,6 +51,48 @@ bugs! {
     "sharding-guessed": Groups(outages::run_whole), seed 7;
     /// the failure of the group with a whole database 0 makes all proxies look dead
     "health-check-waits-for-database-0": Groups(outages::run_whole), seed 3;
+    /// parent and child of a split answer for the same keys
+    "child-serves-early": Groups(outages::run_splits), seed 1;
+    /// a late step gives half of the keys to a child that was discarded
+    "late-step-counts": Groups(outages::run_splits), seed 5;
+    /// the child of a split is discarded although it owns keys
+    "cancel-after-commit": Groups(outages::run_splits), seed 27;
+    /// the child of a split can never take over
+    "log-dropped-before-release": Groups(outages::run_splits), seed 1;
+    /// a session has another key in the child than in its parent
+    "followed-with-own-index": Groups(outages::run_splits), seed 1;
+    /// a retried write finds no session in the child of a split
+    "child-without-sessions": Groups(outages::run_splits), seed 1;
+    /// a session ends in the child of a split
+    "parents-session-refused": Groups(outages::run_splits), seed 6;
+    /// keys and sessions expire early in the child of a split
+    "child-time-from-wall-clocks": Groups(outages::run_splits), seed 6;
+    /// a write runs in the parent, and again in the child
+    "fence-before-stored-reply": Groups(outages::run_splits), seed 63;
+    /// a proxy that has not heard of a split writes only to the parent
+    "fence-only-for-moved-keys": Groups(outages::run_splits), seed 18;
+    /// a new session does not exist in the child of a split
+    "session-opened-behind-fence": Groups(outages::run_splits), seed 36;
+    /// a proxy that has not heard of a split misses keys
+    "reads-pass-the-fence": Groups(outages::run_splits), seed 6;
+    /// a blocked client waits in a group that no longer has its key
+    "blocked-through-split": Groups(outages::run_splits), seed 6;
+    /// a blocked reader of a stream misses an entry in a split
+    "stream-start-forgotten": Groups(outages::run_splits), seed 6;
+    /// KEYS misses the keys that have just moved
+    "round-without-child": Groups(outages::run_splits), seed 5;
+    /// a session with parallel groups ends in the child of a split
+    "offer-taken-for-part": Groups(outages::run_splits), seed 55;
+    /// a part of DEL runs twice in a split
+    "all-parts-resent": Groups(outages::run_splits), seed 9;
+    /// a write that is sent again runs in the next database
+    "setting-overtakes-refused": Groups(outages::run_splits), seed 57;
+    /// the commands of a transaction run one by one after a split
+    "resent-without-multi": Groups(outages::run_splits), seed 37;
+    /// a transaction runs after a split although a watched key has changed
+    "watch-forgotten-in-split": Groups(outages::run_splits), seed 4;
+    /// a transaction runs although its key has changed since a WATCH that was retried
+    "retried-watch-counts": Groups(outages::run_splits), seed 301;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it

@@ -1,0 +1,57 @@
+//! What the proxy knows about the sharding. Only the servers know whether database 0 is whole, and only the
+//! two groups of a split know of that split.
+
+use std::io;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use quorate_keyspace::Sharding;
+use tokio::sync::watch;
+
+/// Shared by all groups of a proxy.
+#[derive(Debug)]
+pub(crate) struct KnownSharding {
+    /// The most groups that a verified server has reported. `None` until a server has answered.
+    heard: watch::Sender<Option<Sharding>>,
+    /// The number of groups that the proxy checks, and has told its clients about. It follows `heard`.
+    in_use: AtomicU8,
+}
+
+impl KnownSharding {
+    /// `groups` is the number of groups in the settings.
+    pub(crate) fn new(groups: u8) -> Self {
+        Self { heard: watch::Sender::default(), in_use: AtomicU8::new(groups) }
+    }
+
+    pub(crate) fn heard(&self) -> Option<Sharding> {
+        *self.heard.borrow()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<Sharding>> {
+        self.heard.subscribe()
+    }
+
+    /// Records the answer of a verified server. Fails if another group has contradicted it.
+    pub(crate) fn hear(&self, said: Sharding) -> io::Result<()> {
+        let is_news =
+            |known: Sharding| known.at_founding() == said.at_founding() && known.groups() < said.groups();
+        if self.heard().is_none_or(is_news) {
+            self.heard
+                .send_if_modified(|heard| heard.is_none_or(is_news) && heard.replace(said) != Some(said));
+        }
+        if self.heard().is_some_and(|known| known.at_founding() != said.at_founding()) {
+            return Err(io::Error::other(format!(
+                "it has whole-database-0 = {}, unlike another group: all groups must be created with the same setting",
+                said.has_whole_database_0()
+            )));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn groups_in_use(&self) -> u8 {
+        self.in_use.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn use_groups(&self, groups: u8) {
+        self.in_use.fetch_max(groups, Ordering::Release);
+    }
+}

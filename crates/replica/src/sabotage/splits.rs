@@ -1,0 +1,84 @@
+//! Deliberate bugs in the split of a group.
+
+use quorate_keyspace::Placement;
+use quorate_raft::Index;
+use quorate_raft::sabotage::{correctly, is_on};
+use quorate_storage::ClusterId;
+
+use crate::command::{Reply, ReplyError};
+use crate::machine::Machine;
+use crate::machine::entry::LoggedWrite;
+
+/// A child serves while it still follows.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn still_following() -> Option<Option<ReplyError>> {
+    is_on("child-serves-early").then_some(None)
+}
+
+/// A step of an earlier attempt counts for the current attempt.
+pub(crate) fn is_attempt() -> Option<bool> {
+    is_on("late-step-counts").then_some(true)
+}
+
+/// A split can be cancelled after its `Commit`.
+pub(crate) fn is_final() -> Option<bool> {
+    is_on("cancel-after-commit").then_some(false)
+}
+
+/// The parent keeps no log for its child.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn needed_by_child_after() -> Option<Option<Index>> {
+    is_on("log-dropped-before-release").then_some(None)
+}
+
+/// A child applies the entries of its parent with its own index.
+pub(crate) fn index_of_entry(of_child: Index) -> Option<Index> {
+    is_on("followed-with-own-index").then_some(of_child)
+}
+
+/// A child begins without the sessions of its parent, like a restored group.
+pub(crate) fn into_cluster_of(machine: &Machine, cluster: ClusterId, own: Placement) -> Option<Machine> {
+    is_on("child-without-sessions").then(|| {
+        let mut child = correctly(|| machine.clone().into_cluster_of(cluster, own));
+        child.expire_sessions(u64::MAX);
+        child
+    })
+}
+
+/// A child accepts only the ids of sessions that it has opened itself.
+pub(crate) fn may_have_session(is_own: bool) -> Option<bool> {
+    is_on("parents-session-refused").then_some(is_own)
+}
+
+/// A child takes its time from the wall clocks.
+pub(crate) fn take_parents_time() -> Option<()> {
+    is_on("child-time-from-wall-clocks").then_some(())
+}
+
+/// The fence refuses a write that has run before the split.
+pub(crate) fn may_have_run() -> Option<bool> {
+    is_on("fence-before-stored-reply").then_some(false)
+}
+
+/// The fence lets writes pass that have no key of the child, or only `SESSION OPEN`.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn reply_after_split(machine: &Machine, write: &LoggedWrite) -> Option<Option<Reply>> {
+    let placement = machine.keyspace().placement();
+    let stays = || {
+        let calls = write.calls();
+        calls
+            .iter()
+            .all(|call| call.spec.keys_in(&call.arguments()).all(|key| placement.has_key(call.database, key)))
+    };
+    let passes = match matches!(write, LoggedWrite::OpenSession { .. }) {
+        true => is_on("session-opened-behind-fence"),
+        false => is_on("fence-only-for-moved-keys") && stays(),
+    };
+    passes.then_some(None)
+}
+
+/// The fence lets reads pass.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn fence_of_reads() -> Option<Option<Reply>> {
+    is_on("reads-pass-the-fence").then_some(None)
+}

@@ -1,0 +1,364 @@
+//! The operator who splits one group after the other, and the invariants of a split.
+//!
+//! The operator sends the steps of a split to any server, loses answers, pauses, cancels attempts, and sends
+//! steps of earlier attempts again. It also carries the parent's log to the child.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use quorate_keyspace::{Command, Reply as Data};
+use quorate_raft::{Index, Position, Term};
+use quorate_replica::Machine;
+use quorate_replica::command::{Operation, ParentEntries, Reply, ReplyError};
+use quorate_replica::machine::entry::LoggedWrite;
+use quorate_replica::machine::splits::SplitStep;
+use quorate_replica::transfer::backup::BackupCall;
+use quorate_storage::{ClusterId, Incarnation, entry_bytes};
+
+use super::Settings;
+use super::disk::Snapshot;
+use super::faults::Record;
+use super::network::{Happening, Network};
+use super::server::{EPOCH_MS, GROUP_SIZE, Server};
+use crate::groups::text;
+use crate::world::schedule::{MS, Micros, SECOND};
+
+/// The time after which the operator no longer waits for an answer.
+const PATIENCE: Micros = SECOND;
+/// The applications continue for this time after the last split, while its foreign keys are removed.
+const AFTERMATH: Micros = 4 * SECOND;
+/// Without faults, the time of each log entry differs from the true time by at most this many milliseconds.
+const TIME_ERROR_MS_MAX: u64 = 1_000;
+
+/// What the simulation must do for the operator.
+pub(super) enum Order {
+    /// Start the servers of this child.
+    Found(u8),
+    /// Stop the servers of this child.
+    Discard(u8),
+    /// Let the applications send commands, because `Commit` is about to be sent. Has the parent and the
+    /// child.
+    Rush([u8; 2]),
+    /// The last split has ended.
+    Settle,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Prepare,
+    /// The operator waits for a server of the parent that has applied the `Prepare` of this attempt.
+    Copy(Index),
+    Follow(Feed),
+    Release(Index),
+    /// All splits have ended at this time.
+    Done(Micros),
+}
+
+/// What the operator knows while a child follows.
+#[derive(Clone, Copy, Debug)]
+struct Feed {
+    attempt: Index,
+    parent: ClusterId,
+    /// The last entry of the parent that the child has proposed, and the last one that it has applied.
+    proposed: Position,
+    followed: Index,
+    /// The child's server that has last answered as the leader.
+    leader: usize,
+    /// The parent has confirmed `Commit`.
+    is_committed: bool,
+}
+
+/// The request whose answer the operator awaits.
+#[derive(Clone, Copy, Debug)]
+enum Question {
+    Step(SplitStep),
+    Log,
+    Follow,
+    /// A read in the child, before any `Commit` has named it.
+    Read,
+}
+
+pub(super) struct Splitter {
+    settings: Settings,
+    /// The group that the current split creates.
+    child: u8,
+    stage: Stage,
+    /// The tag of the latest request, which awaits its answer if `asked` is set.
+    tag: u64,
+    asked: Option<Question>,
+    /// When the operator continues, even without an answer.
+    next_at: Micros,
+    /// The `Commit` that the operator sends next.
+    commit: Option<SplitStep>,
+    /// All steps so far, each with its group.
+    sent: Vec<(u8, SplitStep)>,
+    /// The digest of the keys and sessions of each group that prepares a split, by cluster and applied index.
+    digests: BTreeMap<(ClusterId, Index), u64>,
+    /// The replicated time and the number of groups that each server had when it was last watched.
+    watched: BTreeMap<usize, (u64, u8)>,
+}
+
+impl fmt::Display for Splitter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the operator is at {:?} for group {}", self.stage, self.child)
+    }
+}
+
+fn first_place(group: u8) -> usize {
+    usize::from(group - 1) * GROUP_SIZE
+}
+
+impl Splitter {
+    pub(super) fn new(settings: Settings, network: &mut Network) -> Self {
+        Self {
+            settings,
+            child: settings.groups - settings.splits + 1,
+            stage: Stage::Prepare,
+            tag: 0,
+            asked: None,
+            next_at: network.prng.between(9, if settings.is_calm { 14 } else { 30 }) * SECOND,
+            commit: None,
+            sent: Vec::new(),
+            digests: BTreeMap::new(),
+            watched: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn is_busy(&self, now: Micros) -> bool {
+        !matches!(self.stage, Stage::Done(at) if now > at + AFTERMATH)
+    }
+
+    fn parent(&self) -> u8 {
+        self.settings.sharding().parent_of(self.child).expect("the group comes from a split")
+    }
+
+    /// Handles the answer to the latest request, and sends the next request when it is due.
+    pub(super) fn work(
+        &mut self,
+        servers: &mut [Server],
+        network: &mut Network,
+    ) -> Result<Option<Order>, String> {
+        let answers = servers.iter_mut().flat_map(|server| server.answers.drain(..));
+        let answer = answers.filter(|(tag, _)| *tag == self.tag).last();
+        if let Some((_, reply)) = answer
+            && let Some(question) = self.asked.take()
+        {
+            self.next_at = 0;
+            if let Some(order) = self.answered(question, reply, servers, network)? {
+                return Ok(Some(order));
+            }
+        }
+        Ok(if network.now() >= self.next_at { self.take_step(servers, network) } else { None })
+    }
+
+    fn send(&mut self, place: usize, question: Question, operation: Operation, network: &mut Network) {
+        (self.tag, self.asked, self.next_at) = (self.tag + 1, Some(question), network.now() + PATIENCE);
+        let request = Happening::ForReplica(place, Server::request(self.tag, operation));
+        network.schedule.after(network.latency_max / 2, request);
+    }
+
+    fn send_step(&mut self, (group, step): (u8, SplitStep), network: &mut Network) {
+        network.note(format_args!("the operator sends {step:?} to group {group}"));
+        let place = first_place(group) + network.prng.index(GROUP_SIZE);
+        self.send(place, Question::Step(step), Operation::Write(LoggedWrite::Split(step)), network);
+        self.sent.push((group, step));
+    }
+
+    fn take_step(&mut self, servers: &mut [Server], network: &mut Network) -> Option<Order> {
+        let (parent, child) = (self.parent(), self.child);
+        // A late `Prepare` or `Cancel` only disturbs. The other steps must never count in a later attempt.
+        let late = network.prng.pick(&self.sent).copied();
+        if let Some(late @ (_, SplitStep::Commit { .. } | SplitStep::Release { .. })) = late
+            && network.prng.chance(0.05)
+        {
+            self.send_step(late, network);
+            self.asked = None;
+        }
+        match self.stage {
+            Stage::Prepare => self.send_step((parent, SplitStep::Prepare { child }), network),
+            Stage::Follow(_) if let Some(commit) = self.commit.take() => {
+                self.send_step((parent, commit), network);
+            }
+            Stage::Copy(attempt) => return self.found_child(attempt, servers, network),
+            Stage::Follow(Feed { proposed, .. }) => {
+                let count = 1 << network.prng.between(6, 14);
+                let call = Operation::Backup(BackupCall::Log { after: proposed, count, stored_ms: None });
+                self.send(first_place(parent) + network.prng.index(GROUP_SIZE), Question::Log, call, network);
+            }
+            Stage::Release(attempt) => self.send_step((parent, SplitStep::Release { attempt }), network),
+            Stage::Done(_) => {}
+        }
+        None
+    }
+
+    fn found_child(
+        &mut self,
+        attempt: Index,
+        servers: &mut [Server],
+        network: &mut Network,
+    ) -> Option<Order> {
+        let source = &servers[first_place(self.parent()) + network.prng.index(GROUP_SIZE)];
+        let machine =
+            source.machine().filter(|it| it.split_attempt().is_some_and(|it| it.index == attempt))?;
+        let (backup, digest) = (Snapshot::of(machine.snapshot()), machine.digest());
+        let (parent, proposed) = (backup.cluster, backup.position);
+        for server in &mut servers[first_place(self.child)..][..GROUP_SIZE] {
+            server.replace_directory(Incarnation(network.prng.draw()), Some((backup.clone(), digest)));
+        }
+        let followed = proposed.index;
+        self.stage =
+            Stage::Follow(Feed { attempt, parent, proposed, followed, leader: 0, is_committed: false });
+        self.next_at = network.now() + network.prng.below(4 * SECOND);
+        Some(Order::Found(self.child))
+    }
+
+    fn answered(
+        &mut self,
+        question: Question,
+        reply: Reply,
+        servers: &mut [Server],
+        network: &mut Network,
+    ) -> Result<Option<Order>, String> {
+        match (question, &mut self.stage, reply) {
+            (Question::Follow, Stage::Follow(_), Reply::Error(ReplyError::SplitRefused(why))) => {
+                // The answer to `Cancel` was lost.
+                network.note(format_args!("the child says: {why}"));
+                return Ok(Some(self.discard_child(servers, network)));
+            }
+            (Question::Step(SplitStep::Cancel { .. }), Stage::Follow(_), Reply::OK) => {
+                return Ok(Some(self.discard_child(servers, network)));
+            }
+            (question, stage, Reply::Error(_)) => {
+                if let (Question::Follow, Stage::Follow(feed)) = (question, stage) {
+                    feed.leader = (feed.leader + 1) % GROUP_SIZE;
+                }
+                self.next_at = network.now() + 20 * MS;
+            }
+            (
+                Question::Step(SplitStep::Prepare { .. }),
+                Stage::Prepare,
+                Reply::Data(Data::Integer(attempt)),
+            ) => {
+                self.stage = Stage::Copy(Index(attempt.cast_unsigned()));
+            }
+            (Question::Step(SplitStep::Commit { .. }), Stage::Follow(feed), Reply::OK) => {
+                feed.is_committed = true;
+                // The keys of the child are unavailable until it has its last entries.
+                if !self.settings.is_calm && network.prng.chance(0.3) {
+                    self.next_at = network.now() + network.prng.below(5 * SECOND);
+                }
+            }
+            (Question::Step(SplitStep::Release { .. }), Stage::Release(_), Reply::OK) => {
+                if self.child == self.settings.groups {
+                    self.stage = Stage::Done(network.now());
+                    return Ok(Some(Order::Settle));
+                }
+                (self.child, self.stage) = (self.child + 1, Stage::Prepare);
+                self.next_at = network.now() + network.prng.below(5 * SECOND);
+            }
+            (Question::Log, Stage::Follow(feed), Reply::Data(Data::Array(piece))) => {
+                let (place, entries) =
+                    (first_place(self.child) + feed.leader, entries_in(feed.parent, &piece)?);
+                self.send(place, Question::Follow, Operation::Follow(Box::new(entries)), network);
+            }
+            (Question::Follow, Stage::Follow(feed), Reply::NIL) => self.stage = Stage::Release(feed.attempt),
+            (Question::Follow, Stage::Follow(feed), Reply::Data(Data::Array(numbers))) => {
+                let [Data::Integer(index), Data::Integer(term), Data::Integer(followed), _] = numbers[..]
+                else {
+                    return Err(format!("the child reports {numbers:?}"));
+                };
+                feed.proposed = Position::new(Term(term.cast_unsigned()), Index(index.cast_unsigned()));
+                feed.followed = Index(followed.cast_unsigned());
+                let feed = *feed;
+                return Ok(self.decide(feed, servers, network));
+            }
+            (question, stage, reply) => return Err(format!("at {stage:?}, {question:?} gets {reply:?}")),
+        }
+        Ok(None)
+    }
+
+    /// Chooses what follows a piece of the log.
+    fn decide(&mut self, feed: Feed, servers: &[Server], network: &mut Network) -> Option<Order> {
+        let Feed { attempt, followed, leader, is_committed, .. } = feed;
+        let cluster = servers[first_place(self.child) + leader].machine()?.cluster();
+        let may_be_committed = self
+            .sent
+            .iter()
+            .any(|(_, step)| matches!(step, SplitStep::Commit { cluster: named, .. } if *named == cluster));
+        match network.prng.below(24) {
+            0 => self.send_step((self.parent(), SplitStep::Cancel { attempt }), network),
+            1 if !self.settings.is_calm || !may_be_committed => {
+                self.next_at = network.now() + network.prng.below(8 * SECOND);
+            }
+            2..6 if !is_committed => {
+                self.commit = Some(SplitStep::Commit { attempt, cluster, followed });
+                self.next_at = network.now() + network.prng.below(5 * network.latency_max);
+                network.schedule.at(self.next_at, Happening::Split);
+                return Some(Order::Rush([self.parent(), self.child]));
+            }
+            6 if !may_be_committed => {
+                let read = Operation::Read(Command::of(&[b"dbsize"]).expect("a valid command"));
+                self.send(first_place(self.child) + leader, Question::Read, read, network);
+            }
+            _ if is_committed => {}
+            _ => self.next_at = network.now() + 50 * MS,
+        }
+        None
+    }
+
+    fn discard_child(&mut self, servers: &mut [Server], network: &mut Network) -> Order {
+        let first = &servers[first_place(self.child)..][..GROUP_SIZE];
+        if let (Stage::Follow(feed), Some(machine)) = (self.stage, first.iter().find_map(Server::machine)) {
+            // A `Commit` of this attempt may still be on its way.
+            let (attempt, cluster, followed) = (feed.attempt, machine.cluster(), feed.followed);
+            self.sent.push((self.parent(), SplitStep::Commit { attempt, cluster, followed }));
+        }
+        for server in &mut servers[first_place(self.child)..][..GROUP_SIZE] {
+            server.replace_directory(Incarnation(network.prng.draw()), None);
+        }
+        (self.stage, self.next_at) = (Stage::Prepare, network.now() + PATIENCE);
+        Order::Discard(self.child)
+    }
+
+    /// Checks the state of a server after each of its steps.
+    pub(super) fn watch(
+        &mut self,
+        place: usize,
+        machine: &Machine,
+        record: &mut Record,
+        now: Micros,
+    ) -> Result<(), String> {
+        let digest = || machine.keyspace().digest() ^ machine.sessions().digest();
+        if let Some(following) = machine.following() {
+            let of_parent = self.digests.get(&(following.parent, following.position.index));
+            return match of_parent.is_some_and(|of_parent| *of_parent != digest()) {
+                true => Err(format!("the child differs from its parent at {}", following.position)),
+                false => Ok(()),
+            };
+        }
+        if machine.split_attempt().is_some() {
+            self.digests.insert((machine.cluster(), machine.applied()), digest());
+        }
+        let (time_ms, groups) = (machine.now_ms(), machine.keyspace().placement().groups());
+        let Some((before_ms, groups_before)) = self.watched.insert(place, (time_ms, groups)) else {
+            return Ok(());
+        };
+        if groups > groups_before {
+            record.note_split(now);
+        }
+        let error_ms = time_ms.abs_diff(EPOCH_MS + now / MS);
+        if self.settings.is_calm && time_ms != before_ms && error_ms > TIME_ERROR_MS_MAX {
+            return Err(format!("the replicated time of server {place} is wrong by {error_ms} ms"));
+        }
+        Ok(())
+    }
+}
+
+/// The entries in a reply to `BACKUP LOG`. There are none if the server no longer has them.
+fn entries_in(parent: ClusterId, piece: &[Data]) -> Result<ParentEntries, String> {
+    let [_, _, _, _, Data::Value(clock_ms), _, Data::Value(entries)] = piece else {
+        return Ok(ParentEntries { parent, clock_ms: 0, entries: Vec::new() });
+    };
+    let clock_ms = text(&clock_ms.to_bytes()).parse().map_err(|_| "a piece of the log has no time")?;
+    Ok(ParentEntries { parent, clock_ms, entries: entry_bytes::parse(&entries.to_bytes())? })
+}
