@@ -41,6 +41,8 @@ pub(crate) struct Client {
     pub(crate) asks_sentinel: bool,
     /// The client's subscriptions on the Sentinel port.
     pub(crate) hears: Vec<Subscription>,
+    /// The bytes that the owner has sent ahead with `GROUP SPLIT PART`.
+    pub(crate) parents_entries: Vec<u8>,
     /// When the client last sent something.
     pub(crate) active: Instant,
     /// `active`, as the time since the start of the server.
@@ -87,6 +89,7 @@ impl Client {
             port,
             notice: None,
             asks_sentinel: false,
+            parents_entries: Vec::new(),
             hears: Vec::new(),
             connected: now,
             active: now,

@@ -16,10 +16,16 @@ use super::{answers, call, items};
 /// With two groups, these keys are in group 1, except for `a`. Its split moves `c` and `g` to group 3.
 const COUNTERS: [&str; 4] = ["b", "c", "a", "g"];
 
-/// Sends `GROUP SPLIT` to the owner's socket of the server with this directory.
-fn split_step(directory: &Path, words: &[&[u8]]) -> Frame {
-    let (mut socket, mut bytes) =
-        (UnixStream::connect(directory.join("owner.sock")).unwrap(), BytesMut::new());
+/// The most bytes of a value, and so of an argument.
+const VALUE_BYTES_MAX: usize = 30 << 20;
+
+fn owner_of(directory: &Path) -> UnixStream {
+    wait_closely("the owner's socket", || UnixStream::connect(directory.join("owner.sock")).ok())
+}
+
+/// Sends `GROUP SPLIT` to the owner's socket of a server.
+fn split_step(mut socket: &UnixStream, words: &[&[u8]]) -> Frame {
+    let mut bytes = BytesMut::new();
     encode_command(&mut bytes, &[&[&b"GROUP"[..], b"SPLIT"], words].concat());
     socket.write_all(&bytes.split()).unwrap();
     let (mut decoder, mut piece) = (ReplyDecoder::new(ReplyLimits::default()), [0; 4_096]);
@@ -34,22 +40,26 @@ fn split_step(directory: &Path, words: &[&[u8]]) -> Frame {
 }
 
 /// Carries the next piece of the parent's log to the child. Returns false if the child has taken over.
-fn follow([parent, child]: [&Path; 2], parents_id: &str) -> bool {
-    let progress = wait_closely("a leader of the child", || {
-        Some(split_step(child, &[b"FOLLOW", parents_id.as_bytes(), b"0", b""]))
-            .filter(|it| !matches!(it, Frame::Error(_)))
-    });
+fn follow([parent, child]: [&UnixStream; 2], parents_id: &str) -> bool {
+    let accepted = |socket, words: &[&[u8]]| {
+        wait_closely("a leader", || {
+            Some(split_step(socket, words)).filter(|it| !matches!(it, Frame::Error(_)))
+        })
+    };
+    let progress = accepted(child, &[b"FOLLOW", parents_id.as_bytes(), b"0", b""]);
     let Frame::Array(progress) = progress else { return false };
     let number = |frame: &Frame| {
         if let Frame::Integer(number) = frame { number.to_string() } else { panic!("{frame:?}") }
     };
-    let piece = items(split_step(
-        parent,
-        &[b"LOG", number(&progress[0]).as_bytes(), number(&progress[1]).as_bytes()],
-    ));
+    let piece =
+        items(accepted(parent, &[b"LOG", number(&progress[0]).as_bytes(), number(&progress[1]).as_bytes()]));
     let [parents_id, clock, entries] =
         [3, 4, 6].map(|at| piece[at].as_text().cloned().unwrap_or(Bytes::new()));
-    split_step(child, &[b"FOLLOW", &parents_id, &clock, &entries]) != Frame::Null
+    let (ahead, last) = entries.split_at(entries.len().saturating_sub(VALUE_BYTES_MAX / 2));
+    assert_eq!(split_step(child, &[b"PART", ahead]), ok());
+    let reply = split_step(child, &[b"FOLLOW", &parents_id, &clock, last]);
+    assert!(!matches!(&reply, Frame::Error(text) if text.starts_with(b"ERR")), "{reply:?}");
+    reply != Frame::Null
 }
 
 /// Counts in all keys with pipelines and transactions. Each answer must be the next number.
@@ -66,7 +76,37 @@ fn count(mut client: Client, rounds: &AtomicU64, is_over: &AtomicBool) {
     }
 }
 
-/// Creates the directory of the child from a backup of group 1, and starts its server.
+/// Starts two groups, and reserves the ports of a third.
+fn start_two_groups() -> Machines {
+    let mut machines = Machines::plan(1, 3, &[]);
+    machines.plans[0].flags = ["--groups", "2"].map(str::to_owned).into();
+    machines.groups.pop();
+    (1..=2).for_each(|group| machines.start_group(group));
+    machines
+}
+
+/// Splits group 1, and returns the server of the child. `meanwhile` runs while the child follows.
+fn split(machines: &Machines, meanwhile: impl FnOnce()) -> Server {
+    let plan = Plan { data: machines.directory.path().join("child"), ..machines.plans[0].clone() };
+    machines.groups[0][0].serving_at_newest_level();
+    let parent = owner_of(&machines.plans[0].data.join("group-1"));
+    let parents_id = text(&items(call(&mut machines.groups[0][0].client(), "group"))[2]);
+    let Frame::Integer(attempt) = split_step(&parent, &[b"PREPARE", b"3"]) else { panic!("no attempt") };
+    let (attempt, server) = (attempt.to_string(), start_child(machines, &plan));
+    let child = owner_of(&plan.data.join("group-3"));
+    meanwhile();
+    assert!(follow([&parent, &child], &parents_id));
+    answers(&mut server.client(), &[("group", "-LOADING"), ("get c", "-LOADING")]);
+    let childs_id = server.info("quorate_cluster");
+    let commit: [&[u8]; 4] = [b"COMMIT", attempt.as_bytes(), childs_id.as_bytes(), attempt.as_bytes()];
+    wait_closely("the split", || (split_step(&parent, &commit) == ok()).then_some(()));
+    wait_closely("the child to take over", || (!follow([&parent, &child], &parents_id)).then_some(()));
+    assert_eq!(split_step(&parent, &[b"RELEASE", attempt.as_bytes()]), ok());
+    server
+}
+
+/// Creates the directory of the child from a backup of group 1, and starts its server. That server prints
+/// its `ready` line only when it has taken over.
 fn start_child(machines: &Machines, plan: &Plan) -> Server {
     let (backup, data) = (machines.path("backup.snap"), plan.data.to_str().unwrap());
     machines.succeeds(&["backup", "--out", &backup]);
@@ -74,18 +114,12 @@ fn start_child(machines: &Machines, plan: &Plan) -> Server {
     std::fs::rename(plan.data.join("group-1"), plan.data.join("group-3")).unwrap();
     let mut server = plan.spawn_as(plan.command().args(["--group", "3"]));
     server.port += 30;
-    // A child prints its `ready` line only when it has taken over.
-    wait_closely("the child's socket", || UnixStream::connect(plan.data.join("group-3/owner.sock")).ok());
     server
 }
 
 #[test]
 fn clients_of_a_proxy_get_no_error_from_a_split() {
-    // The ports of a third group are reserved.
-    let mut machines = Machines::plan(1, 3, &[]);
-    machines.plans[0].flags = ["--groups", "2"].map(str::to_owned).into();
-    machines.groups.pop();
-    (1..=2).for_each(|group| machines.start_group(group));
+    let mut machines = start_two_groups();
     let nodes = port_for(3);
     let proxy = machines.proxy(&["--cluster-listen", &format!("127.0.0.1:{nodes}")]);
     let [mut worker, mut watcher, mut subscriber, mut client] = [(); 4].map(|()| proxy.client());
@@ -95,9 +129,6 @@ fn clients_of_a_proxy_get_no_error_from_a_split() {
     answers(&mut client, &[("group expect 15", "-ERR GROUP EXPECT is for proxies")]);
     answers(&mut machines.groups[0][0].client(), &[("group split prepare 3", "-ERR syntax")]);
 
-    let plan = Plan { data: machines.directory.path().join("child"), ..machines.plans[0].clone() };
-    let (parent, child) = (machines.plans[0].data.join("group-1"), plan.data.join("group-3"));
-    let parents_id = text(&items(call(&mut machines.groups[0][0].client(), "group"))[2]);
     let (rounds, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let childs_server = std::thread::scope(|scope| {
         let _over = Over(&is_over);
@@ -106,16 +137,7 @@ fn clients_of_a_proxy_get_no_error_from_a_split() {
             let enough = rounds.load(Ordering::Relaxed) + 3;
             eventually("more writes", || counting.is_finished() || rounds.load(Ordering::Relaxed) >= enough);
         };
-        let Frame::Integer(attempt) = split_step(&parent, &[b"PREPARE", b"3"]) else { panic!("no attempt") };
-        let (attempt, server) = (attempt.to_string(), start_child(&machines, &plan));
-        goes_on();
-        assert!(follow([&parent, &child], &parents_id));
-        answers(&mut server.client(), &[("group", "-LOADING"), ("get c", "-LOADING")]);
-        let childs_id = server.info("quorate_cluster");
-        let commit: [&[u8]; 4] = [b"COMMIT", attempt.as_bytes(), childs_id.as_bytes(), attempt.as_bytes()];
-        wait_closely("the split", || (split_step(&parent, &commit) == ok()).then_some(()));
-        wait_closely("the child to take over", || (!follow([&parent, &child], &parents_id)).then_some(()));
-        assert_eq!(split_step(&parent, &[b"RELEASE", attempt.as_bytes()]), ok());
+        let server = split(&machines, goes_on);
         goes_on();
         server
     });
@@ -139,4 +161,13 @@ fn clients_of_a_proxy_get_no_error_from_a_split() {
     machines.restart(0, 1);
     let (later, total) = (machines.proxy(&[]), rounds.into_inner().to_string());
     answers(&mut later.client(), &[("get c", &format!("${} {total} ", total.len())), ("dbsize", ":4")]);
+}
+
+#[test]
+fn a_child_follows_an_entry_that_is_larger_than_a_command() {
+    let (machines, value) = (start_two_groups(), "v".repeat(VALUE_BYTES_MAX));
+    let child =
+        split(&machines, || assert_eq!(machines.groups[0][0].client().call(&["SET", "c", &value]), ok()));
+    child.serving();
+    answers(&mut child.client(), &[("strlen c", &format!(":{VALUE_BYTES_MAX}"))]);
 }
