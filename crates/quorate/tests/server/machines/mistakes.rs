@@ -4,8 +4,9 @@ use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
-use quorate_harness::{Fleet, Outcome, Server, host, wait_closely};
+use quorate_harness::{Client, Fleet, Outcome, Server, host, wait_closely};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{Shop, payments};
@@ -79,7 +80,7 @@ fn a_machine_with_a_full_disk_is_replaced_and_gets_no_group_needs_mounts() {
     fleet.run(1, "machines replace #3 #5 --yes").failed_with("127.0.1.5: its disk is full");
     assert!(fleet.succeeds(1, "machines replace #3 #4 --yes").contains("127.0.1.3 holds no group any more"));
     // When the command ends, the new servers have applied their logs.
-    let status: serde_json::Value = serde_json::from_str(&fleet.succeeds(1, "status --json")).unwrap();
+    let status: Value = serde_json::from_str(&fleet.succeeds(1, "status --json")).unwrap();
     assert!(!status.to_string().contains("replaying"), "{status}");
     shop.close();
 }
@@ -89,17 +90,19 @@ fn a_move_ends_if_only_the_leader_makes_progress() {
     let mut fleet = Fleet::bootstrap(2);
     let shop = Shop::open(fleet.proxy(1, &[]));
     fleet.start([4]);
-    let command = fleet.spawn(&mut fleet.command(1, "machines replace #3 #4 --yes --timeout 5s"));
+    let command = fleet.spawn(&mut fleet.command(1, "machines replace #3 #4 --yes"));
     let (group, frozen) = freeze_a_new_server(&fleet, 4, &command);
-    let (code, said) = command.ended();
+    // The time for which that command was stopped would count towards its timeout.
+    drop(command);
+    let (code, said) = fleet.run(1, "machines replace #3 #4 --yes --timeout 5s");
     kill_process(frozen, Signal::CONT).unwrap();
     let address = format!("no answer from 127.0.1.4:{}", fleet.ports[1] + 10 * u16::from(group));
-    assert!(code == Some(3) && said.contains(&address), "{said}");
+    assert!(code == 1 && said.contains(&address) && said.contains("no progress for 5 s"), "{said}");
     shop.close();
 }
 
-/// Freezes a new server of this machine when its leader has heard it, but before the command lets it join.
-/// Its move then stays under way. Returns the server's group and process.
+/// Freezes a new server of this machine before it replaces machine 3, so that its move stays under way.
+/// Returns the server's group and process.
 pub(super) fn freeze_a_new_server(fleet: &Fleet, number: usize, command: &Server) -> (u8, Pid) {
     let mut last = 0;
     loop {
@@ -107,24 +110,55 @@ pub(super) fn freeze_a_new_server(fleet: &Fleet, number: usize, command: &Server
             fleet.children(number).pop_last().filter(|(group, _)| *group > last)
         });
         command.signal(Signal::STOP);
-        let shows = |text: &str| {
-            fleet.run(1, &format!("members list --group {group} --json")).1.replace('"', "").contains(text)
-        };
-        let (waiting, member) = ("waiting:[{", format!("address:{}:", host(number)));
-        wait_closely("a server that its leader has heard", || {
-            (shows(waiting) || shows(&member)).then_some(())
-        });
-        kill_process(server, Signal::STOP).unwrap();
-        // A request of the command may still have been on its way. The next group then gets its turn.
-        let is_in_time = shows(waiting);
-        if !is_in_time {
-            kill_process(server, Signal::CONT).unwrap();
-        }
+        let is_in_time = join_frozen(fleet, number, group, server);
         command.signal(Signal::CONT);
         if is_in_time {
             return (group, server);
         }
         last = group;
+    }
+}
+
+/// Freezes the server when its leader has heard it, and makes it a member. The command would be too slow for
+/// that: a leader forgets a silent server after five seconds, and a new leader has never heard it. Returns
+/// false if a request of the command was still on its way, and has let the server join before.
+fn join_frozen(fleet: &Fleet, number: usize, group: u8, server: Pid) -> bool {
+    let list = || -> Value {
+        wait_closely("a leader", || {
+            serde_json::from_str(&fleet.run(1, &format!("members list --group {group} --json")).1).ok()
+        })
+    };
+    let row = |list: &Value, kind: &str, number: usize| {
+        let is_there = |row: &&Value| {
+            row["address"].as_str().is_some_and(|it| it.starts_with(&format!("{}:", host(number))))
+        };
+        list[kind].as_array().unwrap().iter().find(is_there).cloned()
+    };
+    loop {
+        wait_closely("a server that its leader has heard", || {
+            let list = list();
+            row(&list, "waiting", number).or_else(|| row(&list, "members", number))
+        });
+        kill_process(server, Signal::STOP).unwrap();
+        let mut now = list();
+        let is_late = row(&now, "members", number).is_some();
+        while let (false, Some(new)) = (is_late, row(&now, "waiting", number)) {
+            let [old, id] = [&row(&now, "members", 3).unwrap(), &new].map(|row| row["id"].to_string());
+            let replace = ["MEMBERS", "REPLACE", &old, &id, new["address"].as_str().unwrap()];
+            let port = fleet.ports[0] + 10 * u16::from(group);
+            // Only the leader accepts it.
+            for stream in (1..=3).filter_map(|number| TcpStream::connect((host(number), port)).ok()) {
+                Client::of(stream).try_call(&replace);
+            }
+            now = list();
+            if row(&now, "members", number).is_some() {
+                return true;
+            }
+        }
+        kill_process(server, Signal::CONT).unwrap();
+        if is_late {
+            return false;
+        }
     }
 }
 
