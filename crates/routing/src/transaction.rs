@@ -38,7 +38,11 @@ pub(crate) struct Transaction {
     /// The commands that the group has received, for sending them again after a split. They share their
     /// memory with the commands that a relay holds.
     pub(crate) sent: Vec<Bytes>,
+    sent_bytes: usize,
 }
+
+/// More than the bytes of the largest transaction. Up to here, the relay counts the memory of sent commands.
+const SHARED_BYTES_MAX: usize = 32 << 20;
 
 impl Transaction {
     /// `watched` is the group of the watched keys.
@@ -52,11 +56,20 @@ impl Transaction {
             held: Vec::new(),
             held_bytes: 0,
             sent: Vec::new(),
+            sent_bytes: 0,
         }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.held_bytes + self.changes.len() * size_of::<Change>()
+        // A relay that has given the transaction up no longer holds its commands.
+        let unshared = self.sent_bytes.saturating_sub(SHARED_BYTES_MAX);
+        self.held_bytes + unshared + self.changes.len() * size_of::<Change>()
+    }
+
+    /// Keeps a command that the group has received.
+    pub(crate) fn keep(&mut self, command: Bytes) {
+        self.sent_bytes += size_of::<Bytes>() + command.len();
+        self.sent.push(command);
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -81,5 +94,17 @@ impl Transaction {
             }
             self.changes.push(change);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endless_transaction_counts_towards_the_memory_limit() {
+        let (mut transaction, command) = (Transaction::new(0, None), Bytes::from(vec![0; 1 << 20]));
+        (0..100).for_each(|_| transaction.keep(command.clone()));
+        assert!(transaction.bytes() >= (100 << 20) - SHARED_BYTES_MAX);
     }
 }

@@ -126,7 +126,7 @@ impl Router {
         }
         let mut sent = self.sent_command(words, encoded);
         if let Some(transaction) = self.transaction.as_mut().filter(|_| !sent.copy.is_empty()) {
-            transaction.sent.push(std::mem::take(&mut sent.copy));
+            transaction.keep(std::mem::take(&mut sent.copy));
         }
         self.commands.push_back(sent);
     }

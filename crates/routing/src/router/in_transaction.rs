@@ -154,7 +154,7 @@ impl Router {
         // If the group refuses a held command, it also refuses `EXEC`.
         for held in self.transaction().take_held() {
             if self.session.is_none() {
-                self.transaction().sent.push(held.clone());
+                self.transaction().keep(held.clone());
             }
             self.send(group, held, (Expected::Ignored, true), out);
         }
