@@ -8,8 +8,10 @@
 //! | `log_reader`, `spool` | read the log from the servers, and buffer it on the local disk |
 //! | `filter` | runs the command that encrypts or decrypts |
 //! | [`replay`] | builds the state at a point in time |
+//! | [`family`] | the archives of all groups, across their splits |
 //! | `ttls` | extends the TTLs of a restored state |
 
+pub mod family;
 mod filter;
 mod keeper;
 mod log_reader;
@@ -121,7 +123,7 @@ pub(crate) fn end_s(text: &str) -> anyhow::Result<Option<i64>> {
 pub(super) fn keep(
     target: &Target,
     to: &str,
-    (spool, spool_bytes_max): (&Path, u64),
+    (spool, spool_bytes_max): (&Path, &AtomicU64),
     keep: Option<Duration>,
     encrypt: Option<String>,
 ) -> Result<(), Failed> {

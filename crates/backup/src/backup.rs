@@ -1,5 +1,6 @@
 //! `quorate backup`: downloads a snapshot of all data, checks it, and writes it to a file or a bucket.
 
+mod all_groups;
 mod forget;
 mod output;
 mod series;
@@ -7,8 +8,7 @@ mod series;
 use std::io;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::channel;
-use std::thread;
+
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -19,13 +19,10 @@ use quorate_raft::{Index, Position, Term};
 use quorate_resp::Frame;
 use quorate_storage::{ClusterId, SnapshotFile, StreamCheck};
 use quorate_tool::groups::expected::is_wrong_group;
-use quorate_tool::groups::{for_each, of_group};
 
 use super::backup_file::{self, describe_damage};
 use super::server_connection::refusal as refused;
-use super::{
-    Failed, LOOK_EVERY, STATUS_WAIT_MAX, ServerConnection, Target, archive, ask_info, complain, groups, pause,
-};
+use super::{Failed, LOOK_EVERY, STATUS_WAIT_MAX, ServerConnection, Target, ask_info, complain, pause};
 use output::{Output, Received};
 
 /// The number of bytes to ask for in one request. A server sends no more than this.
@@ -152,32 +149,10 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failed> {
         }
         (Some(_) | None, _) => {}
     }
-    let targets = args.target.each_group()?;
-    if args.forget_archive {
-        return forget::forget_archives(&targets);
-    }
-    let out = args.out.as_deref().unwrap_or("-");
-    match (&targets[..], &args.to) {
-        ([target], Some(place)) if args.continuous => keep_archive(args, target, place),
-        ([target], Some(place)) => finish(target, Output::open_in(place, args.count(), None)?),
-        ([target], None) => finish(target, Output::open(out)?),
-        (_, Some(place)) if args.continuous => keep_archives(args, &targets, place),
-        (_, None) if out == "-" => {
-            Err(Failed::not_executed("each group has a file of its own: give --out a file, or add --group"))
-        }
-        (_, place) => {
-            // All groups use one file name, so that one path restores them.
-            let name = series::new_name();
-            for_each(1..=targets.len() as u8, |group| {
-                let output = match place {
-                    Some(place) => {
-                        Output::open_in(&groups::create_place_of(group, place)?, args.count(), Some(&name))?
-                    }
-                    None => Output::open(&groups::create_file_of(group, Path::new(out))?.to_string_lossy())?,
-                };
-                finish(&targets[usize::from(group - 1)], output)
-            })
-        }
+    match &args.to {
+        _ if args.forget_archive => forget::forget_archives(&args.target.each_group()?),
+        Some(place) if args.continuous => all_groups::keep_archives(args, place),
+        Some(_) | None => all_groups::back_up(args),
     }
 }
 
@@ -186,32 +161,6 @@ impl BackupArgs {
     fn count(&self) -> Option<NonZeroUsize> {
         self.keep.and_then(|keep| if let Keep::Backups(count) = keep { Some(count) } else { None })
     }
-}
-
-fn finish(target: &Target, output: Output) -> Result<(), Failed> {
-    let (output, received) = download(target, output)?;
-    output.finish(&received)
-}
-
-fn keep_archive(args: &BackupArgs, target: &Target, place: &str) -> Result<(), Failed> {
-    let time = args.keep.and_then(|keep| if let Keep::Time(time) = keep { Some(time) } else { None });
-    let spool = args.spool.clone().unwrap_or_else(std::env::temp_dir);
-    archive::keep(target, place, (&spool, args.spool_max), time, args.encrypt.clone())
-}
-
-/// Runs an archiver for each group. Ends as soon as one archiver ends, because otherwise no supervisor would
-/// notice that a group is missing.
-fn keep_archives(args: &BackupArgs, targets: &[Target], place: &str) -> Result<(), Failed> {
-    let (tell, ended) = channel();
-    for (group, target) in (1..).zip(targets.iter().cloned()) {
-        let (tell, place) = (tell.clone(), groups::create_place_of(group, place)?);
-        let args = BackupArgs { spool_max: args.spool_max / targets.len() as u64, ..args.clone() };
-        thread::spawn(move || {
-            tell.send(keep_archive(&args, &target, &place).map_err(|failed| of_group(group, failed)))
-        });
-    }
-    drop(tell);
-    ended.recv()?
 }
 
 /// Writes a backup to this file, without printing a summary.

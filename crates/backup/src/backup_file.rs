@@ -10,6 +10,7 @@ use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
+use quorate_keyspace::Placement;
 use quorate_replica::{Loader, Machine};
 use quorate_storage::{SnapshotError, SnapshotFile, SnapshotWriter};
 
@@ -94,6 +95,16 @@ pub fn load_while(
         progress.at(reader.offset(), file.bytes());
     }
     loader.finish().with_context(|| format!("at the end of its {} bytes", file.bytes()))
+}
+
+/// The group whose state this file has. Reads only its beginning. `None` if that is damaged, or of an early
+/// format.
+pub fn placement(file: &SnapshotFile) -> Option<Placement> {
+    let (mut reader, mut loader) = (file.reader(), Loader::new(file.cluster(), file.position()));
+    while loader.placement().is_none() {
+        loader.block(reader.block().ok()??).ok()?;
+    }
+    loader.placement()
 }
 
 /// Rewords a storage error for a backup, because the original text refers to a server's data directory.

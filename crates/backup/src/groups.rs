@@ -1,18 +1,23 @@
 //! Backups and archives of a sharded cluster. Each group has a directory `group-N`, inside the directory that
-//! the user names or beside the named file.
+//! the user names or beside the named file. If the cluster began with one group, group 1 keeps using the
+//! named directory or file itself.
+//!
+//! The states decide how many groups a backup has, because the files of further groups can be from another
+//! time.
 
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use quorate_basis::groups::{directory_of, file_of};
-use quorate_keyspace::Placement;
 use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_keyspace::{Placement, Sharding};
 use quorate_replica::Machine;
 
-use crate::archive::{end_s, time_of};
+use crate::archive::{end_s, is_archive, time_of};
+use crate::backup_file;
 use crate::s3::Location;
 
 /// The most seconds by which the ends of two groups' archives may differ. An archiver stores something for
@@ -48,7 +53,7 @@ fn create(directory: &Path) -> anyhow::Result<()> {
 }
 
 /// The number of groups for which this backup or archive has files on this machine; 1 without sharding. If
-/// the files of the last groups are missing, the result is too low, so the caller must also call [`check`].
+/// the files of the last groups are missing, the result is too low, so the caller must also call [`narrow`].
 pub fn count_in(path: &Path) -> u8 {
     let is_there = |group: &u8| {
         if path.exists() { path.join(directory_of(*group)).is_dir() } else { file_of(*group, path).is_file() }
@@ -57,18 +62,54 @@ pub fn count_in(path: &Path) -> u8 {
     (1..=GROUPS_MAX).rfind(is_there).map_or(1, |last| last.max(2))
 }
 
-/// Fails unless the state belongs to the `expected` group and number of groups.
-pub fn check(machine: &Machine, expected: (u8, u8)) -> anyhow::Result<()> {
-    check_placement(machine.keyspace().placement(), expected)
+/// The file with this group's share of a backup.
+pub fn file_in(sharding: Sharding, group: u8, file: &Path) -> PathBuf {
+    if sharding.founding_groups() == 1 && group == 1 { file.to_owned() } else { file_of(group, file) }
 }
 
-pub(crate) fn check_placement(found: Placement, (group, groups): (u8, u8)) -> anyhow::Result<()> {
-    if (found.group(), found.groups()) != (group, groups) {
-        bail!(
-            "it is the state of {found}, not of group {group} of {groups}: a group is missing, or --groups is wrong"
-        );
-    }
-    Ok(())
+/// The latest sharding in the files of a backup on this machine. `None` if the file of group 1 cannot be
+/// read, or if `file` is that of a single group.
+pub fn sharding_in(file: &Path) -> Option<Sharding> {
+    let first = placement_in(&if file.exists() { file.to_owned() } else { file_of(1, file) })?;
+    let is_whole = first.group() == 1 && file.exists() == (first.sharding().founding_groups() == 1);
+    is_whole.then(|| later_sharding_in(first.sharding(), file))
+}
+
+/// Like [`sharding_in`], for a backup of a cluster that has at least this sharding.
+pub fn later_sharding_in(sharding: Sharding, file: &Path) -> Sharding {
+    (1..=GROUPS_MAX).fold(sharding, |known, group| {
+        let found = (group <= known.groups()).then(|| placement_in(&file_in(known, group, file))).flatten();
+        found
+            .map(Placement::sharding)
+            .filter(|it| it.agrees_with(known))
+            .map_or(known, |it| it.or_later(known))
+    })
+}
+
+fn placement_in(file: &Path) -> Option<Placement> {
+    backup_file::placement(&backup_file::open(Some(file).filter(|it| it.is_file())?).ok()?)
+}
+
+/// Makes this the state of the `expected` group and number of groups, by applying the splits that it lacks.
+/// Returns whether it has lacked one. A restored server ends a split that is under way by itself.
+pub fn narrow(machine: &mut Machine, expected: (u8, u8)) -> anyhow::Result<bool> {
+    let wanted = check_placement(machine.keyspace().placement(), expected)?;
+    let has_lacked = !wanted.contains(machine.keyspace().placement());
+    machine.narrow_to(wanted).map_err(anyhow::Error::msg)?;
+    Ok(has_lacked)
+}
+
+/// Fails unless this placement becomes that of the `expected` group and number of groups, which it returns.
+pub(crate) fn check_placement(found: Placement, (group, groups): (u8, u8)) -> anyhow::Result<Placement> {
+    let grown =
+        found.sharding().grown_to(groups).filter(|it| it.groups() == groups && found.group() == group);
+    grown.and_then(|it| it.placement(group)).with_context(|| format!(
+"it is the state of {found}, not of group {group} of {groups}: a group is missing, or --groups is wrong"))
+}
+
+/// The directory with the archive of this group.
+pub fn archive_of(group: u8, place: &str) -> String {
+    if group == 1 && is_archive(place) { place.to_owned() } else { place_of(group, place) }
 }
 
 /// Describes which groups' archives end long before the archive of another group, and until when all groups
@@ -77,7 +118,7 @@ pub(crate) fn check_placement(found: Placement, (group, groups): (u8, u8)) -> an
 pub fn gap_between(place: &str, groups: u8) -> anyhow::Result<Option<String>> {
     let mut ends = Vec::new();
     for group in 1..=groups {
-        ends.extend(end_s(&place_of(group, place))?.map(|end_s| (end_s, group)));
+        ends.extend(end_s(&archive_of(group, place))?.map(|end_s| (end_s, group)));
     }
     let (Some(&(first_s, _)), Some(&(last_s, newest))) = (ends.iter().min(), ends.iter().max()) else {
         return Ok(None);

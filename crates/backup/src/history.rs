@@ -85,7 +85,7 @@ pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
         count => for_each(1..=count, |group| {
             // The reader of the output may have closed the pipe.
             let _ = print(format!("group {group}:\n"));
-            show(args, &groups::place_of(group, &args.place))
+            show(args, &groups::archive_of(group, &args.place))
         }),
     }
 }

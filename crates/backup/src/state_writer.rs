@@ -8,6 +8,7 @@ use quorate_replica::Machine;
 use quorate_replica::command::{Seq, SessionKey};
 use quorate_replica::machine::NoObserver;
 use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite};
+use quorate_replica::machine::users::Caller;
 use quorate_storage::ClusterId;
 
 /// An entry is complete when its commands have at least this size in bytes.
@@ -40,7 +41,8 @@ impl StateWriter {
     }
 
     pub(super) fn write(&mut self, command: Command) -> anyhow::Result<()> {
-        let write = entry::encode_write(&LoggedWrite::Plain(command));
+        let write =
+            entry::encode_write_of(&self.machine.for_log(Caller::default()), &LoggedWrite::Plain(command));
         self.bytes += write.len();
         self.writes.push(write);
         if self.bytes >= ENTRY_BYTES { self.flush() } else { Ok(()) }

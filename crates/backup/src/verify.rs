@@ -7,9 +7,10 @@ use clap::Args;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::groups::{directory_of, file_of};
 use quorate_basis::progress::Progress;
-use quorate_keyspace::Placement;
+use quorate_keyspace::{Placement, Sharding};
 use quorate_replica::Machine;
 use quorate_replica::transfer::snapshot_worker;
+use quorate_storage::identity::IDENTITY_FILE;
 use quorate_storage::snapshot::file_name;
 use quorate_storage::{Outcome, SnapshotFile, verify as storage};
 use serde_json::json;
@@ -37,8 +38,17 @@ pub struct VerifyArgs {
 /// Runs `quorate verify`.
 pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
     let path = args.data.as_ref().or(args.path.as_ref()).expect("clap requires one of them");
-    let found = match groups::count_in(path) {
-        1 => verify_one(args, path)?.0,
+    let found = match groups::sharding_in(path).map_or_else(|| groups::count_in(path), Sharding::groups) {
+        1 => {
+            let (found, placement) = verify_one(args, path)?;
+            // This is the only sign that the archives of all later groups are missing.
+            if let Some(first) = placement
+                .filter(|it| it.group() == 1 && it.sharding().founding_groups() == 1 && path.is_dir())
+            {
+                groups::check_placement(first, (1, 1))?;
+            }
+            found
+        }
         count => verify_groups(args, path, count)?,
     };
     if args.json {
@@ -52,10 +62,17 @@ fn verify_groups(args: &VerifyArgs, path: &Path, count: u8) -> anyhow::Result<St
     // Look for a gap before the groups are read, because an archiver may add files meanwhile. A missing
     // directory is reported below.
     let gap = groups::gap_between(&path.to_string_lossy(), count).unwrap_or_default();
+    let has_first = path.is_file()
+        || path.join(IDENTITY_FILE).exists()
+        || path.is_dir() && archive::is_archive(&path.to_string_lossy());
     let verify = |group| {
-        let own = if path.exists() { path.join(directory_of(group)) } else { file_of(group, path) };
+        let own = match path.is_dir() {
+            _ if group == 1 && has_first => path.to_owned(),
+            true => path.join(directory_of(group)),
+            false => file_of(group, path),
+        };
         let (found, placement) = verify_one(args, &own)?;
-        placement.map_or(Ok(()), |placement| groups::check_placement(placement, (group, count)))?;
+        placement.map(|placement| groups::check_placement(placement, (group, count))).transpose()?;
         anyhow::Ok(format!("group {group}:\n{found}"))
     };
     let found = (1..=count).map(|group| verify(group).with_context(|| format!("group {group}")));

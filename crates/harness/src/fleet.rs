@@ -37,10 +37,16 @@ pub struct Fleet {
 impl Fleet {
     /// Machines without TLS and passwords, of which none runs yet.
     pub fn plan(groups: u8) -> Self {
+        Self::plan_for_splits(groups, groups)
+    }
+
+    /// Like [`Self::plan`], with free ports for up to `groups_max` groups.
+    pub fn plan_for_splits(groups: u8, groups_max: u8) -> Self {
         let directory = TempDir::new().unwrap();
         let out = directory.path().join("etc").display().to_string();
         succeeds(&["init", &host(1), &host(2), &host(3), "--groups", &groups.to_string(), "--out", &out]);
-        let ports = [(); 3].map(|()| free_ports((0..=u16::from(groups)).map(|group| 10 * group).chain([1])));
+        let ports =
+            [(); 3].map(|()| free_ports((0..=u16::from(groups_max)).map(|group| 10 * group).chain([1])));
         let (apart, hidden) = Default::default();
         Self { groups, ports, settings: String::new(), apart, hidden, running: BTreeMap::new(), directory }
     }

@@ -11,6 +11,7 @@
 //! | [`founding`] | which groups may be created, and on which machines |
 //! | [`plan`] | the changes of members that reach an operator's goal |
 //! | [`succession`] | which cluster is a group after a restore or a recovery, and when that cluster may start |
+//! | [`splitting`] | where the child of a split is founded, and whether its machines keep it |
 //! | [`holding`] | whether a machine takes a group, and when it gives a group up |
 //! | [`leaders`] | which leadership to transfer, so that all machines have about the same work |
 //! | [`health`] | whether the cluster is healthy |
@@ -40,9 +41,13 @@ pub mod plan;
 #[cfg(feature = "sabotage")]
 mod sabotage;
 pub mod service;
+pub mod splitting;
 pub mod succession;
 
 /// The number of copies of each group, unless the operator asks for another number.
 pub const COPIES: usize = 3;
 /// The most machines of a cluster.
 pub const MACHINES_MAX: usize = 128;
+
+/// The most groups of a cluster.
+pub const GROUPS_MAX: u8 = 16;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::MACHINES_MAX;
 use crate::succession::{Succession, Witness};
+use crate::{GROUPS_MAX, MACHINES_MAX};
 
 /// The most bytes of a map as JSON.
 pub const MAP_BYTES_MAX: usize = 256 << 10;
@@ -41,6 +41,9 @@ pub struct GroupMap {
     pub index: u64,
     /// The members by their node ids.
     pub members: BTreeMap<u64, Place>,
+    /// The number of groups after the latest split that this group knows; `None` if it knows no split.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<u8>,
 }
 
 /// One member of a group. An unknown address is empty.
@@ -104,6 +107,7 @@ impl Map {
                 }
             }
         }
+        newer.groups = newer.groups.max(older.groups);
         *known = newer;
     }
 
@@ -134,6 +138,15 @@ impl Map {
         self.groups.retain(|_, known| known.cluster != cluster);
     }
 
+    /// The number of groups, in a cluster that was founded with this number. Each group knows only its own
+    /// splits, so a restore of older data lowers the result.
+    pub fn count_groups(&self, founding: u8) -> u8 {
+        // A restore may have deleted the data of a group to make room.
+        count_groups(founding, |group| {
+            self.groups.get(&group).or_else(|| self.successions.get(&group)?.earlier().next())
+        })
+    }
+
     /// The groups in which this machine votes.
     pub fn groups_of(&self, id: u64) -> impl Iterator<Item = u8> {
         let votes = move |known: &GroupMap| known.members.get(&id).is_some_and(|place| place.is_voter);
@@ -144,6 +157,14 @@ impl Map {
     pub fn cluster_of(&self, group: u8) -> Option<&str> {
         self.groups.get(&group).map(|known| &*known.cluster)
     }
+}
+
+/// Like [`Map::count_groups`], for any set of clusters.
+pub fn count_groups<'a>(founding: u8, cluster_of: impl Fn(u8) -> Option<&'a GroupMap>) -> u8 {
+    (1..=GROUPS_MAX).fold(founding, |count, group| {
+        let known = cluster_of(group).filter(|_| group <= count).and_then(|it| it.groups);
+        count.max(known.unwrap_or(0).min(GROUPS_MAX))
+    })
 }
 
 impl Place {
@@ -177,7 +198,12 @@ mod tests {
     fn group(cluster: &str, index: u64, clients: &[(u64, &str)]) -> GroupMap {
         let place =
             |(id, client): &(u64, &str)| (*id, Place { client: (*client).into(), ..Place::default() });
-        GroupMap { cluster: cluster.into(), index, members: clients.iter().map(place).collect() }
+        GroupMap {
+            cluster: cluster.into(),
+            index,
+            members: clients.iter().map(place).collect(),
+            groups: None,
+        }
     }
 
     #[test]

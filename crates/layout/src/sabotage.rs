@@ -152,3 +152,15 @@ pub(crate) fn proxy_may_stop() -> Option<bool> {
 pub(crate) fn in_zone_of() -> Option<usize> {
     is_on("zones-ignored").then_some(0)
 }
+
+pub(crate) fn is_known_to() -> Option<bool> {
+    is_on("child-discarded-by-old-report").then_some(true)
+}
+
+pub(crate) fn was_never_committed() -> Option<bool> {
+    is_on("ended-split-taken-for-cancelled").then_some(true)
+}
+
+pub(crate) fn may_release() -> Option<bool> {
+    is_on("released-before-takeover").then_some(true)
+}

@@ -30,6 +30,8 @@ pub struct Succession {
     pub time_ms: u64,
     /// The new cluster. `None` if the old data is deleted to make room, and the new data has not arrived.
     pub successor: Option<GroupMap>,
+    /// The group ends without a successor, because the restored data is from before its split.
+    pub is_dropped: bool,
     /// The command that has made this decision. Running it again continues it.
     pub command: String,
     /// The digest of the backup, if the successor is restored from one.
@@ -67,6 +69,11 @@ impl Succession {
     /// The cluster id of the successor.
     pub fn cluster(&self) -> Option<&str> {
         self.successor.as_ref().map(|successor| &*successor.cluster)
+    }
+
+    /// Whether the old data is deleted, and the new data has not arrived.
+    pub fn awaits_data(&self) -> bool {
+        self.successor.is_none() && !self.is_dropped
     }
 
     /// Decides between two successions of one group: the higher one wins.

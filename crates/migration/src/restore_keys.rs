@@ -9,9 +9,10 @@ use anyhow::Context as _;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_keyspace::dump::Dialect;
-use quorate_keyspace::{DATABASES, Keyspace, Record, dump, matches};
+use quorate_keyspace::{DATABASES, Keyspace, Record, Sharding, dump, matches};
 use quorate_rdb::Writer;
 use quorate_replica::Machine;
+use quorate_tool::groups::ask_sharding;
 use ring::digest::{Context, SHA256};
 
 use crate::cluster::overwrite;
@@ -58,7 +59,7 @@ struct Shrunk {
 impl RestoreKeys<'_> {
     /// Restores the keys. `then` is the state at the chosen point in time.
     pub fn run(&self, then: &Machine) -> Result<(), Failed> {
-        let found = self.compare(then.keyspace())?;
+        let found = self.compare(then)?;
         let Differences { missing, changed, newer, shrunk } = &found;
         let newer_text =
             if self.deletes { "created since then, to be deleted" } else { "created since then, to be kept" };
@@ -89,24 +90,25 @@ impl RestoreKeys<'_> {
         file.rewind()?;
         overwrite::put(file, self.target, self.replaces)?;
         if self.deletes {
-            overwrite::delete(newer, self.target, then.keyspace().placement().is_alone())?;
+            let sharding = ask_sharding(&self.target.access.servers, self.target.timeout);
+            overwrite::delete(newer, self.target, sharding.is_some_and(Sharding::is_alone))?;
         }
         let deleted = if self.deletes { newer.len() } else { 0 };
         Ok(print(format!("{} restored, {deleted} deleted\n", keys(missing.len() + replaced.len())))?)
     }
 
     /// Compares `then` with a fresh backup of the cluster, so that both sides are consistent states.
-    fn compare(&self, then: &Keyspace) -> Result<Differences, Failed> {
+    fn compare(&self, state: &Machine) -> Result<Differences, Failed> {
         let now = backup::take(self.target)?;
         let now = backup_file::load(&now, &mut Progress::new("reading the cluster".to_owned(), &complain))?;
-        let now = now.keyspace();
-        if now.placement() != then.placement() {
+        let (then, now) = (state.keyspace(), now.keyspace());
+        if !state.has_keys_of(now.placement()) {
             let (then, now) = (then.placement(), now.placement());
             return Err(Failed::not_executed(format!(
                 "the archive belongs to {then:#}, and the servers are {now:#}"
             )));
         }
-        let is_match = |key: &[u8]| matches(self.pattern.as_bytes(), key);
+
         // Some keys have expired, and are not removed yet.
         let lives = |keyspace: &Keyspace, value: Record<'_>| {
             let deadline_ms = value.meta().deadline_ms;
@@ -114,6 +116,9 @@ impl RestoreKeys<'_> {
         };
         let mut found = Differences::default();
         for database in 0..DATABASES as u8 {
+            // Both states can have keys that a split has given to another group.
+            let is_match =
+                |key: &[u8]| matches(self.pattern.as_bytes(), key) && now.placement().has_key(database, key);
             for (key, value) in
                 then.iter(database).filter(|(key, value)| is_match(key) && lives(then, *value))
             {

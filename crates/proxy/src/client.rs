@@ -12,7 +12,7 @@ use quorate_client::upstream::Socket;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_resp::encode_command;
 use quorate_routing::{
-    Activity, EXTEND_EVERY_MS, HELD_BYTES_MAX, Output, Router, ToGroups, Words, groups_in_refusal,
+    Activity, EXTEND_EVERY_MS, Forecast, HELD_BYTES_MAX, Output, Router, ToGroups, Words, groups_in_refusal,
 };
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -34,6 +34,8 @@ const COMMAND_BYTES_MAX: usize = 64 << 20;
 const CLOSED_WAIT: Duration = Duration::from_secs(10);
 /// How often a client reads and writes in one poll, before the other clients of its thread run.
 const STEPS_PER_TURN: usize = 4;
+/// A client keeps the room for this many orders of its router, so that a single command allocates none.
+const KEPT_ORDERS_MAX: usize = 4;
 /// The reason for a wakeup by [`News`] or by the timer of the session. The bits below stand for the groups.
 const RARE_EVENT: u32 = 1 << GROUPS_MAX;
 
@@ -50,6 +52,8 @@ struct Client {
     socket: ClientSocket,
     /// `None` without sharding.
     router: Option<Router>,
+    /// Set while a sharded cluster has one group.
+    forecast: Option<Forecast>,
     /// Set for a client of Redis Cluster.
     port: Option<NodePort>,
     out: Output,
@@ -89,7 +93,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
     let mut news = groups.news();
     let mut client = Client::new(groups.clone(), socket, Wakeups::new().await);
     let first = news.borrow_and_update().clone();
-    client.router = (groups.count() > 1).then(|| groups.router(&first, port.as_ref()));
+    client.router = groups.is_sharded().then(|| groups.router(&first, port.as_ref()));
     client.port = port;
     client.hear(&first);
     let (waker, every) = (client.wakeups.waker(RARE_EVENT), Duration::from_millis(EXTEND_EVERY_MS));
@@ -100,7 +104,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
                 biased;
                 // The sender lives as long as the proxy.
                 _ = news.changed() => Event::News,
-                () = sleep_until(extend_at), if groups.count() > 1 => Event::SessionIsDue,
+                () = sleep_until(extend_at), if groups.is_sharded() => Event::SessionIsDue,
             }
         };
         match client.next_event(rare, &waker).await {
@@ -125,6 +129,7 @@ impl Client {
         Self {
             socket: ClientSocket::new(socket),
             router: None,
+            forecast: groups.is_sharded().then(Forecast::default),
             port: None,
             out: Output::default(),
             slots: Default::default(),
@@ -196,6 +201,7 @@ impl Client {
                 self.due |= 1 << at;
             }
         }
+        self.forecast.take_if(|_| self.groups.count() > 1);
         let Some(router) = &mut self.router else { return 0 };
         news.sharding.into_iter().for_each(|sharding| router.learn_sharding(sharding));
         self.port.iter().for_each(|port| router.update_node(port.node(&self.groups, news)));
@@ -249,6 +255,11 @@ impl Client {
         let mut count = 0;
         while let Some(words) = self.socket.next_command() {
             count += 1;
+            if let (Some(forecast), Ok(words)) = (&mut self.forecast, &words)
+                && let Some(broken) = forecast.see(words, self.groups.at(0).settings.parallel_groups)
+            {
+                self.groups.forecast.note(broken);
+            }
             match &mut self.router {
                 Some(router) => router.command(words, &mut self.out),
                 None => self.push(0, encoded(words)),
@@ -271,8 +282,8 @@ impl Client {
         if self.out.to_groups.is_empty() {
             return 0;
         }
-        let mut closed = 0;
-        for order in std::mem::take(&mut self.out.to_groups) {
+        let (mut closed, mut orders) = (0, std::mem::take(&mut self.out.to_groups));
+        for order in orders.drain(..) {
             match order {
                 ToGroups::Send(group, command) => self.push(usize::from(group - 1), Ok(command)),
                 ToGroups::Close(group) => {
@@ -280,6 +291,9 @@ impl Client {
                     closed |= 1 << (group - 1);
                 }
             }
+        }
+        if orders.capacity() <= KEPT_ORDERS_MAX {
+            self.out.to_groups = orders;
         }
         closed
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_routing::BrokenRule;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -44,5 +45,24 @@ impl CrossSlots {
     pub(crate) fn counts(&self) -> Vec<(String, u64)> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().map(|(name, (count, _))| (name.clone(), *count)).collect()
+    }
+}
+
+/// Counts the commands that will be refused after the first split.
+#[derive(Default)]
+pub(crate) struct ForecastCounts(Mutex<BTreeMap<(&'static str, BrokenRule), u64>>);
+
+impl ForecastCounts {
+    pub(crate) fn note(&self, command: (&'static str, BrokenRule)) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(command).or_default() += 1;
+    }
+
+    /// The commands that break this rule, each with its count.
+    pub(crate) fn of(&self, rule: BrokenRule) -> BTreeMap<String, u64> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter()
+            .filter(|((_, broken), _)| *broken == rule)
+            .map(|((name, _), count)| (name.to_uppercase(), *count))
+            .collect()
     }
 }

@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_basis::address::Address;
+use quorate_layout::GROUPS_MAX;
 use quorate_layout::map::Map;
-use quorate_routing::{GroupSet, SharedMap};
+use quorate_routing::{BrokenRule, GroupSet, SharedMap};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::groups::Groups;
 use crate::questions;
@@ -25,6 +27,8 @@ use crate::questions;
 const ASK_EVERY: Duration = Duration::from_secs(2);
 /// Time between two searches while no server of a group answers.
 const SEARCH_EVERY: Duration = Duration::from_millis(500);
+/// Time between two searches for the child of a split, whose clients are waiting.
+const CHILD_SEARCH_EVERY: Duration = Duration::from_millis(50);
 /// After the proxy's start, its supervisor has this long to hear from the other machines. Only then does the
 /// proxy look for a group by itself, because that group's machines may run no supervisor.
 const SUPERVISOR_WAIT: Duration = Duration::from_secs(3);
@@ -46,6 +50,10 @@ pub struct ProxyReport {
     pub serving: Vec<bool>,
     /// How often each command was refused with `CROSSSLOT`.
     pub cross_slots: Vec<(String, u64)>,
+    /// With one group: how often each command has used several slots of database 0.
+    pub several_slots: BTreeMap<String, u64>,
+    /// With one group: how often each command has used two databases.
+    pub several_databases: BTreeMap<String, u64>,
     /// The proxy uses a cluster that the map has retired, or another cluster than the map names. The sessions
     /// and connections of its clients belong to that cluster, so the supervisor must restart the proxy.
     pub is_outdated: bool,
@@ -58,6 +66,8 @@ pub(crate) struct Discovery {
     pub(crate) reply: SharedMap,
     /// The value of [`ProxyReport::is_outdated`].
     pub(crate) is_outdated: AtomicBool,
+    /// Begins the next search at once.
+    pub(crate) hurry: Notify,
 }
 
 /// A map, and where it has come from.
@@ -73,7 +83,7 @@ enum Source {
     Supervisor,
     /// An address that the operator has given. It may, unless the group waits for the supervisor.
     Given,
-    /// An address from another map. It may not.
+    /// An address from another map. It may only for the child of a cluster that it knows too.
     Learned,
 }
 
@@ -99,11 +109,23 @@ impl Discovery {
 
 /// Takes what these maps say about the known clusters, and tells the health checks the members.
 fn learn(groups: &Groups, heard: &[Heard]) {
-    let mut map = groups.discovery.map();
-    for (group, state) in (1..).zip(groups.all()) {
+    let (mut map, founding) = (groups.discovery.map(), groups.founding_count());
+    for group in 1..=if groups.is_sharded() { GROUPS_MAX } else { 1 } {
+        if group > groups.count().max(map.count_groups(founding)) {
+            break;
+        }
+        let state = groups.at(usize::from(group - 1));
+        // All given machines may be gone by the time of a split.
+        let knows_parent = |other: &Map| {
+            let parent = groups.likely_sharding().parent_of(group);
+            parent
+                .is_some_and(|it| map.cluster_of(it).is_some_and(|known| other.cluster_of(it) == Some(known)))
+        };
         let awaits = state.health.group().is_some_and(|it| it.awaits_supervisor.load(Ordering::Relaxed));
-        let may_name =
-            |heard: &&Heard| heard.source == Source::Supervisor || heard.source == Source::Given && !awaits;
+        let may_name = |heard: &&Heard| {
+            heard.source == Source::Supervisor
+                || !awaits && (heard.source == Source::Given || knows_parent(&heard.map))
+        };
         let given = heard.iter().filter(may_name).filter_map(|heard| heard.map.cluster_of(group));
         let given: Vec<((), Bytes)> = given.map(|cluster| ((), cluster.to_owned().into())).collect();
         let cluster = match state.health.claim() {
@@ -126,6 +148,9 @@ fn learn(groups: &Groups, heard: &[Heard]) {
         }
         map.groups.get(&group).inspect(|members| state.health.follow(members));
     }
+    if groups.is_sharded() {
+        groups.sharding.hear_of_groups(map.count_groups(founding));
+    }
     groups.discovery.reply.set(map.to_json());
 }
 
@@ -134,6 +159,13 @@ fn learn(groups: &Groups, heard: &[Heard]) {
 pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
     let mut asked: Option<Instant> = None;
     loop {
+        // While the first group is down after its split, only its child can tell the sharding.
+        if groups.is_sharded() && groups.count() == 1 && groups.discovery.map().count_groups(1) > 1 {
+            let child = &groups.at(1).health;
+            for server in child.places() {
+                child.said_by(server).await.inspect(|said| child.hear(said));
+            }
+        }
         let is_due = asked.is_none_or(|asked| asked.elapsed() >= ASK_EVERY);
         // Each address, and whether the proxy has learned it.
         let mut addresses = BTreeSet::new();
@@ -163,13 +195,18 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
         if !heard.is_empty() {
             learn(&groups, &heard);
         }
-        sleep(SEARCH_EVERY).await;
+        if groups.awaits_child() {
+            sleep(CHILD_SEARCH_EVERY).await;
+        } else {
+            // Either reason to search again is as good as the other.
+            let _ = timeout(SEARCH_EVERY, groups.discovery.hurry.notified()).await;
+        }
     }
 }
 
 /// The addresses of the machines' proxies, each with whether this proxy has learned it.
 fn proxies(groups: &Groups) -> Vec<(Arc<str>, bool)> {
-    if groups.count() == 1 {
+    if !groups.is_sharded() {
         return Vec::new();
     }
     let given = &groups.at(0).settings.upstream.servers;
@@ -222,6 +259,8 @@ async fn answer(groups: &Groups, supervisor: &mut Supervisor) -> bool {
         metrics: groups.metrics.text(&groups.serving()),
         serving: groups.serving(),
         cross_slots: groups.cross_slots.counts(),
+        several_slots: groups.forecast.of(BrokenRule::OneSlot),
+        several_databases: groups.forecast.of(BrokenRule::OneDatabase),
         is_outdated: groups.discovery.is_outdated.load(Ordering::Relaxed),
     };
     supervisor.reports.send(report).await.is_ok()

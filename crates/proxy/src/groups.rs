@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use crate::connector::Connector;
-use crate::cross_slots::CrossSlots;
+use crate::cross_slots::{CrossSlots, ForecastCounts};
 use crate::discovery::Discovery;
 use crate::group_waits::GroupWaits;
 use crate::health::Health;
@@ -75,6 +75,7 @@ pub(crate) struct Groups {
     pub(crate) scripts: SharedScripts,
     pub(crate) client_ids: ClientIds,
     pub(crate) cross_slots: CrossSlots,
+    pub(crate) forecast: ForecastCounts,
     pub(crate) waits: GroupWaits,
     /// The random id of this proxy, which is [`Proxy::id`] for other proxies.
     pub(crate) id: String,
@@ -130,6 +131,7 @@ impl Groups {
             scripts: SharedScripts::default(),
             client_ids: ClientIds::new(fastrand::u32(..)),
             cross_slots: CrossSlots::default(),
+            forecast: ForecastCounts::default(),
             id,
             description,
             subscriber_counts: settings.cluster_listen.as_ref().map(|_| Arc::default()),
@@ -176,6 +178,11 @@ impl Groups {
         }
     }
 
+    /// Whether the child of a split has not answered yet.
+    pub(crate) fn awaits_child(&self) -> bool {
+        !self.news.borrow().young.is_empty()
+    }
+
     /// Wakes the clients, so that each checks whether it must be disconnected.
     pub(crate) fn wake_clients(&self) {
         self.news.send_modify(|_| {});
@@ -198,6 +205,11 @@ impl Groups {
 
     pub(crate) fn count(&self) -> u8 {
         self.sharding.groups_in_use()
+    }
+
+    /// Whether the clients have routers. That is also the case with one group, if it can be split.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.possible.len() > 1
     }
 
     /// The number of groups before any split.
@@ -272,6 +284,12 @@ impl Groups {
     /// Begins to use each group that a split creates.
     async fn watch_splits(self: Arc<Self>) {
         let mut changes = self.sharding.changes();
+        // The routers must learn each choice that the only group makes for database 0.
+        while self.is_sharded() && changes.borrow_and_update().is_none_or(|heard| heard.groups() == 1) {
+            self.tell_serving(|_| {});
+            // The sender lives as long as `self`.
+            let _ = changes.changed().await;
+        }
         for (child, state) in (1..).zip(&self.possible).skip(self.count().into()) {
             // The sender lives as long as `self`.
             let _ = changes.wait_for(|heard| heard.is_some_and(|sharding| sharding.groups() >= child)).await;
@@ -279,6 +297,7 @@ impl Groups {
             // The routers must be able to learn of the child before a group connection passes on a refusal.
             self.tell_serving(|news| news.young.set(child, true));
             self.sharding.use_groups(child);
+            self.discovery.hurry.notify_one();
             // Only a group at the newest format levels can split.
             self.tell_level(child, LEVEL_OF_GROUP_SPLITS);
             let (groups, state) = (self.clone(), state.clone());

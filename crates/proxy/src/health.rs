@@ -135,6 +135,14 @@ impl Health {
         questions::ask_one(&self.upstream(), &self.server(server), numbers).await.ok()
     }
 
+    /// Learns the sharding from this answer, if it comes from the known cluster.
+    pub(crate) fn hear(&self, said: &Said) {
+        if let Some(group) = self.group().filter(|group| group.claim.accepts(&said.name)) {
+            // The health check reports a contradiction.
+            let _ = group.sharding.hear(said.sharding);
+        }
+    }
+
     /// Moves all clients to this server, if it passes a health check.
     pub(crate) fn change_to(&self, server: usize) {
         *self.wish.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
@@ -233,12 +241,14 @@ impl Health {
             }
             match (claim, cluster) {
                 (Some(claim), _) => claim.verify(&mut questions::connect(&upstream, &name).await?).await,
-                (None, Some(cluster))
-                    if questions::ask_one(&upstream, &name, [1, 1]).await?.name != cluster =>
-                {
-                    Err(io::Error::other("it belongs to another cluster"))
-                }
-                (None, _) => Ok(()),
+                (None, Some(cluster)) => match questions::ask_one(&upstream, &name, [1, 1]).await? {
+                    said if said.name != cluster => Err(io::Error::other("it belongs to another cluster")),
+                    said if said.sharding.is_alone() => Ok(()),
+                    _ => Err(io::Error::other(
+                        "its cluster is sharded, so only the proxies of the machines have all keys",
+                    )),
+                },
+                (None, None) => Ok(()),
             }
         }
     }

@@ -32,19 +32,30 @@ impl KnownSharding {
 
     /// Records the answer of a verified server. Fails if another group has contradicted it.
     pub(crate) fn hear(&self, said: Sharding) -> io::Result<()> {
-        let is_news =
-            |known: Sharding| known.at_founding() == said.at_founding() && known.groups() < said.groups();
+        let is_news = |known: Sharding| {
+            known.agrees_with(said) && (known.groups() < said.groups() || known.groups() == 1)
+        };
         if self.heard().is_none_or(is_news) {
             self.heard
                 .send_if_modified(|heard| heard.is_none_or(is_news) && heard.replace(said) != Some(said));
         }
-        if self.heard().is_some_and(|known| known.at_founding() != said.at_founding()) {
+        if self.heard().is_some_and(|known| !known.agrees_with(said)) {
             return Err(io::Error::other(format!(
                 "it has whole-database-0 = {}, unlike another group: all groups must be created with the same setting",
                 said.has_whole_database_0()
             )));
         }
         Ok(())
+    }
+
+    /// Records the number of groups in a map. The choice for database 0 must come from a server.
+    pub(crate) fn hear_of_groups(&self, groups: u8) {
+        self.heard.send_if_modified(|heard| {
+            let grown = heard
+                .filter(|known| (2..groups).contains(&known.groups()))
+                .and_then(|known| known.grown_to(groups));
+            grown.inspect(|grown| *heard = Some(*grown)).is_some()
+        });
     }
 
     pub(crate) fn groups_in_use(&self) -> u8 {

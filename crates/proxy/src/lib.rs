@@ -275,7 +275,7 @@ async fn serve(
     if settings.cluster_listen.is_some() {
         nodes::learn_levels(&groups).await;
         tokio::spawn(nodes::watch(groups.clone()));
-    } else if settings.parallel_groups && groups.count() > 1 {
+    } else if settings.parallel_groups && groups.is_sharded() {
         nodes::learn_levels(&groups).await;
         tokio::spawn(nodes::watch_levels(groups.clone()));
     }

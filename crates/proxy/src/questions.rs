@@ -96,6 +96,10 @@ impl KnownGroup {
     /// Whether the server of this verified connection has a majority. A read proves that, and fails after a
     /// split. Without the permission to read, the server is asked for its group and its verdict.
     pub(crate) async fn serves(&self, socket: &mut dyn Socket) -> bool {
+        // No read shows that the only group has changed its choice for database 0.
+        if self.sharding.groups_in_use() == 1 && self.verify(socket).await.is_err() {
+            return false;
+        }
         match reads(socket).await {
             Some(succeeds) => succeeds,
             None => {
@@ -223,7 +227,7 @@ async fn call(socket: &mut dyn Socket, question: &[&str]) -> io::Result<Frame> {
 /// If the connection fails, or the reply exceeds `bytes_max`.
 pub async fn call_within(
     mut socket: &mut dyn Socket,
-    question: &[&str],
+    question: &[impl AsRef<[u8]>],
     bytes_max: usize,
 ) -> io::Result<Frame> {
     let (mut bytes, mut decoder) = (BytesMut::new(), ReplyDecoder::new(ReplyLimits::default()));

@@ -158,6 +158,17 @@ pub fn distance_ms(election_timeout_ms: u64) -> u64 {
 /// If the placements differ. The text gives the reason and the remedy.
 pub fn check_placement(wanted: Placement, found: Placement) -> Result<(), String> {
     sabotage!(check_placement());
+    // In a cluster that began with one group, only the log has the choice for database 0.
+    if [wanted, found].iter().all(|it| it.sharding().founding_groups() == 1)
+        && wanted.group() == found.group()
+    {
+        return match wanted.is_alone() && found.groups() > 1 {
+            true => {
+                Err(format!("its data is that of {found}, because it was split: start it with --sharded"))
+            }
+            false => Ok(()),
+        };
+    }
     // The settings name the groups with which the cluster was founded, whatever has split since.
     let [wanted, found] = [wanted, found].map(Placement::at_birth);
     if found == wanted {

@@ -29,6 +29,7 @@
 //! | `debugger` | refuses the script that follows `SCRIPT DEBUG YES` |
 //! | `client_ids` | one id for a client, although the client has a connection to each group |
 //! | `node` | the proxy as a node of Redis Cluster |
+//! | `forecast` | finds the commands that will get `CROSSSLOT` after the first split |
 //! | `cluster_map` | the replies that describe the nodes, such as `CLUSTER SLOTS` |
 //! | `subscriber_counts` | the subscribers of each node, for `PUBSUB` |
 //! | `claim` | ties each group to the cluster id that the proxy found first |
@@ -55,6 +56,7 @@ mod client_ids;
 mod cluster_map;
 mod command_name;
 mod debugger;
+mod forecast;
 mod group_set;
 mod node;
 mod replies;
@@ -77,6 +79,7 @@ mod transaction;
 pub use claim::Claim;
 pub use client_ids::ClientIds;
 pub use cluster_map::{ClusterMap, ClusterNode};
+pub use forecast::{BrokenRule, Forecast};
 pub use group_set::GroupSet;
 pub use node::Node;
 pub use reply_order::HELD_BYTES_MAX;

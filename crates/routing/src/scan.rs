@@ -6,6 +6,9 @@
 //! | 0 to 3 | the number of the group, minus 1 |
 //! | 4 to 41 | the cursor in that group |
 //! | 42 to 45 | the number of splits that the proxy knew. A proxy that knows fewer would end the scan early |
+//!
+//! In a cluster that began with one group, the cursor in the group comes first, and the group has the bits 38
+//! to 41. So a scan that began without a proxy continues.
 
 use bytes::Bytes;
 use quorate_keyspace::Sharding;
@@ -15,6 +18,7 @@ use crate::replies::{encoded, first_text};
 use crate::target::Target;
 
 const SPLITS_SHIFT: u32 = 42;
+const GROUP_CURSORS: u64 = 1 << 38;
 
 fn number(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
@@ -31,7 +35,11 @@ pub(crate) fn target(cursor: &[u8], sharding: Sharding) -> Target {
         return Target::LaterScan(parent);
     }
     let (cursor, groups) = (cursor - (splits << SPLITS_SHIFT), u64::from(GROUPS_MAX));
-    Target::Scan { group: ((cursor % groups) as u8 + 1).min(sharding.groups()), cursor: cursor / groups }
+    let (place, cursor) = match sharding.founding_groups() {
+        1 => (cursor / GROUP_CURSORS % groups, cursor % GROUP_CURSORS),
+        _ => (cursor % groups, cursor / groups),
+    };
+    Target::Scan { group: (place as u8 + 1).min(sharding.groups()), cursor }
 }
 
 /// The answer of a group to `SCAN`, with the cursor for the client.
@@ -40,9 +48,10 @@ pub(crate) fn scanned(reply: Bytes, group: u8, sharding: Sharding) -> Bytes {
     else {
         return reply;
     };
-    let cursor = match cursor {
-        0 => u64::from(group % sharding.groups()),
-        _ => cursor.saturating_mul(GROUPS_MAX.into()) | u64::from(group - 1),
+    let place = u64::from(if cursor == 0 { group % sharding.groups() } else { group - 1 });
+    let cursor = match sharding.founding_groups() {
+        1 => cursor | (place * GROUP_CURSORS),
+        _ => cursor.saturating_mul(GROUPS_MAX.into()) | place,
     };
     let cursor = if cursor == 0 { 0 } else { cursor | u64::from(sharding.splits()) << SPLITS_SHIFT };
     [&b"*2\r\n"[..], &encoded(|encoder| encoder.bulk(cursor.to_string().as_bytes())), keys].concat().into()

@@ -13,7 +13,9 @@ const MALFORMED: &str = "ERR a group has not answered with one value for each ke
 /// The groups of a command in database 0 that can be split. `None` for any other command, and if all keys
 /// have one home.
 pub(crate) fn groups_of_slots(words: &[Bytes], sharding: Sharding) -> Option<GroupSet> {
-    let arguments = words.get(1..).filter(|arguments| arguments.len() > 1)?;
+    // `SET` is the most frequent command with two arguments, and this is quicker than looking it up.
+    let arguments =
+        words.get(1..).filter(|arguments| arguments.len() > 1 && !commands::is_word(&words[0], "set"))?;
     // A key without its value makes the whole command invalid, so no group may run a part of it.
     let step = commands::find(words)?.words_per_key().filter(|step| arguments.len() % step == 0)?;
     let mut homes = arguments.iter().step_by(step).map(|key| sharding.home(0, key));

@@ -160,7 +160,7 @@ impl Target {
             ("script|load", _) => Self::All(Merge::Loaded),
             ("script|remember", _) => Self::Refused(OWN_NUMBERS),
             ("script|exists", _) => Self::All(Merge::Known),
-            ("swapdb", _) => Self::Refused(ErrorText::CrossSlot.text()),
+            ("swapdb", _) if sharding.groups() > 1 => Self::Refused(ErrorText::CrossSlot.text()),
             ("flushdb" | "flushall", _) => Self::All(Merge::Written),
             _ if spec.is_write() && spec.group == "scripting" => Self::All(Merge::Written),
             // A write needs a sequence number in a session, and each retry must reach the same group.

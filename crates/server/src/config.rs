@@ -112,9 +112,14 @@ pub struct ServeConfig {
     /// any order, and a split command is atomic only within each group
     #[arg(long, env = "QUORATE_PARALLEL_GROUPS", switch = false)]
     parallel_groups: bool,
-    /// Number of groups (shards) among which the keys are split. It cannot be changed later
+    /// Number of groups (shards) with which the cluster is created. It stays as it is when
+    /// `quorate machines split --to 8` adds groups
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX)), default_value = "1")]
     groups: u8,
+    /// With --groups 1: runs a proxy on the port for clients, as with several groups, so that the group can
+    /// be split. It cannot be switched off after the first split
+    #[arg(long, env = "QUORATE_SHARDED", switch = false)]
+    sharded: bool,
     /// In a sharded cluster: keeps all keys of database 0 in group 1, so that they need no hash tags. Only
     /// the databases 1 to 15 then use the other groups. It cannot be changed later
     #[arg(long, env = "QUORATE_WHOLE_DATABASE_0", switch = false)]
@@ -429,7 +434,7 @@ impl ServeConfig {
     /// The default memory limits. They are divided by the number of groups, because all groups may run on
     /// this machine.
     fn defaults(&self) -> memory::Defaults {
-        memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(self.groups))
+        memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(self.groups.max(self.groups_here())))
     }
 
     /// Bytes of memory for keys, values and sessions; 0 = no limit.

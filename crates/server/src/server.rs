@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 
+use quorate_keyspace::Placement;
 use quorate_replica::{EvictionPolicy, Status};
 
 use crate::clients::ClientSide;
@@ -44,6 +45,14 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    /// The placement of this group after its latest split. Until the server has a state, that of the
+    /// settings.
+    pub(crate) fn placement(&self) -> Placement {
+        let replica = self.replica.get();
+        let machine = replica.as_ref().and_then(|it| it.machine()).filter(|it| it.limits().is_some());
+        machine.map_or_else(|| self.config.placement(), quorate_replica::Machine::own_placement)
+    }
+
     /// The state of a server that has not read its data directory yet.
     pub(crate) fn new(config: ServeConfig, number: u64, tls: Tls, passwords: PasswordThread) -> Self {
         let started = Instant::now();

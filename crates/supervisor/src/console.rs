@@ -37,7 +37,7 @@ pub(crate) fn overview(supervisor: &Supervisor) -> String {
     let (rows, layout) = (view.rows(), view.layout());
     let groups = layout.groups.iter().map(|(number, members)| {
         let mut row = group(&view, &rows, *number, members);
-        let placement = supervisor.own.settings.sharding.placement(*number);
+        let placement = view.sharding().unwrap_or(supervisor.own.settings.sharding).placement(*number);
         row["databases"] = placement.map(|it| list(it.whole_databases())).into();
         row
     });

@@ -33,6 +33,10 @@ pub struct Diagnosis {
     pub groups: u8,
     /// The number of supervisors that have answered.
     pub answers: usize,
+    /// One line about each group that is being split.
+    pub splits: Vec<String>,
+    /// For each full group that a split would relieve: the lowest number of groups that does.
+    pub reliefs: BTreeMap<u8, u8>,
 }
 
 /// A problem that one server reports.
@@ -68,6 +72,15 @@ impl Diagnosis {
             explained: view.findings().into_iter().flat_map(|finding| finding.lacking).collect(),
             groups: view.groups,
             answers: view.machines.len(),
+            splits: (1..=view.groups)
+                .filter_map(|group| Some(format!("Group {group}: {}", view.split_progress(group)?)))
+                .collect(),
+            reliefs: view
+                .machines
+                .iter()
+                .flat_map(|machine| machine.splits.reliefs.clone())
+                .filter(|(_, to)| *to > view.groups)
+                .collect(),
         }
     }
 
@@ -75,7 +88,7 @@ impl Diagnosis {
     /// which a terminal would obey.
     pub fn parse(json: &str) -> Option<Self> {
         let diagnosis: Self = serde_json::from_str(json).ok()?;
-        let mut texts = diagnosis.problems.iter().chain(diagnosis.names.values());
+        let mut texts = diagnosis.problems.iter().chain(&diagnosis.splits).chain(diagnosis.names.values());
         texts.all(|text| !text.contains(char::is_control)).then_some(diagnosis)
     }
 
@@ -121,6 +134,12 @@ impl Diagnosis {
         if name == Kind::ArchiveLate.name() && groups.len() == usize::from(self.groups) {
             // Without this flag, the suggested command covers all groups.
             text = text.replace(&format!(" --group {group} "), " ");
+        }
+        let relief = groups.iter().filter_map(|group| self.reliefs.get(group)).max();
+        if let Some(groups) = relief.filter(|_| name == Kind::MemoryFull.name()) {
+            text += &format!(
+                ". To move a quarter of the data or more to new groups, run `quorate machines split --to {groups}`"
+            );
         }
         match self.groups {
             1 => format!("{name} on {hosts}: {text}"),

@@ -1,6 +1,6 @@
 //! `quorate serve` for a whole machine. The *supervisor* runs a server for each group that the machine holds,
-//! and a proxy. It is not on the path of any command. With one group, there is no proxy, and the supervisor
-//! is a thread in the server's process.
+//! and a proxy. It is not on the path of any command. Without sharding, there is no proxy, and the
+//! supervisor is a thread in the server's process.
 //!
 //! The supervisors of a cluster exchange reports once a second, so each knows where the groups are. They have
 //! no leader, and move no group by themselves: `quorate machines` does that, through the same port.
@@ -17,6 +17,8 @@
 //! | `readiness` | whether the machine is ready, and whether it serves |
 //! | `orders` | carries out the requests of `quorate machines` |
 //! | `succession` | switches a group to the cluster that a restore or a recovery has made |
+//! | [`splits`] | founds the child of a split, carries the log to it, and ends the split |
+//! | [`transfer`] | sends a backup to another machine |
 //! | `neighbours` | exchanges reports with the other supervisors, and spreads the leaders |
 //! | [`protocol`] | the requests and reports on the supervisor's port |
 //! | [`view`] | combines the reports of all machines |
@@ -42,11 +44,14 @@ mod proxy;
 mod readiness;
 mod servers;
 mod spares;
+pub mod splits;
 mod start;
 mod store;
 mod succession;
 mod supervisor;
+pub mod transfer;
 pub mod view;
 
+pub use servers::Owner;
 pub use start::run;
-pub use succession::cluster_of;
+pub use succession::founded_by;

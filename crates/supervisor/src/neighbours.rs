@@ -25,6 +25,8 @@ use crate::supervisor::Supervisor;
 
 /// Time between two exchanges with one machine.
 const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
+/// That time while this machine founds the child of a split, because each step waits for a report.
+const FOUNDER_EXCHANGE_EVERY: Duration = Duration::from_millis(250);
 /// A machine is down after this time without a report.
 const SILENT_AFTER: Duration = Duration::from_secs(4);
 /// How long a starting machine waits for news from the other machines before it starts its servers.
@@ -65,8 +67,8 @@ impl Neighbours {
         }
     }
 
-    fn has_just_heard(&self, address: &Address) -> bool {
-        self.0.borrow().get(&address.to_string()).is_some_and(|(at, _)| at.elapsed() < EXCHANGE_EVERY)
+    fn has_just_heard(&self, address: &Address, within: Duration) -> bool {
+        self.0.borrow().get(&address.to_string()).is_some_and(|(at, _)| at.elapsed() < within)
     }
 }
 
@@ -94,6 +96,16 @@ pub(crate) async fn greet(supervisor: &Rc<Supervisor>) {
     let _ = timeout(GREETING_WAIT, greetings.join_all()).await;
 }
 
+/// Tells all other machines the map at once, because clients are waiting for a group that only it names.
+pub(crate) fn announce(supervisor: &Rc<Supervisor>) {
+    for address in
+        supervisor.neighbours.each(|report| report.address.parse::<Address>()).into_iter().flatten()
+    {
+        let supervisor = Rc::clone(supervisor);
+        spawn_local(async move { exchange(&supervisor, &address, &mut None).await });
+    }
+}
+
 /// Keeps one task for each other machine, as long as the supervisor runs.
 pub(crate) async fn watch(supervisor: Rc<Supervisor>) {
     let mut tasks: BTreeMap<Address, JoinHandle<()>> = BTreeMap::new();
@@ -118,8 +130,9 @@ pub(crate) async fn watch(supervisor: Rc<Supervisor>) {
 async fn keep_in_touch(supervisor: Rc<Supervisor>, address: Address) {
     let (mut kept, mut logged) = (None, None);
     loop {
+        let every = if supervisor.state().child.is_some() { FOUNDER_EXCHANGE_EVERY } else { EXCHANGE_EVERY };
         // One exchange serves both machines.
-        if !supervisor.neighbours.has_just_heard(&address) {
+        if !supervisor.neighbours.has_just_heard(&address, every) {
             let failure =
                 exchange(&supervisor, &address, &mut kept).await.err().map(|error| error.to_string());
             match &failure {
@@ -129,7 +142,7 @@ async fn keep_in_touch(supervisor: Rc<Supervisor>, address: Address) {
             }
             logged = failure;
         }
-        sleep(EXCHANGE_EVERY).await;
+        sleep(every).await;
     }
 }
 

@@ -3,7 +3,7 @@
 
 mod inspection;
 mod restore;
-mod staging;
+pub(crate) mod staging;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ use quorate_layout::founding::may_found_empty;
 use quorate_layout::holding::{Holdings, NotAdmitted, is_spent};
 use quorate_resp::Frame;
 use quorate_sockets::listener::{ACCEPT_PAUSE, prepare};
+use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -33,6 +34,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The most connections that have not proved yet that they belong to the cluster. A further connection closes
 /// the oldest one.
 const HANDSHAKES_MAX: usize = 2 * MACHINES_MAX;
+/// The bytes that are passed at once between another machine and an owner's socket.
+const PASSED_BYTES: usize = 64 << 10;
 
 /// What a machine does for commands that have not changed anything yet.
 #[derive(Default)]
@@ -76,6 +79,9 @@ async fn welcome(supervisor: Rc<Supervisor>, stream: TcpStream) {
 async fn serve(supervisor: Rc<Supervisor>, mut connection: Connection) -> io::Result<()> {
     loop {
         let request: Request = timeout(IDLE_MAX, connection.receive()).await??;
+        if let Request::Connect(group, cluster) = &request {
+            return pass_on(&supervisor, connection, *group, cluster).await;
+        }
         let changes_state =
             !matches!(request, Request::Exchange(_) | Request::Look(_) | Request::Members(..));
         let reply = answer(&supervisor, request, &mut connection).await.unwrap_or_else(|refusal| refusal);
@@ -86,6 +92,22 @@ async fn serve(supervisor: Rc<Supervisor>, mut connection: Connection) -> io::Re
     }
 }
 
+/// Joins this connection with the owner's socket of a server, until either side ends.
+async fn pass_on(
+    supervisor: &Supervisor,
+    mut connection: Connection,
+    group: u8,
+    cluster: &str,
+) -> io::Result<()> {
+    let owner = Owner::connect(&supervisor.store.directory(group)).await;
+    let is_meant = Found::read(&supervisor.store, group).cluster() == Some(cluster);
+    let Some(mut owner) = owner.ok().filter(|_| is_meant) else {
+        return connection.send(&Reply::NotYet(format!("its server of group {group} does not answer"))).await;
+    };
+    connection.send(&Reply::Done).await?;
+    copy_bidirectional_with_sizes(&mut connection.0, &mut owner.0, PASSED_BYTES, PASSED_BYTES).await.map(drop)
+}
+
 async fn answer(
     supervisor: &Rc<Supervisor>,
     request: Request,
@@ -93,10 +115,9 @@ async fn answer(
 ) -> Result<Reply, Reply> {
     let check = |group: u8| match supervisor.slots.contains_key(&group) {
         true => Ok(group),
-        false => Err(Reply::Refused(format!(
-            "there is no group {group}: the cluster has {}",
-            supervisor.slots.len()
-        ))),
+        false => {
+            Err(Reply::Refused(format!("it cannot hold group {group}: its settings lack sharded = true")))
+        }
     };
     match request {
         Request::Exchange(report) => {
@@ -126,6 +147,10 @@ async fn answer(
             check(backup.group)?;
             return staging::stage(supervisor, &backup, connection).await.map(Reply::Staged);
         }
+        Request::StageChild(split, backup) => {
+            return staging::stage_child(supervisor, &split, &backup, connection).await.map(Reply::Staged);
+        }
+        Request::Connect(..) => unreachable!("the caller passes such a connection on"),
         Request::Keep(group, incarnation, time_ms) => {
             staging::keep(supervisor, check(group)?, incarnation, time_ms)?;
         }
@@ -249,11 +274,15 @@ fn clear(supervisor: &Supervisor, group: u8) -> Result<(), Reply> {
     if !slot.restarts.is_failing() || slot.report().is_some() {
         return Ok(());
     }
-    let discard = Discard { only: None, time_ms: now_ms() };
+    let discard = Discard::now();
     promise(supervisor, |state| _ = state.discarding.entry(group).or_insert(discard))
 }
 
 fn pause(supervisor: &Supervisor, group: u8, is_paused: bool) -> Result<(), Reply> {
+    let groups = supervisor.state().map.count_groups(supervisor.own.settings.groups);
+    if group > groups {
+        return Err(Reply::Refused(format!("there is no group {group}: the cluster has {groups}")));
+    }
     let mut slot = supervisor.slots[&group].borrow_mut();
     if !supervisor.is_sharded() {
         return Err(Reply::Refused("it has only one server: stop or start its service instead".to_owned()));
@@ -283,7 +312,9 @@ pub(crate) async fn members(supervisor: &Supervisor, group: u8, words: &[String]
 /// cannot create a group twice.
 fn found(supervisor: &Supervisor, mut founders: Founders, is_restored: bool) -> Result<(), Reply> {
     let state = supervisor.state().clone();
-    founders.retain(|group, _| supervisor.slots.contains_key(group) && !state.map.groups.contains_key(group));
+    founders.retain(|group, _| {
+        (1..=supervisor.own.settings.groups).contains(group) && !state.map.groups.contains_key(group)
+    });
     for (group, planned) in &founders {
         let found = Found::read(&supervisor.store, *group);
         let is_repeated = state.founders.get(group) == Some(planned);

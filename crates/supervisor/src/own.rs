@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 use quorate::{Assignment, MachineSettings, ServeConfig};
 use quorate_basis::address::Address;
 use quorate_basis::groups::SUPERVISOR_PORT_DISTANCE;
+use quorate_layout::GROUPS_MAX;
 use quorate_layout::map::Map;
 
 use crate::store::Store;
@@ -35,7 +36,7 @@ impl Own {
         }
         let name = settings.name.clone().map_or_else(|| find_name(&settings.machines), Ok)?;
         let store = Store::new(&settings, &name);
-        let stored = || (1..=settings.groups).find_map(|group| Some(store.identity(group).ok()??.node.get()));
+        let stored = || (1..=GROUPS_MAX).find_map(|group| Some(store.identity(group).ok()??.node.get()));
         let id = settings.id.or_else(stored).unwrap_or_else(|| derived_id(&name));
         Ok(Self { id, name, settings })
     }
@@ -100,12 +101,13 @@ fn supervisor_of(peer: &Address) -> Address {
 
 /// The address in the settings, for this address of one group's server.
 fn machine_of(address: &str, group: u8, groups: u8) -> Option<Address> {
-    address.parse::<Address>().ok()?.machine_of(if groups > 1 { group } else { 0 })
+    address.parse::<Address>().ok()?.machine_of(if groups > 1 || group > 1 { group } else { 0 })
 }
 
-/// The address of one group's server, for this address in the settings.
+/// The address for other servers of one group's server, for this address in the settings. `groups` is the
+/// number of groups with which the cluster was founded.
 pub fn in_group(address: &Address, group: u8, groups: u8) -> Option<Address> {
-    address.of_group(if groups > 1 { group } else { 0 }).ok()
+    address.of_group(if groups > 1 || group > 1 { group } else { 0 }).ok()
 }
 
 /// The node id of a machine that has no `--id` and no data: the FNV-1a hash of its name. It does not depend

@@ -13,11 +13,14 @@ use quorate_basis::address::Address;
 use quorate_client::upstream::Socket;
 use quorate_layout::holding::Room;
 use quorate_layout::map::Map;
+use quorate_layout::splitting::Split;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+
+use crate::splits::SplitReport;
 
 /// The most bytes of one message.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -63,6 +66,11 @@ pub enum Request {
     Release(u8, u64),
     /// Delete the files of unfinished restores, and with `true` also the data that was set aside.
     Clean(bool),
+    /// Connect to the owner's socket of this group's server, which must belong to this cluster. After the
+    /// reply, the connection leads to that socket.
+    Connect(u8, String),
+    /// Like `Stage`, for the backup from which the child of this split is founded.
+    StageChild(Split, Staging),
     /// From version 0.3: create the directory of this group from a backup of this size. After the first
     /// reply, the bytes of the backup follow, and a second reply reports the result.
     Restore(u8, u64),
@@ -92,7 +100,14 @@ pub enum Reply {
     Refused(String),
 }
 
-/// A backup that `quorate machines restore` has verified.
+impl Reply {
+    /// Turns a refusal into an error.
+    pub(crate) fn accepted(self) -> io::Result<Self> {
+        if let Self::NotYet(why) | Self::Refused(why) = self { Err(io::Error::other(why)) } else { Ok(self) }
+    }
+}
+
+/// A backup that its sender has verified.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Staging {
@@ -151,6 +166,12 @@ pub struct MachineReport {
     pub groups: u8,
     /// Its setting `--whole-database-0`.
     pub has_whole_database_0: bool,
+    /// Its port for clients belongs to a proxy. Version 0.3 does not report that.
+    pub is_sharded: bool,
+    /// Its setting `--memory-max`.
+    pub memory_max: Option<u64>,
+    /// What it does and knows for splits.
+    pub splits: SplitReport,
     /// Its setting `--machines`.
     pub in_settings: Vec<String>,
     /// Seconds since its supervisor started.
@@ -200,6 +221,11 @@ pub struct GroupServer {
 }
 
 impl MachineReport {
+    /// Whether its port for clients belongs to a proxy.
+    pub fn has_proxy(&self) -> bool {
+        self.is_sharded || self.groups > 1
+    }
+
     /// Whether the machine divides the keys among its groups as these settings do.
     pub fn has_sharding_of(&self, MachineSettings { sharding, .. }: &MachineSettings) -> bool {
         (self.groups, self.has_whole_database_0) == (sharding.groups(), sharding.has_whole_database_0())

@@ -2,6 +2,7 @@
 //! proxy's standard input, and the proxy answers on its standard output, one line of JSON each. The answer
 //! comes from the thread that serves the clients, so it shows that the proxy does not hang.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStdin, ChildStdout};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::channel;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use crate::own::Own;
@@ -66,6 +67,14 @@ impl OwnProxy {
         let current = self.heard.iter().filter(|(_, report)| !report.is_outdated);
         let serving = current.flat_map(|(_, report)| (1..).zip(&report.serving));
         serving.filter_map(|(group, serves)| serves.then_some(group)).collect()
+    }
+
+    /// The commands that have used several slots, and those that have used two databases.
+    pub(crate) fn forecast(&self) -> [BTreeMap<String, u64>; 2] {
+        self.heard
+            .as_ref()
+            .map(|(_, it)| [it.several_slots.clone(), it.several_databases.clone()])
+            .unwrap_or_default()
     }
 
     pub(crate) fn report(&self) -> ProxyReport {
@@ -120,7 +129,8 @@ async fn talk(supervisor: Rc<Supervisor>, mut input: ChildStdin, output: ChildSt
         if was_down {
             supervisor.changed.notify_one();
         }
-        sleep(TELL_EVERY).await;
+        // Either reason to tell the map is as good as the other.
+        let _ = timeout(TELL_EVERY, supervisor.map_changed.notified()).await;
     }
 }
 

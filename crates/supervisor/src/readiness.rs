@@ -57,6 +57,7 @@ impl Supervisor {
         };
         self.slots
             .iter()
+            .filter(|(group, _)| !self.is_unborn(**group))
             .filter_map(|(group, slot)| Some((*group, condition(*group, &slot.borrow())?)))
             .collect()
     }

@@ -20,7 +20,8 @@ use crate::process::Process;
 use crate::store::{Discard, Named, State};
 use crate::succession;
 use crate::supervisor::Supervisor;
-pub(crate) use owner::Owner;
+pub use owner::Owner;
+pub(crate) use owner::STEP_WAIT;
 pub(crate) use slot::{Found, Slot};
 
 /// Asks all servers for their state, and learns the members of their groups.
@@ -112,7 +113,10 @@ fn assignment(supervisor: &Supervisor, group: u8, found: &Found) -> Option<Assig
         Found::Unreadable => true,
     };
     // After a recovery, the members in the map belong to another cluster.
-    let members = known.filter(|known| found.cluster().is_none_or(|cluster| cluster == known.cluster));
+    let of_child =
+        state.child.as_ref().filter(|it| it.split.child == group).and_then(|it| it.members.as_ref());
+    let members =
+        known.or(of_child).filter(|known| found.cluster().is_none_or(|cluster| cluster == known.cluster));
     let others = members
         .iter()
         .flat_map(|known| &known.members)
@@ -140,6 +144,7 @@ fn founders(
         let founder = |(id, peer)| Some((id, in_group(peer, group, settings.groups)?.to_string()));
         let is_new = !supervisor.had_data || *found != Found::Nothing;
         let may_found = is_new
+            && (group <= settings.groups || found.is_restored())
             && settings.machines.is_empty()
             && settings.join.is_empty()
             && may_found_empty(&state.map, group);
@@ -199,6 +204,7 @@ pub(crate) fn examine(supervisor: &Supervisor, group: u8) {
             state.discarding.entry(group).or_insert(Discard {
                 only: Some((incarnation, directory.cluster.is_some())),
                 time_ms: now_ms(),
+                is_copy: false,
             });
         }
     });
@@ -208,7 +214,7 @@ pub(crate) fn examine(supervisor: &Supervisor, group: u8) {
 pub(crate) async fn release(supervisor: &Supervisor, group: u8, discard: Discard) {
     // If the decision cannot be stored, a restart in the middle would leave half of the files behind. That
     // does not matter for data that is given up, and its deletion may be what makes room for the decision.
-    let deletes = succession::deletes(supervisor, group);
+    let deletes = discard.is_copy || succession::deletes(supervisor, group);
     if supervisor.promise(|_| {}).is_err() && !deletes {
         return;
     }
@@ -221,6 +227,9 @@ pub(crate) async fn release(supervisor: &Supervisor, group: u8, discard: Discard
     );
     if deletes && !is_other {
         match supervisor.store.delete(group) {
+            Ok(()) if discard.is_copy => {
+                info!("the copy for group {group} is deleted, because its split is cancelled");
+            }
             Ok(()) => info!("the old data of group {group} is deleted, as the restore has asked"),
             Err(error) => warn!("the old data of group {group} cannot be deleted: {error}"),
         }

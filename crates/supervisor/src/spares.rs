@@ -11,12 +11,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_basis::groups::directory_of;
+use quorate_layout::splitting::Split;
 use quorate_storage::Identity;
 
 use crate::protocol::KEPT_LASTS;
 use crate::store::{Store, create, files_in, identity_in, sync};
 
 const STAGING_DIRECTORY: &str = "restore";
+const SPLIT_DIRECTORY: &str = "split";
 const KEPT: &str = "-kept-";
 const FOR: &str = "-for-";
 
@@ -28,6 +30,20 @@ impl Store {
     /// The directory for the backup of this group that has this digest.
     pub(crate) fn staged(&self, group: u8, digest: u64) -> PathBuf {
         self.staging_directory().join(format!("{}-backup-{digest:016x}", directory_of(group)))
+    }
+
+    /// The directory for the backup from which the child of this split is founded.
+    pub(crate) fn for_child(&self, split: &Split) -> PathBuf {
+        let cluster: String = split.cluster.chars().filter(char::is_ascii_hexdigit).collect();
+        self.own_directory().join(SPLIT_DIRECTORY).join(format!("{cluster}-{}", split.attempt))
+    }
+
+    /// Deletes the backups for children, except for these. After a failure, the next call tries again.
+    pub(crate) fn delete_for_children(&self, kept: &[PathBuf]) {
+        let all = fs::read_dir(self.own_directory().join(SPLIT_DIRECTORY)).into_iter().flatten().flatten();
+        all.map(|entry| entry.path())
+            .filter(|path| !kept.contains(path))
+            .for_each(|path| drop(fs::remove_dir_all(path)));
     }
 
     pub(crate) fn has_staged(&self) -> bool {

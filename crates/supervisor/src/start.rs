@@ -25,13 +25,15 @@ use crate::own::Own;
 use crate::process::{Process, STOP_WAIT, name_of};
 use crate::store::create;
 use crate::supervisor::Supervisor;
-use crate::{http, neighbours, orders, proxy, readiness, servers};
+use crate::{http, neighbours, orders, proxy, readiness, servers, splits};
 
 /// Time between two looks at the servers, unless something happens.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time between two looks while the machine is not ready, during the first `STARTING_LASTS` after its start.
 const STARTING_LOOK_EVERY: Duration = Duration::from_millis(100);
 const STARTING_LASTS: Duration = Duration::from_secs(10);
+/// Time between two looks while a group is split.
+const SPLITTING_LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long the servers of a supervisor that was killed may take to end.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 
@@ -188,6 +190,7 @@ async fn look_after(supervisor: &Rc<Supervisor>, mut must_say_ready: bool) {
         // With one group, the next step may restart the process.
         supervisor.note_readiness();
         if !supervisor.is_stopping.get() {
+            splits::advance(supervisor);
             servers::reconcile(supervisor).await;
         }
         if let Err(error) = supervisor.tls.borrow_mut().refresh() {
@@ -199,7 +202,13 @@ async fn look_after(supervisor: &Rc<Supervisor>, mut must_say_ready: bool) {
             say_ready(&supervisor.own);
         }
         let is_starting = must_say_ready && supervisor.started.elapsed() < STARTING_LASTS;
-        let pause = if is_starting { STARTING_LOOK_EVERY } else { LOOK_EVERY };
+        let pause = if is_starting {
+            STARTING_LOOK_EVERY
+        } else if splits::is_under_way(supervisor) {
+            SPLITTING_LOOK_EVERY
+        } else {
+            LOOK_EVERY
+        };
         // Either reason to look again is as good as the other.
         let _ = timeout(pause, supervisor.changed.notified()).await;
     }

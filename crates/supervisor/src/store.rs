@@ -5,7 +5,8 @@
 //! | `machine/state.json` | the [`State`] |
 //! | `machine/name` | the host name under which the data was written |
 //! | `machine/restore/` | backups that were received, and that no group uses yet |
-//! | `group-N/` | the data directory of group N. With one group, `--data` itself is that directory |
+//! | `group-N/` | the data directory of group N. If the cluster began with one group, `--data` itself is that of group 1 |
+//! | `machine/split/` | the backup for the child of a split, until that child is founded |
 //! | `set-aside/group-N-TIME/` | a directory that its group no longer uses. Only the operator deletes it |
 
 use std::cell::RefCell;
@@ -19,9 +20,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use quorate::MachineSettings;
+use quorate_basis::clock::now_ms;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::groups::directory_of;
 use quorate_basis::owner_path;
+use quorate_layout::GROUPS_MAX;
 use quorate_layout::map::Map;
 use quorate_storage::Identity;
 use quorate_storage::disk::LOCK_FILE;
@@ -31,6 +34,7 @@ use quorate_storage::process_record::PROCESS_FILE;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::Founders;
+use crate::splits::Child;
 
 const OWN_DIRECTORY: &str = "machine";
 const STATE_FILE: &str = "state.json";
@@ -67,6 +71,8 @@ pub(crate) struct State {
     pub(crate) known_since_ms: BTreeMap<String, u64>,
     /// The command of the latest restore that has sent files to this machine.
     pub(crate) restore_command: String,
+    /// The child of a split that this machine founds, until its fate is known.
+    pub(crate) child: Option<Child>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -82,6 +88,16 @@ pub(crate) struct Discard {
     pub(crate) only: Option<(u64, bool)>,
     /// The time of the decision in milliseconds since 1970, which names the new directory.
     pub(crate) time_ms: u64,
+    /// The directory is the child of a cancelled split, so it is deleted.
+    #[serde(default)]
+    pub(crate) is_copy: bool,
+}
+
+impl Discard {
+    /// The decision to set any directory of a group aside.
+    pub(crate) fn now() -> Self {
+        Self { only: None, time_ms: now_ms(), is_copy: false }
+    }
 }
 
 /// The data directory of a machine.
@@ -101,7 +117,7 @@ impl Store {
         let written = fs::read_to_string(store.name_file()).unwrap_or_default();
         let is_other = settings.id.is_none() && !written.is_empty() && !is_same_host(written.trim(), name);
         let has_data = |group| !matches!(store.identity(group), Ok(None));
-        let former_name = (is_other && (1..=store.groups).any(has_data)).then(|| written.trim().to_owned());
+        let former_name = (is_other && (1..=GROUPS_MAX).any(has_data)).then(|| written.trim().to_owned());
         Self { former_name: former_name.into(), ..store }
     }
 
@@ -115,7 +131,7 @@ impl Store {
 
     /// Records that this machine has this name. The data that was written under a former name is set aside.
     pub(crate) fn claim(&self, name: &str, time_ms: u64) -> anyhow::Result<()> {
-        for group in (1..=self.groups).filter(|_| self.former_name().is_some()) {
+        for group in (1..=GROUPS_MAX).filter(|_| self.former_name().is_some()) {
             self.set_aside(group, time_ms).context("the data of its former name cannot be set aside")?;
         }
         if !fs::read(self.name_file()).is_ok_and(|written| written == name.as_bytes()) {
@@ -130,7 +146,7 @@ impl Store {
     }
 
     pub(crate) fn directory(&self, group: u8) -> PathBuf {
-        if self.groups > 1 { self.data.join(directory_of(group)) } else { self.data.clone() }
+        if self.groups > 1 || group > 1 { self.data.join(directory_of(group)) } else { self.data.clone() }
     }
 
     pub(crate) fn set_aside_directory(&self) -> PathBuf {
@@ -201,7 +217,7 @@ impl Store {
         }
         target.as_deref().map(sync).transpose()?;
         sync(&directory)?;
-        if self.groups > 1 {
+        if directory != self.data {
             // This fails if the operator keeps something of their own there, which does no harm.
             let _ = fs::remove_dir(&directory);
         }

@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use quorate_basis::address::parse_id;
 use quorate_basis::clock::now_ms;
 use quorate_basis::file_disk::FileDisk;
-use quorate_layout::map::{GroupMap, Map};
+use quorate_layout::map::{GroupMap, Map, Place};
 use quorate_layout::succession::{Succession, Witness};
 use quorate_storage::{ClusterId, Founder, Identity, Incarnation, identity};
 use tracing::{info, warn};
@@ -144,7 +144,7 @@ fn step(supervisor: &Supervisor, group: u8) -> anyhow::Result<()> {
         return Ok(());
     }
     if !has_successor && (found != Found::Nothing || is_running) {
-        let discard = Discard { only: None, time_ms: now_ms() };
+        let discard = Discard::now();
         supervisor.note(|state| _ = state.discarding.insert(group, discard));
         return Ok(());
     }
@@ -159,7 +159,7 @@ fn step(supervisor: &Supervisor, group: u8) -> anyhow::Result<()> {
     })?;
     finish_installing(supervisor, group)?;
     // Without a successor, the restore is only beginning to send its files.
-    if succession.successor.is_some() && !supervisor.preparations.is_receiving(group) {
+    if !succession.awaits_data() && !supervisor.preparations.is_receiving(group) {
         let unclaimed = supervisor.store.unclaimed(group, now_ms());
         unclaimed.iter().try_for_each(std::fs::remove_dir_all).context("the files of an earlier restore")?;
     }
@@ -197,7 +197,7 @@ fn prepare_spare(
 
 /// Makes a received backup a founder of the successor. The servers then need not agree on their founders, so
 /// a majority of them is enough to serve. `None` if these members are not the successor's founders.
-fn found_cluster(
+pub(crate) fn found_cluster(
     path: &Path,
     identity: &Identity,
     successor: &GroupMap,
@@ -220,9 +220,18 @@ fn founders_of(directories: impl Iterator<Item = (u64, u64)>) -> Vec<Founder> {
     directories.filter_map(founder).collect()
 }
 
-/// The id of the cluster that these directories found. Each is a node id and an incarnation.
-pub fn cluster_of(directories: impl Iterator<Item = (u64, u64)>) -> String {
-    ClusterId::of(&founders_of(directories)).to_string()
+/// The cluster that these founders form with the directories that they have received. Each founder is a node
+/// id and an address for other servers.
+pub fn founded_by(
+    founders: &BTreeMap<u64, String>,
+    incarnations: &BTreeMap<u64, u64>,
+    groups: Option<u8>,
+) -> GroupMap {
+    let place = |(id, peer): (&u64, &String)| {
+        (*id, Place { incarnation: incarnations[id], is_voter: true, peer: peer.clone(), ..Place::default() })
+    };
+    let cluster = ClusterId::of(&founders_of(incarnations.clone().into_iter())).to_string();
+    GroupMap { cluster, index: 0, members: founders.iter().map(place).collect(), groups }
 }
 
 fn finish_installing(supervisor: &Supervisor, group: u8) -> anyhow::Result<()> {

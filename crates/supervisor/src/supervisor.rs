@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use quorate::{MachineTls, ServeConfig};
 use quorate_basis::address::Address;
-use quorate_layout::MACHINES_MAX;
 use quorate_layout::map::Map;
+use quorate_layout::{GROUPS_MAX, MACHINES_MAX};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 use tracing::warn;
@@ -19,6 +19,7 @@ use crate::own::Own;
 use crate::protocol::MachineReport;
 use crate::proxy::OwnProxy;
 use crate::servers::{Found, Slot};
+use crate::splits::{self, Splits};
 use crate::store::{State, Store};
 use crate::view::View;
 
@@ -29,10 +30,13 @@ pub(crate) struct Supervisor {
     state: RefCell<State>,
     /// The state in the file. It differs from `state` while the disk cannot be written.
     saved: RefCell<State>,
-    /// One slot for each group of the cluster, whether or not this machine holds the group.
+    /// One slot for each group that the cluster can have, whether or not this machine holds the group.
     pub(crate) slots: BTreeMap<u8, RefCell<Slot>>,
     pub(crate) proxy: RefCell<OwnProxy>,
     pub(crate) neighbours: Neighbours,
+    pub(crate) splits: Splits,
+    /// Signals that the proxy must get the map at once.
+    pub(crate) map_changed: Notify,
     /// What the machine does for commands that have not changed anything yet.
     pub(crate) preparations: Preparations,
     /// Held while the servers are asked for their state.
@@ -51,17 +55,25 @@ impl Supervisor {
         let server = config.assigned(own.assignment(1)).map_err(anyhow::Error::msg)?;
         let store = Store::new(&own.settings, &own.name);
         let state = store.load()?;
+        let (is_sharded, groups) = (own.settings.is_sharded, state.map.count_groups(own.settings.groups));
+        anyhow::ensure!(
+            is_sharded || groups == 1,
+            "the cluster was split into {groups} groups: set --sharded"
+        );
+        let mut possible = 1..=if is_sharded { GROUPS_MAX } else { 1 };
         Ok(Self {
             tls: RefCell::new(MachineTls::read(&server)?),
             saved: RefCell::new(state.clone()),
             state: RefCell::new(state),
-            slots: (1..=own.settings.groups).map(|group| (group, RefCell::default())).collect(),
+            splits: Splits::default(),
+            map_changed: Notify::new(),
+            slots: possible.clone().map(|group| (group, RefCell::default())).collect(),
             proxy: RefCell::default(),
             neighbours: Neighbours::default(),
             preparations: Preparations::default(),
             asking: Mutex::default(),
             changed: Rc::default(),
-            had_data: (1..=own.settings.groups).any(|group| Found::read(&store, group).cluster().is_some()),
+            had_data: possible.any(|group| Found::read(&store, group).cluster().is_some()),
             has_been_ready: Cell::new(false),
             is_stopping: Cell::new(false),
             started: Instant::now(),
@@ -71,7 +83,15 @@ impl Supervisor {
     }
 
     pub(crate) fn is_sharded(&self) -> bool {
-        self.own.settings.groups > 1
+        self.own.settings.is_sharded
+    }
+
+    /// Whether this group is the child of a split, and may still be cancelled. Its state is no problem of the
+    /// cluster then.
+    pub(crate) fn is_unborn(&self, group: u8) -> bool {
+        let state = self.state();
+        state.child.as_ref().is_some_and(|it| it.split.child == group)
+            || state.discarding.get(&group).is_some_and(|it| it.is_copy)
     }
 
     pub(crate) fn state(&self) -> std::cell::Ref<'_, State> {
@@ -98,6 +118,9 @@ impl Supervisor {
         change(&mut self.state.borrow_mut());
         if *self.state.borrow() != before {
             self.changed.notify_one();
+            if self.state.borrow().map.groups.len() > before.map.groups.len() {
+                self.map_changed.notify_one();
+            }
             self.promise(|_| {}).unwrap_or_else(|error| warn!("{error:#}"));
         }
     }
@@ -153,7 +176,10 @@ impl Supervisor {
             is_stopping: self.is_stopping.get(),
             is_proxy_down: self.is_proxy_down(),
             proxy_serves: self.proxy.borrow().serving(),
-            servers: servers.collect(),
+            servers: servers.filter(|(group, _)| !self.is_unborn(*group)).collect(),
+            is_sharded: settings.is_sharded,
+            memory_max: settings.memory_max,
+            splits: splits::report(self),
             founders: state.founders.clone(),
             set_aside: set_aside.map(|directory| directory.display().to_string()),
             is_disk_broken: *state != *self.saved.borrow(),

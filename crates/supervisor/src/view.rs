@@ -17,6 +17,8 @@ use crate::protocol::{GroupServer, LeaderView, MachineReport, MemberView, Proces
 pub struct View {
     /// The number of groups.
     pub groups: u8,
+    /// The number of groups before the first split.
+    pub founding: u8,
     /// The reports, in the order of the machines' names.
     pub machines: Vec<MachineReport>,
     /// The newest memberships that any of the machines knows.
@@ -55,12 +57,12 @@ pub struct MachineRow<'a> {
 
 impl View {
     /// Combines these reports. If they name different clusters for one group, the earlier report wins.
-    pub fn new(groups: u8, mut machines: Vec<MachineReport>) -> Self {
+    pub fn new(founding: u8, mut machines: Vec<MachineReport>) -> Self {
         let mut map = Map::default();
         // The second pass learns the clusters that have replaced those which a later report has retired.
         machines.iter().chain(&machines).for_each(|machine| map.merge_trusted(&machine.map));
         machines.sort_by(|one, other| order(&one.name).cmp(&order(&other.name)));
-        Self { groups, machines, map }
+        Self { groups: map.count_groups(founding), founding, machines, map }
     }
 
     /// The report of the machine with this node id, if it answers.
@@ -250,8 +252,12 @@ impl View {
         })
     }
 
-    /// The progress of the member that is joining this group, such as `host4 replaces host1: 40 %`.
+    /// The progress of this group's split, or of the member that is joining it, such as
+    /// `host4 replaces host1: 40 %`.
     pub fn move_of(&self, group: u8) -> Option<String> {
+        if let Some(progress) = self.split_progress(group) {
+            return Some(progress);
+        }
         let joiner =
             self.leader(group)?.members.members.iter().find(|member| member.standing == "joining")?;
         let what = match joiner.replaces {

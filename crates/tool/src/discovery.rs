@@ -12,12 +12,12 @@ use quorate_basis::address::Address;
 use quorate_layout::map::Map;
 use quorate_resp::Frame;
 
-use crate::groups::expected;
+use crate::groups::{ask_groups, expected};
 use crate::server_connection::refusal;
 use crate::{Access, STATUS_WAIT_MAX, ServerConnection};
 
 /// After the first map has arrived, the time to wait for the maps of the other machines.
-const OTHERS_WAIT: Duration = Duration::from_millis(100);
+pub(crate) const OTHERS_WAIT: Duration = Duration::from_millis(100);
 /// How long a learned address may take to answer before the given addresses are kept beside it.
 const PROBE_WAIT: Duration = Duration::from_millis(500);
 
@@ -52,7 +52,7 @@ pub fn machines_in(map: &Map) -> BTreeSet<Address> {
 
 /// Runs `ask` for all addresses at once, and returns the results as they come. The threads are not joined, so
 /// a machine that hangs delays nothing.
-fn ask_all<T: Send + 'static>(
+pub(crate) fn ask_all<T: Send + 'static>(
     addresses: impl IntoIterator<Item = Address>,
     ask: fn(&Address) -> Option<T>,
 ) -> Receiver<(Address, T)> {
@@ -65,6 +65,12 @@ fn ask_all<T: Send + 'static>(
 }
 
 impl Access {
+    /// The given machines, and those of the latest map.
+    pub(crate) fn known_machines(&self) -> BTreeSet<Address> {
+        let latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.iter().flat_map(machines_in).chain(self.machines.iter().cloned()).collect()
+    }
+
     /// The map, according to the machines' proxies. Empty with `--no-discovery`, or if no proxy
     /// knows.
     pub fn ask_map(&self) -> Map {
@@ -72,9 +78,7 @@ impl Access {
             return Map::default();
         }
         let before = LATEST.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();
-        let mut machines = machines_in(&before);
-        machines.extend(self.machines.iter().cloned());
-        let answers = ask_all(machines, |machine| ask_map(machine, STATUS_WAIT_MAX).ok());
+        let answers = ask_all(self.known_machines(), |machine| ask_map(machine, STATUS_WAIT_MAX).ok());
         let mut map = Map::default();
         loop {
             let wait = if map.groups.is_empty() { STATUS_WAIT_MAX } else { OTHERS_WAIT };
@@ -93,9 +97,23 @@ impl Access {
         map
     }
 
-    /// With a group: this access, with the addresses at which that group is now.
+    /// With a group: this access, with the addresses at which that group is now. Without one: the same for
+    /// the only group, if it is behind proxies.
     pub fn located(&self) -> Self {
-        if self.group.is_some() { self.located_by(&self.ask_map()) } else { self.clone() }
+        if self.group.is_some() {
+            self.located_by(&self.ask_map())
+        } else {
+            self.behind_proxies(1).unwrap_or_else(|| self.clone())
+        }
+    }
+
+    /// The access to group 1, if the addresses are those of proxies with at most this number of groups.
+    pub fn behind_proxies(&self, groups_max: u8) -> Option<Self> {
+        ask_groups(&self.machines, PROBE_WAIT)
+            .iter()
+            .find(|(group, it)| *group == 0 && it.groups() <= groups_max)?;
+        let machines = Self { servers: self.machines.clone(), ..self.clone() };
+        Some(Self { group: None, ..machines.of_group(1).ok()?.located() })
     }
 
     /// Like [`Self::located`], with a map that is known already.

@@ -2,16 +2,18 @@
 
 pub mod expected;
 
-use std::sync::mpsc::channel;
-use std::thread;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::builder::RangedI64ValueParser;
+use quorate_basis::address::Address;
+use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_layout::map::Map;
 use quorate_resp::Frame;
 
-use crate::{Access, Failed, STATUS_WAIT_MAX, Target, ask};
+use crate::discovery::{OTHERS_WAIT, ask_all};
+use crate::{Access, Failed, STATUS_WAIT_MAX, ServerConnection, Target};
 
 /// The parser of `--group` and `--groups`.
 pub fn parser() -> RangedI64ValueParser<u8> {
@@ -31,24 +33,16 @@ impl Access {
 }
 
 impl Target {
-    /// The number of groups that the command concerns. Without `--group` and `--groups`, the first address
-    /// that answers decides: the proxy of a sharded cluster reports its number of groups.
+    /// The number of groups that the command concerns. The proxy of a sharded cluster reports that number,
+    /// which splits can have raised above `--groups`.
     pub fn count_groups(&self) -> u8 {
-        match self.access {
-            Access { group: Some(_), .. } => return 1,
-            Access { groups: Some(count), .. } => return count,
-            Access { .. } => {}
+        if self.access.group.is_some() {
+            return 1;
         }
-        let (tell, answers) = channel();
-        for server in self.access.servers.clone() {
-            let (tell, wait) = (tell.clone(), self.timeout.min(STATUS_WAIT_MAX));
-            // The threads are not joined, so a server that hangs delays nothing.
-            thread::spawn(move || ask(&server, &["GROUP"], wait).map(|answer| tell.send(answer)));
-        }
-        drop(tell);
-        let Ok(Frame::Array(items)) = answers.recv() else { return 1 };
-        let [Frame::Integer(0), Frame::Integer(count), ..] = items[..] else { return 1 };
-        u8::try_from(count).unwrap_or(1).clamp(1, GROUPS_MAX)
+        let of_proxies = ask_groups(&Vec::from_iter(self.access.known_machines()), self.timeout)
+            .into_iter()
+            .filter(|(group, _)| *group == 0);
+        of_proxies.map(|(_, sharding)| sharding.groups()).fold(self.access.groups.unwrap_or(1), u8::max)
     }
 
     /// A target for each of `count` groups, with the addresses at which that group is now. Without sharding,
@@ -74,8 +68,44 @@ impl Target {
 
     /// A target for each group that the command concerns.
     pub fn each_group(&self) -> anyhow::Result<Vec<Self>> {
-        self.each_of(self.count_groups())
+        self.all_groups().map(|(groups, _)| groups)
     }
+
+    /// Like [`Self::each_group`], with the sharding if there are several groups, and a server has answered.
+    pub fn all_groups(&self) -> anyhow::Result<(Vec<Self>, Option<Sharding>)> {
+        let mut count = self.count_groups();
+        loop {
+            let groups = self.each_of(count)?;
+            let servers: Vec<Address> =
+                groups.iter().filter(|_| count > 1).flat_map(|it| it.access.servers.clone()).collect();
+            // A proxy may be unreachable, or may not know of the latest split yet.
+            match ask_sharding(&servers, self.timeout).filter(|it| it.founding_groups() <= count) {
+                Some(sharding) if sharding.groups() > count => count = sharding.groups(),
+                sharding => return Ok((groups, sharding.and_then(|it| it.grown_to(count)))),
+            }
+        }
+    }
+}
+
+/// The group and the sharding that these servers or proxies report, as far as they answer soon. A proxy is
+/// group 0, and its sharding has only the right number of groups.
+pub(crate) fn ask_groups(addresses: &[Address], wait: Duration) -> Vec<(i64, Sharding)> {
+    let answers = ask_all(addresses.iter().cloned(), |address| {
+        let reply = ServerConnection::open_as_stranger(address, STATUS_WAIT_MAX)
+            .ok()?
+            .call(&["GROUP"], STATUS_WAIT_MAX);
+        let Frame::Array(items) = reply.ok()? else { return Some(None) };
+        let [Frame::Integer(group), Frame::Integer(code), ..] = items[..] else { return None };
+        Some(Sharding::of_code(code).map(|sharding| (group, sharding)))
+    });
+    let waits = [wait.min(STATUS_WAIT_MAX)].into_iter().chain(std::iter::repeat(OTHERS_WAIT));
+    waits.map_while(|wait| answers.recv_timeout(wait).ok()).filter_map(|(_, answer)| answer).collect()
+}
+
+/// The latest sharding that one of these servers reports.
+pub fn ask_sharding(servers: &[Address], wait: Duration) -> Option<Sharding> {
+    let of_servers = ask_groups(servers, wait).into_iter().filter(|(group, _)| *group > 0);
+    of_servers.map(|(_, sharding)| sharding).reduce(Sharding::or_later)
 }
 
 /// Does the work for each of these groups, even if the work fails for some groups. The error names all

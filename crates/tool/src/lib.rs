@@ -99,8 +99,8 @@ struct Flags {
         global = true
     )]
     servers: Vec<Address>,
-    /// In a sharded cluster: the number of groups on the machines of --servers [default: 1, or the number
-    /// that a proxy at --servers reports]
+    /// In a sharded cluster: the number of groups with which it was created [default: 1, or the number that a
+    /// proxy at --servers reports]
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = groups::parser(), global = true)]
     groups: Option<u8>,
     /// In a sharded cluster: runs the command only for group N, by adding 10 times N to the ports of

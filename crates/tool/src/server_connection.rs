@@ -13,6 +13,7 @@ use bytes::BytesMut;
 use quorate_basis::address::Address;
 use quorate_basis::owner_path::OwnerPath;
 use quorate_client::{Login, Tls};
+use quorate_keyspace::Sharding;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde::Serialize;
@@ -30,6 +31,17 @@ const TLS_ALERT: u8 = 0x15;
 pub struct Info(BTreeMap<String, String>);
 
 impl Info {
+    /// The sharding of this server's cluster, which has this number of groups.
+    pub fn sharding(&self, groups: u8) -> Option<Sharding> {
+        let is_whole = self.number("quorate_whole_database_0") == 1;
+        match u8::try_from(self.number("quorate_founding_groups")).ok().filter(|_| groups > 1) {
+            // Versions before 0.4 know no splits.
+            None | Some(0) => Sharding::new(groups, is_whole),
+            Some(1) => Sharding::chosen(is_whole).grown_to(groups),
+            Some(founding) => Sharding::new(founding, is_whole)?.grown_to(groups),
+        }
+    }
+
     /// Parses the reply to `INFO`.
     pub fn parse(reply: &Frame) -> io::Result<Self> {
         if let Frame::Error(text) = reply {

@@ -53,7 +53,7 @@ pub(crate) struct Archiver<'a> {
     pub(super) place: Place,
     pub(super) spool: Spool,
     /// If the spooled parts are larger than this, reading pauses until some are delivered.
-    pub(super) spool_bytes_max: u64,
+    pub(super) spool_bytes_max: &'a AtomicU64,
     pub(super) keep: Option<Duration>,
     /// The command that encrypts everything except positions and times.
     pub(super) encrypt: Option<Filter>,
@@ -191,8 +191,9 @@ impl Archiver<'_> {
             progress.open = None;
             reader.inform_next();
         }
-        if self.spool.bytes().map_err(Stop::Ends)? > self.spool_bytes_max {
-            let (directory, bytes) = (self.spool.directory.display(), self.spool_bytes_max);
+        if self.spool.bytes().map_err(Stop::Ends)? > self.spool_bytes_max.load(Ordering::Relaxed) {
+            let (directory, bytes) =
+                (self.spool.directory.display(), self.spool_bytes_max.load(Ordering::Relaxed));
             let why = format!(
                 "{directory} has more than {bytes} bytes (--spool-max): the log is not read until some of its \
                  files are stored in the archive"

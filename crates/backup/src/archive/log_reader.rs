@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use quorate_basis::address::Address;
 use quorate_keyspace::levels::LEVEL_OF_ARCHIVES;
+use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::{Index, Position, Term};
 use quorate_resp::Frame;
 use quorate_storage::ClusterId;
 use quorate_tool::Access;
+use quorate_tool::groups::ask_sharding;
 
 use crate::server_connection::{Info, ServerConnection, refusal};
 
@@ -104,7 +106,7 @@ impl<'a> LogReader<'a> {
         }
         // All known servers may have been replaced meanwhile.
         if gone.is_none() {
-            self.located = self.access.located().servers;
+            self.located = self.locate();
         }
         match (gone, failed) {
             (Some(gone), None) => Ok(gone),
@@ -116,6 +118,17 @@ impl<'a> LogReader<'a> {
             (None, Some(failed)) => Err(failed),
             (None, None) => anyhow::bail!("no servers are given"),
         }
+    }
+
+    fn locate(&self) -> Vec<Address> {
+        if self.access.group.is_some() {
+            return self.access.located().servers;
+        }
+        // The only group may have received proxies since, and may have been split.
+        let first = self.access.behind_proxies(GROUPS_MAX).map(|access| access.servers);
+        first
+            .filter(|servers| ask_sharding(servers, self.wait).is_some_and(|it| it.founding_groups() == 1))
+            .unwrap_or_default()
     }
 
     /// The order in which servers are tried: the connected server, then the given servers, then the other

@@ -50,6 +50,8 @@ pub struct Replay<'a> {
     pub machine: Machine,
     /// Every write that was acknowledged before this time is in the parts that were read.
     until_ms: u64,
+    /// The replay ends with the split that creates this group, whose keys are removed afterwards.
+    pub(super) heir: Option<u8>,
 }
 
 impl<'a> Replay<'a> {
@@ -85,7 +87,7 @@ impl<'a> Replay<'a> {
                 }
             };
             let until_ms = machine.now_ms();
-            let replay = Self { place, contents: contents.clone(), machine, until_ms };
+            let replay = Self { place, contents: contents.clone(), machine, until_ms, heir: None };
             // The state in a snapshot is a little older than the time in the snapshot's name, unless the
             // clocks differ.
             if replay.is_before(point) {
@@ -102,7 +104,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn is_before(&self, point: PointInTime) -> bool {
+    pub(super) fn is_before(&self, point: PointInTime) -> bool {
         match point {
             PointInTime::At(ms) => self.machine.now_ms() <= ms,
             PointInTime::Before(place) => self.machine.applied().0 < place.index.0,
@@ -128,7 +130,29 @@ impl<'a> Replay<'a> {
             }
         };
         let until_ms = machine.now_ms();
-        Ok(Self { place, contents, machine, until_ms })
+        Ok(Self { place, contents, machine, until_ms, heir: None })
+    }
+
+    /// Begins with this state, which comes from another archive.
+    pub(super) fn of(place: &'a Archive, machine: Machine) -> anyhow::Result<Self> {
+        Ok(Self {
+            place,
+            contents: Contents::of(&place.place)?,
+            until_ms: machine.now_ms(),
+            machine,
+            heir: None,
+        })
+    }
+
+    /// Whether this is the archive of a parent, and the later writes to the wanted keys are in that of its
+    /// child.
+    pub fn has_reached_heir(&self) -> bool {
+        self.heir.is_some_and(|child| self.machine.keyspace().placement().groups() >= child)
+    }
+
+    /// The archive that is read.
+    pub fn archive(&self) -> &'a Archive {
+        self.place
     }
 
     /// Continues with the next snapshot, after a missing or damaged part of the log. Returns whether there is
@@ -228,7 +252,7 @@ impl<'a> Replay<'a> {
             bail!("it begins after {}, and the state before it ends at {applied}", part.after);
         }
         for entry in entries.into_iter().filter(|entry| entry.position.index > applied) {
-            if !watcher.goes_on() {
+            if !watcher.goes_on() || self.has_reached_heir() {
                 return Ok(Some(entry));
             }
             match point {
@@ -318,10 +342,14 @@ impl<'a> Replay<'a> {
 
     /// Returns the state for a new cluster. Each TTL is extended, so that a key has as much time left as it
     /// had at the restored point in time.
-    pub fn finish(self, now_ms: u64) -> anyhow::Result<Machine> {
+    pub fn finish(mut self, now_ms: u64) -> anyhow::Result<Machine> {
         if self.machine.now_ms() == 0 {
             bail!("there was no cluster yet at that time: choose a later point in time");
         }
+        // A parent refuses commands for the keys of its child, even while it still has them.
+        let own = self.machine.keyspace().placement();
+        let wanted = self.heir.and_then(|child| own.sharding().placement(child)).unwrap_or(own);
+        self.machine.narrow_to(wanted).map_err(anyhow::Error::msg)?;
         let by_ms = now_ms.saturating_sub(self.machine.now_ms());
         ttls::extend(self.machine, by_ms)
     }
@@ -412,7 +440,7 @@ fn cluster_of(place: &Archive, log: &LogName) -> anyhow::Result<ClusterId> {
     Ok(part.with_context(|| place.place.path(&log.name).display().to_string())?.cluster)
 }
 
-fn read(place: &Archive, log: &LogName) -> anyhow::Result<(Part, Vec<Entry>)> {
+pub(super) fn read(place: &Archive, log: &LogName) -> anyhow::Result<(Part, Vec<Entry>)> {
     let file = place.place.read(&log.name)?;
     let part = Part::decode(&file, place.decrypt.as_ref()).and_then(|part| {
         let entries = part.parse_entries()?;

@@ -8,8 +8,9 @@
 
 use super::{Discarded, Keyspace};
 use crate::database::{Database, key_table_of};
+use crate::levels::LEVEL_OF_GROUP_SPLITS;
 use crate::record::Record;
-use crate::slots::{IMPORT_PART, Placement, is_in_each_group, slot_of};
+use crate::slots::{GROUPS_MAX, IMPORT_PART, Placement, Sharding, is_in_each_group, slot_of};
 use crate::{DATABASES, KEY_TABLES};
 
 /// The least replicated time between two slices, in milliseconds.
@@ -122,6 +123,48 @@ impl Keyspace {
         self.parting = self.databases[0].halves.map(|_| trimming);
     }
 
+    /// Continues as this group, and removes all other keys at once. This is for a state outside a server.
+    pub fn keep_only(&mut self, own: Placement) {
+        self.split(own);
+        self.databases[0].halves = None;
+        self.trim();
+        for table in 0..KEY_TABLES {
+            self.remove_from(table, |_, key| !own.has_key(0, key) && !is_in_each_group(key));
+        }
+    }
+
+    /// Adds the memory of the keys in one slice to the groups that have them in this sharding. The slice
+    /// follows the first `tables` key tables. Returns the new number of measured key tables, or `None` at the
+    /// end.
+    pub fn measure(
+        &self,
+        sharding: Sharding,
+        mut tables: usize,
+        bytes: &mut [u64; GROUPS_MAX as usize],
+    ) -> Option<usize> {
+        let mut add = |group: u8, used: u64| bytes[usize::from(group - 1)] += used;
+        for number in (0..DATABASES as u8).filter(|number| tables == 0 && !sharding.spreads(*number)) {
+            let database = self.database(number);
+            add(
+                sharding.group_of(number, b""),
+                database
+                    .sizes
+                    .used_bytes(LEVEL_OF_GROUP_SPLITS, database.keys, database.deadlines.len() as u64)
+                    .iter()
+                    .sum(),
+            );
+        }
+        let mut work = 0;
+        while work < COUNTED_PER_SLICE {
+            let table = self.databases[0].key_table(tables).filter(|_| sharding.spreads(0))?;
+            for record in table.iter() {
+                add(sharding.group_of(0, record.key()), record.used_bytes(LEVEL_OF_GROUP_SPLITS));
+            }
+            (tables, work) = (tables + 1, work + table.len() + 1);
+        }
+        Some(tables)
+    }
+
     /// Whether further log entries are needed to count or remove keys.
     pub fn has_slices_left(&self) -> bool {
         self.parting.is_some_and(|parting| match parting.stage {
@@ -206,18 +249,22 @@ impl Keyspace {
     fn trim_slice(&mut self, mut tables: u16) -> u16 {
         let mut work = 0;
         while work < TRIMMED_PER_SLICE && usize::from(tables) < KEY_TABLES {
-            if let Some(table) = self.databases[0].key_table(tables.into()) {
-                let keys = table.iter().map(Record::key);
-                let foreign: Vec<Vec<u8>> =
-                    keys.filter(|key| self.is_foreign(0, key)).map(Vec::from).collect();
-                work += table.len();
-                for key in foreign {
-                    self.databases[0].remove(self.hasher, &key, &mut self.discarded);
-                }
-            }
-            (tables, work) = (tables + 1, work + 1);
+            work += 1 + self.remove_from(tables.into(), |own, key| own.is_foreign(0, key));
+            tables += 1;
         }
         tables
+    }
+
+    /// Removes the chosen keys from one key table of database 0. Returns the number of keys that it had.
+    fn remove_from(&mut self, table: usize, must_go: impl Fn(&Self, &[u8]) -> bool) -> usize {
+        let Some(keys) = self.databases[0].key_table(table) else { return 0 };
+        let count = keys.len();
+        let chosen: Vec<Vec<u8>> =
+            keys.iter().map(Record::key).filter(|key| must_go(self, key)).map(Vec::from).collect();
+        for key in chosen {
+            self.databases[0].remove(self.hasher, &key, &mut self.discarded);
+        }
+        count
     }
 
     /// Lets the next slice run at any time, because the replicated time begins again.

@@ -4,6 +4,9 @@
 //! *split*: this *child* takes the upper half of the range of its *parent*. The parents take turns, as in
 //! linear hashing. With 3 founding groups, the groups 4, 5 and 6 come from 1, 2 and 3, and the groups 7 to 12
 //! from 1 to 6. So two numbers describe the whole map.
+//!
+//! A cluster that is founded with one group has no rules for the keys of a command. Before its first split,
+//! it *chooses* whether database 0 is whole or spread, and from then on it has the rules of sharding.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -16,6 +19,9 @@ use crate::spec::Spec;
 
 /// What [`Sharding::code`] adds to the number of groups if database 0 is whole. Part of the log format.
 const CODE_OF_WHOLE: u16 = 100;
+/// What [`Sharding::code`] adds if a cluster with one group has chosen to spread database 0. Part of the log
+/// format.
+const CODE_OF_CHOSEN_SPREAD: u16 = 200;
 /// What [`Sharding::code`] adds for each split. Part of the log format.
 const CODE_OF_SPLIT: u16 = 1_000;
 
@@ -50,11 +56,15 @@ impl Home {
 /// How the keys of a cluster are divided among its groups. Only the parent and the child learn of a split, so
 /// other groups can know fewer groups than there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// With this alignment, a copy or a comparison is one instruction. Each command needs several.
+#[repr(align(4))]
 pub struct Sharding {
     /// The number of groups before the first split.
     founding: u8,
     groups: u8,
     has_whole_database_0: bool,
+    /// There is one group, and it has not chosen.
+    is_alone: bool,
 }
 
 impl Sharding {
@@ -62,13 +72,55 @@ impl Sharding {
     /// `has_whole_database_0` makes no difference.
     pub fn new(groups: u8, has_whole_database_0: bool) -> Option<Self> {
         let has_whole_database_0 = has_whole_database_0 && groups > 1;
-        (1..=GROUPS_MAX).contains(&groups).then_some(Self { founding: groups, groups, has_whole_database_0 })
+        (1..=GROUPS_MAX).contains(&groups).then_some(Self {
+            founding: groups,
+            groups,
+            has_whole_database_0,
+            is_alone: groups == 1,
+        })
+    }
+
+    /// The sharding of one group that has made its choice.
+    pub fn chosen(has_whole_database_0: bool) -> Self {
+        Self { founding: 1, groups: 1, has_whole_database_0, is_alone: false }
+    }
+
+    /// Whether there is one group, which has none of the rules of sharding.
+    #[inline]
+    pub fn is_alone(self) -> bool {
+        self.is_alone
+    }
+
+    /// The number of groups before the first split.
+    pub fn founding_groups(self) -> u8 {
+        self.founding
+    }
+
+    /// Whether one cluster can have both shardings, at different times.
+    pub fn agrees_with(self, other: Self) -> bool {
+        let may_choose = self.groups == 1 || other.groups == 1;
+        self.founding == other.founding && (may_choose || self.at_founding() == other.at_founding())
+    }
+
+    /// The one of two shardings of a cluster that has more groups.
+    #[must_use]
+    pub fn or_later(self, other: Self) -> Self {
+        if other.groups > self.groups { other } else { self }
+    }
+
+    /// The group that has the keys which splits will give to the group `later`.
+    pub fn holder_of(self, mut later: u8) -> u8 {
+        while let Some(parent) = self.parent_of(later).filter(|_| later > self.groups) {
+            later = parent;
+        }
+        later
     }
 
     /// The sharding after splits have led to at least this number of groups. `None` if a cluster cannot have
     /// that number.
     pub fn grown_to(self, groups: u8) -> Option<Self> {
-        (groups <= GROUPS_MAX).then_some(Self { groups: self.groups.max(groups), ..self })
+        let is_alone = self.is_alone && groups <= 1;
+        (groups <= GROUPS_MAX).then_some(Self { groups: self.groups.max(groups), is_alone, ..self })
     }
 
     /// The sharding before the first split.
@@ -107,15 +159,21 @@ impl Sharding {
     /// number of groups, so that programs before version 0.4 refuse the cluster, instead of looking for keys
     /// in the wrong groups.
     pub fn code(self) -> u16 {
-        let of_whole = if self.has_whole_database_0 { CODE_OF_WHOLE } else { 0 };
-        u16::from(self.founding) + of_whole + u16::from(self.splits()) * CODE_OF_SPLIT
+        let of_database_0 = match self.has_whole_database_0 {
+            true => CODE_OF_WHOLE,
+            false if self.founding == 1 && !self.is_alone => CODE_OF_CHOSEN_SPREAD,
+            false => 0,
+        };
+        u16::from(self.founding) + of_database_0 + u16::from(self.splits()) * CODE_OF_SPLIT
     }
 
     /// The reverse of [`Self::code`].
     pub fn of_code(code: i64) -> Option<Self> {
         let code = u16::try_from(code).ok()?;
         let (splits, founding) = ((code / CODE_OF_SPLIT) as u8, (code % CODE_OF_WHOLE) as u8);
-        let sharding = Self::new(founding, code % CODE_OF_SPLIT > CODE_OF_WHOLE)?;
+        let is_whole = code % CODE_OF_SPLIT - u16::from(founding) == CODE_OF_WHOLE;
+        let sharding =
+            if founding == 1 && code > 1 { Self::chosen(is_whole) } else { Self::new(founding, is_whole)? };
         sharding.grown_to(founding + splits).filter(|sharding| sharding.code() == code)
     }
 
@@ -124,7 +182,7 @@ impl Sharding {
         self.groups
     }
 
-    /// Whether there are several groups, and group 1 has all of database 0.
+    /// Whether the cluster is sharded, and group 1 has all of database 0.
     pub fn has_whole_database_0(self) -> bool {
         self.has_whole_database_0
     }
@@ -177,8 +235,10 @@ pub struct Placement {
 
 impl Placement {
     /// The only group, which has all keys.
-    pub const ALONE: Self =
-        Self { group: 1, sharding: Sharding { founding: 1, groups: 1, has_whole_database_0: false } };
+    pub const ALONE: Self = Self {
+        group: 1,
+        sharding: Sharding { founding: 1, groups: 1, has_whole_database_0: false, is_alone: true },
+    };
 
     /// The placement of group number `group` among `groups` groups with a spread database 0. `None` if there
     /// is no such group.
@@ -243,10 +303,18 @@ impl Placement {
         Some([self.group, child].map(|group| Self { group, sharding }))
     }
 
-    /// Whether there is no other group.
+    /// Whether this is the only group, and it has none of the rules of sharding.
     #[inline]
     pub fn is_alone(self) -> bool {
-        self.sharding.groups == 1
+        self.sharding.is_alone
+    }
+
+    /// Whether this group has all keys of the other group. The other placement may be from a later time.
+    pub fn contains(self, other: Self) -> bool {
+        let (own, others) = (self.slots(), other.slots());
+        self.sharding.agrees_with(other.sharding)
+            && own.contains(others.start())
+            && own.contains(others.end())
     }
 
     /// Whether this key belongs to this group.
@@ -340,7 +408,7 @@ mod tests {
     #[test]
     fn each_sharding_has_one_code() {
         let codes = (-1..1_000).filter(|code| Sharding::of_code(*code).is_some());
-        assert!(codes.eq((1..=16).chain(102..=116)));
+        assert!(codes.eq((1..=16).chain(101..=116).chain([201])));
         assert_eq!([3, 103].map(Sharding::of_code), [false, true].map(|is_whole| Sharding::new(3, is_whole)));
         assert_eq!(Sharding::of_code(2_103), Sharding::new(3, true).unwrap().grown_to(5));
         assert!(shardings().all(|sharding| Sharding::of_code(sharding.code().into()) == Some(sharding)));

@@ -65,9 +65,13 @@ impl Cluster {
         let reply = self.ask(&["GROUP"]).await?;
         let code = if let Frame::Array(items) = &reply { items.get(1) } else { None };
         let sharding = if let Some(Frame::Integer(code)) = code { Sharding::of_code(*code) } else { None };
-        sharding.filter(|it| usize::from(it.groups()) == groups).with_context(|| {
-            format!("the cluster does not have {groups} groups: check --groups and --servers")
-        })
+        // Only some groups know of a split.
+        sharding
+            .and_then(|it| it.grown_to(groups as u8))
+            .filter(|it| usize::from(it.groups()) == groups)
+            .with_context(|| {
+                format!("the cluster does not have {groups} groups: check --groups and --servers")
+            })
     }
 
     /// The next key names of a scan, or `None` at its end.

@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::path::Path;
 
 use anyhow::Context as _;
-use quorate_backup::groups::{check, count_in};
+use quorate_backup::groups::{count_in, narrow};
 use quorate_basis::groups::file_of;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_keyspace::dump::{self, Dialect};
 use quorate_keyspace::slots::{IMPORT_RECORD, is_in_each_group};
-use quorate_keyspace::{DATABASES, Keyspace, Kind, Record};
+use quorate_keyspace::{DATABASES, Keyspace, Kind, Placement, Record};
 use quorate_replica::Machine;
 use quorate_storage::SnapshotFile;
 use quorate_tool::Access;
@@ -92,10 +92,12 @@ impl Backups {
                 let (name, place) = &mut self.files[group];
                 let mut progress = Progress::new(format!("reading {name}"), &complain);
                 let file = place.take().with_context(|| format!("{name} cannot be read"))?;
-                let (file, machine) = old_backup::load(file, &mut progress).context(name.clone())?;
+                let (file, mut machine) = old_backup::load(file, &mut progress).context(name.clone())?;
                 *place = Some(file);
                 if self.is_whole {
-                    check(&machine, (group as u8 + 1, count)).context(name.clone())?;
+                    narrow(&mut machine, (group as u8 + 1, count)).context(name.clone())?;
+                } else {
+                    machine.narrow_to(machine.keyspace().placement()).map_err(anyhow::Error::msg)?;
                 }
                 machine
             }
@@ -162,12 +164,32 @@ fn open_all(from: &Path, access: &Access) -> anyhow::Result<Vec<Backup>> {
         backup_file::open(path).context(name.clone()).map(|file| (name, Some(file)))
     };
     let count = access.groups.unwrap_or_else(|| count_in(from));
-    match (open(from), access.group) {
-        (Ok(only), _) => Ok(vec![only]),
-        (Err(error), _) if count == 1 || from.exists() => Err(error),
-        (Err(_), Some(group)) => Ok(vec![open(&file_of(group, from))?]),
-        (Err(_), None) => (1..=count).map(|group| open(&file_of(group, from))).collect(),
+    let mut files = match (open(from), access.group) {
+        (Ok(only), None)
+            if placement_of(&only)
+                .is_some_and(|it| it.group() == 1 && it.sharding().founding_groups() == 1) =>
+        {
+            vec![only]
+        }
+        (Ok(_), Some(group @ 2..)) if file_of(group, from).exists() => {
+            return Ok(vec![open(&file_of(group, from))?]);
+        }
+        (Ok(only), _) => return Ok(vec![only]),
+        (Err(error), _) if count == 1 || from.exists() => return Err(error),
+        (Err(_), Some(group)) => return Ok(vec![open(&file_of(group, from))?]),
+        (Err(_), None) => vec![open(&file_of(1, from))?],
+    };
+    // Each file can name further groups.
+    while files.len()
+        < files.iter().filter_map(placement_of).map(Placement::groups).max().unwrap_or(count).into()
+    {
+        files.push(open(&file_of(files.len() as u8 + 1, from))?);
     }
+    Ok(files)
+}
+
+fn placement_of((_, file): &Backup) -> Option<Placement> {
+    backup_file::placement(file.as_ref()?)
 }
 
 fn take(cluster: &[Target]) -> Result<Vec<Backup>, Failed> {

@@ -99,7 +99,7 @@ struct Examination<'a> {
 impl Examination<'_> {
     /// The sharding of the cluster. `None` if there is no cluster yet.
     fn sharding(&self) -> Option<Sharding> {
-        Sharding::new(self.live.groups.len() as u8, self.cluster?.number("quorate_whole_database_0") == 1)
+        self.cluster?.sharding(self.live.groups.len() as u8)
     }
 }
 

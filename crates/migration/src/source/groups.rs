@@ -43,10 +43,11 @@ fn map_of(given: &Source, address: &Address) -> Map {
     answer.and_then(|answer| Map::parse(answer.as_text()?)).unwrap_or_default()
 }
 
-/// `None` if the source has one group.
+/// `None` if the source is a server of the only group.
 pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Option<Topology>> {
     let identity = questions.try_all(&[vec!["GROUP"]])?.first().and_then(Identity::parse);
-    let Some((group, groups @ 2..)) = identity.map(|it| (it.group, it.sharding.groups())) else {
+    let sharded = identity.filter(|it| it.group == 0 || it.sharding.groups() > 1);
+    let Some((group, groups)) = sharded.map(|it| (it.group, it.sharding.groups())) else {
         return Ok(None);
     };
     let mut map = map_of(given, &given.address);
@@ -58,6 +59,11 @@ pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
             map.merge(&all);
         }
     }
+    // Only some groups know of a split. A proxy knows of all.
+    let of_proxy = machine.as_ref().and_then(|machine| Identity::parse(&ask(given, machine, &["GROUP"])?));
+    let of_proxy =
+        of_proxy.filter(|it| it.group == 0 && map.groups.len() > 1).map_or(0, |it| it.sharding.groups());
+    let groups = map.count_groups(groups.max(of_proxy));
     let clients = |group| map.groups.get(&group).into_iter().flat_map(GroupMap::clients);
     let clients = |group| clients(group).filter_map(|client| client.parse::<Address>().ok());
     let mut machines: BTreeSet<Address> = machine.into_iter().collect();
@@ -74,8 +80,11 @@ pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
             topology.silent_groups.push(group);
             continue;
         };
-        let placement =
-            identity.sharding.placement(group).with_context(|| format!("{given} has {groups} groups"))?;
+        let placement = identity
+            .sharding
+            .grown_to(groups)
+            .and_then(|it| it.placement(group))
+            .with_context(|| format!("{given} has {groups} groups"))?;
         topology.servers.push(Source { share: Share::Group(placement), ..given.at(address) });
         topology.ids.push(identity.cluster.clone());
         topology.addresses.extend(servers.into_iter().map(|(address, _)| address));
@@ -96,7 +105,7 @@ fn servers_of(
     let identities = at_once(candidates, |address| Identity::parse(&ask(given, address, &["GROUP"])?));
     let is_member = |it: &Identity| {
         let is_known = map.cluster_of(group).is_none_or(|cluster| *cluster == it.cluster);
-        (it.group, it.sharding.groups()) == (group, groups) && !it.cluster.is_empty() && is_known
+        it.group == group && it.sharding.groups() <= groups && !it.cluster.is_empty() && is_known
     };
     let both = candidates.iter().cloned().zip(identities);
     both.filter_map(|(address, identity)| Some((address, identity.filter(is_member)?))).collect()

@@ -28,7 +28,8 @@ pub(crate) struct InitArgs {
     /// Host names or IP addresses of the first machines. Three machines tolerate one failure
     #[arg(value_name = "HOST", required = true, value_parser = parse_host)]
     hosts: Vec<String>,
-    /// Number of groups (shards) among which the keys are split. It cannot be changed later
+    /// Number of groups (shards) among which the keys are divided. `quorate machines split --to 8` adds
+    /// groups later
     #[arg(long, value_name = "N", value_parser = groups::parser(), default_value = "1")]
     groups: u8,
     /// With --groups: keeps all keys of database 0 in group 1, so that they need no hash tags. Only the

@@ -56,7 +56,7 @@ pub(crate) fn defaults(matches: &ArgMatches) -> Option<Vec<OsString>> {
     let mut flags: Vec<OsString> = Vec::new();
     let mut add = |flag: &str, value: &OsStr| flags.extend([flag.into(), value.to_owned()]);
     add("--servers", servers(&own).join(",").as_ref());
-    if !has("groups") && own.settings.groups > 1 {
+    if !has("groups") && own.settings.is_sharded {
         add("--groups", own.settings.groups.to_string().as_ref());
     }
     let readable = |path: &Option<PathBuf>| path.clone().filter(|path| File::open(path).is_ok());
@@ -78,7 +78,9 @@ pub(crate) fn defaults(matches: &ArgMatches) -> Option<Vec<OsString>> {
 /// The client addresses of the machines in this machine's map, or else of those in the settings.
 fn servers(own: &Own) -> Vec<String> {
     let (map, here) = (own.stored_map(), own.client());
-    let mut servers: Vec<Address> = match own.settings.groups {
+    let mut servers: Vec<Address> = match map.count_groups(own.settings.groups) {
+        // The other machines may not have their proxies yet. The proxy of this machine knows the servers.
+        1 if own.settings.is_sharded => Vec::new(),
         1 => {
             map.groups.values().flat_map(GroupMap::clients).filter_map(|client| client.parse().ok()).collect()
         }
@@ -89,7 +91,7 @@ fn servers(own: &Own) -> Vec<String> {
             .extend(own.settings.machines.iter().map(|host| Address { host: host.clone(), port: here.port }));
     }
     // The proxy of this machine works even if the machine holds no group.
-    if own.settings.groups > 1 {
+    if own.settings.is_sharded {
         servers.retain(|server| *server != here);
         servers.insert(0, here);
     }

@@ -8,6 +8,7 @@
 //! | `moves` | shows a plan, and takes its steps |
 //! | `founding` | `bootstrap` |
 //! | `restore` | `restore`, and its undoing |
+//! | `split` | `split` |
 //! | `inspection` | tests the ports and disks of the machines that will get data |
 //! | `clean` | `clean` |
 //! | `repair` | `accept`, `stop` and `start` |
@@ -23,6 +24,7 @@ mod moves;
 mod patience;
 mod repair;
 mod restore;
+mod split;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
@@ -107,6 +109,8 @@ enum MachinesCommand {
     },
     /// Spreads the groups evenly over all running machines, including empty machines
     Balance,
+    /// Raises the number of groups while clients keep working, by splitting one group after the other
+    Split(split::SplitArgs),
     /// Replaces the data of the cluster by a backup. The present data is set aside on each machine
     Restore(restore::RestoreArgs),
     /// Deletes the files of an unfinished restore. If there is none, deletes the data that was set aside,
@@ -139,6 +143,7 @@ pub(crate) fn machines(args: &MachinesArgs) -> Result<(), Failed> {
         match &args.command {
             MachinesCommand::Bootstrap { hosts } => founding::bootstrap(cluster, args, hosts).await,
             MachinesCommand::Restore(own) => restore::restore(cluster, args, own).await,
+            MachinesCommand::Split(own) => split::split(cluster, args, own).await,
             MachinesCommand::Clean => clean::clean(cluster, args).await,
             MachinesCommand::List { json } => list::list(cluster, *json).await,
             MachinesCommand::Add { hosts } => moves::add(cluster, args, hosts).await,

@@ -13,6 +13,7 @@ mod repair;
 mod restarts;
 mod restoring;
 mod service;
+mod splitting;
 mod zones;
 
 use std::sync::Arc;

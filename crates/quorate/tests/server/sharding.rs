@@ -27,13 +27,13 @@ use quorate_resp::Frame;
 use rustix::process::Signal;
 
 /// With two groups, `b` and database 2 are in the first one, and `a`, `d` and database 1 in the second.
-fn call(client: &mut Client, line: &str) -> Frame {
+pub(crate) fn call(client: &mut Client, line: &str) -> Frame {
     client.call(&words(line))
 }
 
 /// Sends lines at once, and compares the beginning of each answer as it is sent.
 #[track_caller]
-fn answers(client: &mut Client, lines: &[(&str, &str)]) {
+pub(crate) fn answers(client: &mut Client, lines: &[(&str, &str)]) {
     client.send_raw(lines.iter().flat_map(|(line, _)| [line, "\r\n"]).collect::<String>().as_bytes());
     for (line, expected) in lines {
         let answer = String::from_utf8(client.receive_raw().unwrap().1).unwrap().replace("\r\n", " ");

@@ -27,6 +27,13 @@ impl Group {
         out: &mut Outbox,
     ) {
         let reply = match call {
+            // The child must get its last entries even if the parent has lost its majority since.
+            BackupCall::Log { after, count, stored_ms: None }
+                if self.machine.split_attempt().is_some_and(|it| it.commit.is_some())
+                    && self.backups.has_room_for_log() =>
+            {
+                return self.ask_log_piece(to, after, count, true, out);
+            }
             BackupCall::Begin | BackupCall::Log { .. } => match self.ask_backup(to, caller, call) {
                 Ok(()) => return,
                 Err(error) => Reply::Error(error),
@@ -157,7 +164,7 @@ impl Group {
             }
             if let BackupCall::Log { after, count, stored_ms } = asked.call {
                 stored_ms.into_iter().for_each(|stored_ms| self.hear_archiver(stored_ms));
-                self.ask_log_piece(asked.to, after, count, out);
+                self.ask_log_piece(asked.to, after, count, stored_ms.is_none(), out);
                 continue;
             }
             let floor = self.machine.applied();

@@ -53,6 +53,7 @@ impl Group {
             self.take_parents_time(piece.clock_ms);
         }
         let numbers = [last, following.position].into_iter().flat_map(|it| [it.index.0, it.term.0]);
+        let numbers = numbers.chain([self.machine.inherited_digest()]);
         Data::Array(numbers.map(|number| Data::Integer(number.cast_signed())).collect()).into()
     }
 }

@@ -1,5 +1,6 @@
 //! The first entries in the log of a cluster: its format level, its limits, and the seed of its key hashes.
 
+use quorate_keyspace::Placement;
 use quorate_raft::{Input, Term};
 
 use super::Group;
@@ -64,7 +65,9 @@ impl Group {
             // is lost, the next leader proposes both entries again.
             self.step(Input::Propose { payload: entry::level(level) }, out);
         }
-        let payload = entry::founding(&self.founding.entry);
+        // One group begins without the rules of sharding, also behind a proxy.
+        let placement = if placement.groups() == 1 { Placement::ALONE } else { placement };
+        let payload = entry::founding(&FoundingEntry { placement, ..self.founding.entry });
         let is_taken = matches!(self.step(Input::Propose { payload }, out), Some(Ok(_)));
         if is_taken {
             self.founding.proposed = term;

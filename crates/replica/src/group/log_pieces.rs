@@ -1,7 +1,7 @@
 //! `BACKUP LOG`: gives committed entries to the archiver, for point-in-time recovery.
 
 use quorate_keyspace::Reply as Data;
-use quorate_raft::{Entry, Load, Position};
+use quorate_raft::{Entry, Index, Load, Position};
 use quorate_storage::entry_bytes;
 
 use super::Group;
@@ -18,11 +18,12 @@ impl Group {
         to: (ConnectionId, u64),
         after: Position,
         count: usize,
+        is_for_child: bool,
         out: &mut Outbox,
     ) {
         let (end, base) = (self.archive_end().index, self.node.base().index);
         if after.index > end || !self.node.outline().holds(after) {
-            return out.answer(to, self.log_gone());
+            return out.answer(to, self.log_gone(self.beginning_after(after)));
         }
         let (next, last, bytes_max) = (after.index.next(), end.min(base), count.min(BACKUP_PIECE_BYTES_MAX));
         if let Some(term) = self.node.term_at(next).filter(|_| next <= last) {
@@ -34,7 +35,11 @@ impl Group {
             );
         }
         let applied = self.node.entries_after(after.index).take_while(|entry| entry.position.index <= end);
-        out.answer(to, self.log_piece(applied, after, bytes_max).into());
+        let mut piece = self.log_piece(applied, after, bytes_max);
+        if is_for_child {
+            piece.digest = piece.digest.map(|_| self.machine.inherited_digest());
+        }
+        out.answer(to, piece.into());
     }
 
     /// Answers with entries from the disk. `entries` is empty if the requested entries were deleted or are
@@ -43,7 +48,7 @@ impl Group {
         self.backups.log_reads -= 1;
         let reply = match entries.first() {
             _ if self.is_in_doubt() => Reply::Error(self.not_serving()),
-            None => self.log_gone(),
+            None => self.log_gone(self.archive_end()),
             // Writes may have been acknowledged during the read, so the piece may not reach the end of the
             // log, and gets no digest.
             Some(first) => {
@@ -76,8 +81,16 @@ impl Group {
         LogPiece { cluster: self.cluster, clock_ms, last, digest, entries }
     }
 
-    fn log_gone(&self) -> Reply {
-        let Position { term, index } = self.archive_end();
+    /// The position after which an archive continues if its next entry is gone. The new archive of a child
+    /// begins with its takeover, so that no instant lies between the archives of parent and child.
+    fn beginning_after(&self, after: Position) -> Position {
+        let takeover = self.machine.takeover().filter(|_| after == Position::ZERO);
+        let before = takeover.map(|index| Index(index.0.saturating_sub(1)));
+        let before = before.and_then(|index| Some(Position::new(self.node.term_at(index)?, index)));
+        before.filter(|before| self.node.outline().holds(*before)).unwrap_or_else(|| self.archive_end())
+    }
+
+    fn log_gone(&self, Position { term, index }: Position) -> Reply {
         texts(&["gone".to_owned(), index.0.to_string(), term.0.to_string(), self.cluster.to_string()])
     }
 

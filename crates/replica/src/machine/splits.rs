@@ -26,25 +26,36 @@
 mod encoding;
 mod fence;
 mod following;
+mod offline;
 #[cfg(test)]
 mod tests;
 
-use quorate_keyspace::Placement;
 use quorate_keyspace::levels::LEVEL_OF_GROUP_SPLITS;
+use quorate_keyspace::{Placement, Sharding};
+use quorate_layout::splitting::{Split, SplitState};
 use quorate_raft::{Index, Position};
 use quorate_storage::ClusterId;
 
 use super::Machine;
+use crate::cluster::members::VOTERS_MAX;
 use crate::command::{Reply, ReplyError};
-pub(crate) use encoding::{LINEAGE_BYTES_MAX, LineageRecord};
+pub(crate) use encoding::{LINEAGE_BYTES_MAX, LineageRecord, parse_founders, put_founders};
+
+/// The node ids of the machines that get the child. Unused places are 0.
+pub type ChildFounders = [u64; VOTERS_MAX];
 
 /// A step of a split, in the log of the parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitStep {
+    /// Gives the only group the rules of this sharding, which has one group. The first split makes that
+    /// final.
+    Choose(Sharding),
     /// Begins an attempt, unless one is under way. The reply is the attempt.
     Prepare {
-        /// The number of the new group.
-        child: u8,
+        /// The sharding after the split. Its last group is the child.
+        after: Sharding,
+        /// The machines that found the child.
+        founders: ChildFounders,
     },
     /// Gives the upper half to the child.
     Commit {
@@ -74,6 +85,8 @@ pub struct Attempt {
     pub index: Index,
     /// The number of the new group.
     pub child: u8,
+    /// The machines that found the child.
+    pub founders: ChildFounders,
     /// From `Commit` on: the cluster id of the child, and the index up to which it had followed.
     pub commit: Option<(ClusterId, Index)>,
 }
@@ -99,7 +112,13 @@ pub(crate) struct Lineage {
     following: Option<Following>,
     /// The parent, its parent and so on, each with the index of the entry after which their ways have parted.
     ancestors: Vec<(ClusterId, Index)>,
+    /// In a child: the index of its own entry with which it has taken over.
+    takeover: Option<Index>,
 }
+
+const _: () = assert!(quorate_layout::GROUPS_MAX == quorate_keyspace::slots::GROUPS_MAX);
+
+const IMPORTING: &str = "an import is under way: finish it or cancel it first";
 
 fn refused(why: &str) -> Reply {
     Reply::Error(ReplyError::SplitRefused(why.to_owned()))
@@ -109,6 +128,25 @@ impl Machine {
     /// The split of this group that is under way.
     pub fn split_attempt(&self) -> Option<Attempt> {
         self.lineage.attempt.filter(|_| self.lineage.following.is_none())
+    }
+
+    /// What the machines need to know about the splits of this group.
+    pub fn split_state(&self) -> SplitState {
+        let (placement, attempt) = (self.keyspace.placement(), self.split_attempt());
+        SplitState {
+            applied: self.applied.index.0,
+            groups: placement.groups(),
+            split: attempt.map(|Attempt { index, child, founders, .. }| Split {
+                parent: placement.group(),
+                cluster: self.cluster.to_string(),
+                attempt: index.0,
+                child,
+                founders: founders.into_iter().filter(|id| *id != 0).collect(),
+            }),
+            chosen: attempt.and_then(|attempt| attempt.commit).map(|(cluster, _)| cluster.to_string()),
+            followed: self.lineage.following.map(|following| following.position.index.0),
+            is_trimming: self.lineage.attempt.is_none() && self.is_splitting(),
+        }
     }
 
     /// Set while this group is a child that has not taken over.
@@ -135,6 +173,16 @@ impl Machine {
         self.split_attempt().map(|attempt| attempt.commit.map_or(attempt.index, |(_, followed)| followed))
     }
 
+    /// The index of the entry with which this child has taken over. Its archive begins with that entry.
+    pub(crate) fn takeover(&self) -> Option<Index> {
+        self.lineage.takeover
+    }
+
+    /// The digest of the part of the state that is equal in a parent and its following child.
+    pub fn inherited_digest(&self) -> u64 {
+        self.keyspace.digest() ^ self.sessions.digest().rotate_left(21) ^ self.users.digest().rotate_left(42)
+    }
+
     /// Applies a step of a split, from the entry at `index`.
     pub(super) fn take_split_step(&mut self, index: Index, step: SplitStep) -> Reply {
         let own = |index: Index| self.lineage.attempt.filter(|attempt| is_attempt(*attempt, index));
@@ -142,7 +190,8 @@ impl Machine {
             _ if self.level < LEVEL_OF_GROUP_SPLITS => {
                 Reply::Error(ReplyError::NeedsUpgrade { command: "group|split", is_new: false })
             }
-            SplitStep::Prepare { child } => self.prepare(index, child),
+            SplitStep::Choose(sharding) => self.choose(sharding),
+            SplitStep::Prepare { after, founders } => self.prepare(index, after, founders),
             SplitStep::Commit { attempt, cluster, followed } => match own(attempt) {
                 Some(attempt) => self.commit(attempt, (cluster, followed)),
                 None => refused("this attempt to split the group has ended"),
@@ -166,20 +215,42 @@ impl Machine {
         }
     }
 
-    fn prepare(&mut self, index: Index, child: u8) -> Reply {
-        let placement = self.keyspace.placement();
-        match (self.lineage.attempt, placement.split(child)) {
-            (Some(attempt), _) if attempt.child == child => Reply::integer(attempt.index.0.cast_signed()),
-            _ if placement.is_alone() => {
-                refused("a cluster with one group has no proxy, and cannot be split")
+    fn choose(&mut self, sharding: Sharding) -> Reply {
+        let own = self.keyspace.placement();
+        match sharding.placement(1).filter(|_| sharding.groups() == 1) {
+            Some(chosen) if chosen == own => Reply::OK,
+            Some(_) if self.is_importing() => refused(IMPORTING),
+            Some(chosen) if own.groups() == 1 && self.may_choose() => {
+                self.keyspace.set_placement(chosen);
+                Reply::OK
             }
+            Some(_) | None => refused("a split has made the choice for database 0 final"),
+        }
+    }
+
+    /// The keys are counted by the present choice from `Prepare` on.
+    fn may_choose(&self) -> bool {
+        sabotage!(may_choose());
+        !self.is_splitting()
+    }
+
+    /// Whether an import has locked a database of this group.
+    pub fn is_importing(&self) -> bool {
+        self.keyspace.imported().numbers().next().is_some()
+    }
+
+    fn prepare(&mut self, index: Index, after: Sharding, founders: ChildFounders) -> Reply {
+        let (placement, child) = (self.keyspace.placement(), after.groups());
+        match (self.lineage.attempt, placement.split(child)) {
+            _ if placement.sharding().at_founding() != after.at_founding() => {
+                refused("the group has not made this choice for database 0")
+            }
+            (Some(attempt), _) if attempt.child == child => Reply::integer(attempt.index.0.cast_signed()),
             (_, None) => refused(&format!("the next split of {placement} does not create group {child}")),
             _ if self.is_splitting() => refused("the previous split of this group has not ended"),
-            _ if self.keyspace.imported().numbers().next().is_some() => {
-                refused("an import is under way: finish it or cancel it first")
-            }
+            _ if self.is_importing() => refused(IMPORTING),
             (_, Some([_, as_child])) => {
-                self.lineage.attempt = Some(Attempt { index, child, commit: None });
+                self.lineage.attempt = Some(Attempt { index, child, founders, commit: None });
                 self.keyspace.prepare_split(as_child);
                 Reply::integer(index.0.cast_signed())
             }
@@ -195,6 +266,7 @@ impl Machine {
             }
             (None, Some([as_parent, _])) => {
                 self.lineage.attempt = Some(Attempt { commit: Some((cluster, followed)), ..attempt });
+                sabotage!(hide_foreign_keys(self, as_parent));
                 self.keyspace.split(as_parent);
                 Reply::OK
             }
@@ -214,7 +286,7 @@ impl Machine {
     /// Ends a split in a state that a new cluster is restored from. No child follows that cluster, and the
     /// sessions of ancestors end like all others.
     pub(super) fn end_split(&mut self) {
-        self.lineage.ancestors.clear();
+        (self.lineage.ancestors, self.lineage.takeover) = Default::default();
         match (self.split_attempt(), &mut self.lineage.following) {
             (Some(Attempt { commit: None, .. }), _) => self.cancel(),
             (Some(_), _) => self.release(),

@@ -82,3 +82,21 @@ pub(crate) fn reply_after_split(machine: &Machine, write: &LoggedWrite) -> Optio
 pub(crate) fn fence_of_reads() -> Option<Option<Reply>> {
     is_on("reads-pass-the-fence").then_some(None)
 }
+
+/// A late choice for database 0 counts while the first split is under way.
+pub(crate) fn may_choose() -> Option<bool> {
+    is_on("choice-during-split").then_some(true)
+}
+
+/// A parent is restored with the keys that its child has too.
+pub(crate) fn is_exactly(machine: &Machine, other: Placement) -> Option<bool> {
+    is_on("parent-restored-unsplit").then(|| machine.keyspace().placement().group() == other.group())
+}
+
+/// The parent still lists the keys of its child.
+pub(crate) fn hide_foreign_keys(machine: &mut Machine, own: Placement) -> Option<Reply> {
+    is_on("foreign-keys-visible").then(|| {
+        machine.keyspace.set_placement(own);
+        Reply::OK
+    })
+}

@@ -120,6 +120,10 @@ impl Router {
 
     /// The error for the next command, which has keys of several slots. `None` if the command is split.
     fn refusal_of_slots(&self) -> Option<&'static str> {
+        // The first attempt may have run before the only group chose to spread database 0.
+        if self.sharding.groups() == 1 && self.session.as_ref().is_some_and(|it| it.was_sent(it.next)) {
+            return None;
+        }
         match self.parallel_groups {
             ParallelGroups::BeforeUpgrade if self.is_parallel() => {
                 sabotage!(refusal_before_upgrade());

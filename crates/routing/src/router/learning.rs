@@ -31,6 +31,8 @@ impl Router {
     /// let the waiting commands continue. A child of a split must be named as serving at once, so that a
     /// command for all groups waits for it and does not fail.
     pub fn learn_sharding(&mut self, sharding: Sharding) {
+        // Without a choice, the only group gets every command as it is.
+        let sharding = if sharding.is_alone() { Sharding::chosen(true) } else { sharding };
         if !std::mem::take(&mut self.awaits_sharding) {
             return self.learn_splits(sharding);
         }

@@ -86,7 +86,8 @@ impl Router {
     }
 
     pub(super) fn learn_splits(&mut self, sharding: Sharding) {
-        if sharding.groups() > self.resending.latest.groups() {
+        // One group can still change its choice for database 0.
+        if sharding.groups() > self.resending.latest.groups() || self.resending.latest.groups() == 1 {
             self.resending.latest = sharding;
         }
     }
@@ -202,6 +203,11 @@ impl Router {
             |it: &Transaction| !is_refused || self.session.is_some() || matches!(it.stage, Stage::Begun(_));
         if self.transaction.as_ref().is_some_and(stays) {
             self.resending.is_refused = false;
+            return true;
+        }
+        // A changed choice moves no key, so the client loses nothing.
+        if self.resending.latest.groups() == 1 {
+            self.sharding = self.resending.latest;
             return true;
         }
         for child in self.sharding.groups() + 1..=self.resending.latest.groups() {

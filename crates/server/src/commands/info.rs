@@ -103,8 +103,9 @@ pub(super) fn describe_server(
     line(text, "redis_mode", mode);
     line(text, "quorate_version", env!("CARGO_PKG_VERSION"));
     line(text, "quorate_group", server.config.placement().group());
-    line(text, "quorate_groups", server.config.placement().groups());
-    let is_whole = server.config.placement().sharding().has_whole_database_0();
+    line(text, "quorate_groups", server.placement().groups());
+    line(text, "quorate_founding_groups", server.placement().sharding().founding_groups());
+    let is_whole = server.placement().sharding().has_whole_database_0();
     line(text, "quorate_whole_database_0", u8::from(is_whole));
     line(text, "os", format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH));
     line(text, "arch_bits", usize::BITS);

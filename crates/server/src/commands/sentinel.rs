@@ -125,7 +125,11 @@ fn is_name(call: &Call<'_>) -> bool {
 /// the server's machine.
 fn master_address(server: &Server, id: NodeId) -> Option<Address> {
     let Address { host, port } = server.topology.address(id, PortKind::Plain)?;
-    let step = if server.config.placement().is_alone() { 0 } else { GROUP_PORT_STEP };
+    // With one group, the machines get their proxies one after the other.
+    let is_like_here = id == server.config.id || server.config.placement().groups() > 1;
+    let is_sharded =
+        if is_like_here { server.config.is_sharded() } else { server.peers.reports.is_sharded(id) };
+    let step = if is_sharded { GROUP_PORT_STEP } else { 0 };
     Some(Address { host, port: port.checked_sub(step)? })
 }
 

@@ -163,7 +163,7 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             report: own.or_else(|| heard.map(|heard| heard.report.clone())),
         }
     };
-    let placement = Some(server.config.placement()).filter(|it| !it.is_alone());
+    let placement = server.config.is_sharded().then(|| server.placement());
     let view = View {
         id: status.id.get(),
         time_ms: now_ms(),

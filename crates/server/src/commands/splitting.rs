@@ -3,29 +3,37 @@
 //!
 //! ```text
 //! To any server of the parent:
-//!   GROUP SPLIT PREPARE <child>                                    → attempt
-//!   GROUP SPLIT LOG <index> <term>                                 → as BACKUP LOG
+//!   GROUP SPLIT SIZES <sharding> <cursor>                          → [next cursor or 0, bytes of each group…]
+//!   GROUP SPLIT CHOOSE <sharding>                                  → OK
+//!   GROUP SPLIT PREPARE <sharding after the split> <founder>…      → attempt
+//!   GROUP SPLIT LOG <index> <term>                                 → as BACKUP LOG, with the inherited digest
 //!   GROUP SPLIT COMMIT <attempt> <child's cluster> <followed index> → OK
 //!   GROUP SPLIT CANCEL <attempt>                                   → OK
 //!   GROUP SPLIT RELEASE <attempt>                                  → OK
 //! To the leader of the child:
 //!   GROUP SPLIT PART <beginning of the entries>                    → OK
 //!   GROUP SPLIT FOLLOW <parent's cluster> <time> <entries>
-//!       → [proposed index, its term, applied index, its term], or nil when the child has taken over
+//!       → [proposed index, its term, applied index, its term, inherited digest], or nil after the takeover
 //! ```
 //!
 //! One entry can be larger than a command may be. So `PART` sends bytes ahead, which the next `FOLLOW` of the
 //! connection puts before its own.
 
+use std::str::FromStr;
+
 use bytes::Bytes;
+use quorate_keyspace::Sharding;
+use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::{Index, Position, Term};
+use quorate_replica::Replica;
+use quorate_replica::cluster::members::VOTERS_MAX;
 use quorate_replica::command::{Operation, ParentEntries};
 use quorate_replica::machine::entry::LoggedWrite;
-use quorate_replica::machine::splits::SplitStep;
+use quorate_replica::machine::splits::{ChildFounders, SplitStep};
 use quorate_replica::transfer::backup::{BACKUP_PIECE_BYTES_MAX, BackupCall};
 use quorate_storage::{ClusterId, ENTRY_BYTES_MAX, entry_bytes};
 
-use super::{Call, CommandError, Outcome, integer};
+use super::{Call, CommandError, Outcome};
 
 /// The most bytes that `PART` collects: a full piece of the log, and the largest entry.
 const PARTS_BYTES_MAX: usize = BACKUP_PIECE_BYTES_MAX + ENTRY_BYTES_MAX;
@@ -40,7 +48,18 @@ pub(super) fn run(call: &mut Call<'_>, name: &[u8], arguments: &[Bytes]) -> Resu
         all
     };
     Ok(Outcome::ask(match (&name.to_ascii_lowercase()[..], arguments) {
-        (b"prepare", [child]) => step(SplitStep::Prepare { child: number(child)? }),
+        (b"sizes", [code, cursor]) => return sizes(call, sharding(code)?, number(cursor)?),
+        (b"choose", [code]) => step(SplitStep::Choose(sharding(code)?)),
+        (b"prepare", [code, ids @ ..]) if ids.len() <= VOTERS_MAX => {
+            let mut founders = ChildFounders::default();
+            for (founder, id) in founders.iter_mut().zip(ids) {
+                *founder = number(id)?;
+            }
+            step(SplitStep::Prepare { after: sharding(code)?, founders })
+        }
+        (b"commit", [_, _, followed]) if !keeps_log_after(call, Index(number(followed)?)) => {
+            return Err(CommandError::err("this server no longer has the entries that the new group lacks"));
+        }
         (b"commit", [attempt, child, followed]) => step(SplitStep::Commit {
             attempt: Index(number(attempt)?),
             cluster: cluster(child)?,
@@ -71,8 +90,30 @@ pub(super) fn run(call: &mut Call<'_>, name: &[u8], arguments: &[Bytes]) -> Resu
     }))
 }
 
-fn number<T: TryFrom<i64>>(argument: &Bytes) -> Result<T, CommandError> {
-    integer(argument)?.try_into().map_err(|_| CommandError::NotAnInteger)
+/// Until the commit, a server without room drops entries that the child needs, and a commit can be late.
+fn keeps_log_after(call: &Call<'_>, index: Index) -> bool {
+    call.server.replica.get().as_ref().and_then(Replica::raft).is_some_and(|node| node.start().index <= index)
+}
+
+fn sizes(call: &mut Call<'_>, sharding: Sharding, cursor: usize) -> Result<Outcome, CommandError> {
+    let (replica, mut bytes) = (call.server.replica.get(), [0; GROUPS_MAX as usize]);
+    let machine = replica
+        .as_ref()
+        .and_then(Replica::machine)
+        .ok_or_else(|| CommandError::err("this server has no data"))?;
+    let next = machine.keyspace().measure(sharding, cursor, &mut bytes).unwrap_or(0);
+    let mut reply = call.reply();
+    reply.array(1 + bytes.len());
+    [next as u64].into_iter().chain(bytes).for_each(|number| reply.integer(number.cast_signed()));
+    Ok(Outcome::Answered)
+}
+
+fn number<T: FromStr>(argument: &[u8]) -> Result<T, CommandError> {
+    std::str::from_utf8(argument).ok().and_then(|text| text.parse().ok()).ok_or(CommandError::NotAnInteger)
+}
+
+fn sharding(code: &[u8]) -> Result<Sharding, CommandError> {
+    Sharding::of_code(number(code)?).ok_or_else(|| CommandError::err("no sharding has this code"))
 }
 
 fn cluster(argument: &[u8]) -> Result<ClusterId, CommandError> {

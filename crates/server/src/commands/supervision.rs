@@ -6,9 +6,10 @@ use std::time::Instant;
 
 use quorate_layout::map::{GroupMap, Place};
 use quorate_layout::service::Progress;
+use quorate_layout::splitting::SplitState;
 use quorate_raft::{NodeId, Role};
 use quorate_replica::cluster::member_info::MemberInfo;
-use quorate_replica::{ArchiveStatus, Event, Replica, Standing};
+use quorate_replica::{ArchiveStatus, Event, Machine, Replica, Standing};
 use serde::{Deserialize, Serialize};
 
 use super::identity::check_admin;
@@ -61,6 +62,14 @@ pub struct ServerReport {
     pub unsupervised: Vec<u64>,
     /// The members of the group, if their latest change is committed.
     pub map: Option<GroupMap>,
+    /// The format level of the log.
+    pub level: u16,
+    /// The code of the sharding in the server's state; 0 if it is unknown.
+    pub sharding: u16,
+    /// An import has locked a database.
+    pub is_importing: bool,
+    /// The part that the group has in a split.
+    pub splitting: SplitState,
 }
 
 impl ServerReport {
@@ -157,7 +166,12 @@ fn report(server: &Server) -> ServerReport {
     let reached = voters.chain(learners.map(|(id, _)| id));
     let unsupervised = heard.iter().filter(|(_, heard)| heard.report.lacks_supervisor);
     let has_archive = status.archive.is_some_and(|archive| !matches!(archive, ArchiveStatus::Inherited));
+    let machine = replica.as_ref().and_then(Replica::machine);
     ServerReport {
+        level: machine.map_or(0, Machine::level),
+        sharding: machine.map_or(0, |it| it.keyspace().placement().sharding().code()),
+        is_importing: machine.is_some_and(Machine::is_importing),
+        splitting: machine.map(Machine::split_state).unwrap_or_default(),
         one_way: status.members.iter().filter(is_one_way).map(|id| id.get()).collect(),
         reaches: reached.map(|id| id.get()).collect(),
         unsupervised: unsupervised.map(|(id, _)| id.get()).collect(),
@@ -189,7 +203,10 @@ fn report(server: &Server) -> ServerReport {
 pub(super) fn group_map(server: &Server) -> Option<GroupMap> {
     let replica = server.replica.get();
     let node = replica.as_ref().and_then(Replica::raft).filter(|node| !node.is_change_pending())?;
-    let cluster = replica.as_ref().and_then(Replica::machine)?.cluster().to_string();
+    // A child is not a group until its parent has chosen it.
+    let machine = replica.as_ref().and_then(Replica::machine).filter(|it| it.following().is_none())?;
+    let (cluster, sharding) = (machine.cluster().to_string(), machine.keyspace().placement().sharding());
+    let groups = (sharding.splits() > 0).then(|| sharding.groups());
     let (membership, dialled) = (node.membership(), server.peers.addresses());
     let place = |id: NodeId| {
         let info = MemberInfo::of(membership, id)?;
@@ -213,5 +230,5 @@ pub(super) fn group_map(server: &Server) -> Option<GroupMap> {
         ))
     };
     let members = membership.members().into_iter().filter_map(place).collect();
-    Some(GroupMap { cluster, index: node.membership_index().0, members })
+    Some(GroupMap { cluster, index: node.membership_index().0, members, groups })
 }

@@ -51,6 +51,9 @@ pub struct MachineSettings {
     pub groups: u8,
     /// `--groups` together with `--whole-database-0`.
     pub sharding: Sharding,
+    /// The port for clients belongs to a proxy.
+    pub is_sharded: bool,
+    pub memory_max: Option<u64>,
     pub machines: Vec<String>,
     /// The machine's host name, if a setting decides it.
     pub name: Option<String>,
@@ -95,7 +98,7 @@ impl ServeConfig {
     /// Whether this process is a machine's supervisor or proxy, and not just one server.
     pub fn is_whole_machine(&self) -> bool {
         let is_one_server = self.group.is_some() || self.assignment.as_ref().is_some_and(|it| it.group > 0);
-        !is_one_server && (self.groups > 1 || !self.machines.is_empty())
+        !is_one_server && (self.is_sharded() || !self.machines.is_empty())
     }
 
     /// The settings for the supervisor and the proxy.
@@ -114,6 +117,8 @@ impl ServeConfig {
             data: self.data.clone(),
             groups: self.groups,
             sharding: self.sharding(),
+            is_sharded: self.is_sharded(),
+            memory_max: self.memory_max,
             machines: self.machines.clone(),
             name: self.machine_name.as_ref().or(named).cloned(),
             listen: self.listen.clone(),
@@ -195,7 +200,7 @@ impl ServeConfig {
         if self.advertise.is_none() && self.listen.is_unspecified() {
             self.advertise = Some(Address { host: assignment.name.clone(), port: self.listen.port });
         }
-        if self.groups > 1 {
+        if self.is_sharded() {
             // These settings belong to the proxy and the supervisor.
             (self.cluster_listen, self.stop_delay, self.announce_stops) = (None, Duration::ZERO, false);
             (self.parallel_groups, self.exit_on_stdin_close) = (false, true);
@@ -222,7 +227,7 @@ impl ServeConfig {
 
     /// Whether a supervisor runs a proxy beside this server.
     pub(crate) fn has_proxy(&self) -> bool {
-        self.assignment.is_some() && self.groups > 1
+        self.assignment.is_some() && self.is_sharded()
     }
 
     /// Whether other machines can reach the proxy beside this server.

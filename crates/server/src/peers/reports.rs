@@ -71,6 +71,8 @@ pub(crate) struct Report {
     pub(crate) is_replaying: bool,
     /// No supervisor runs the server. Versions before 0.4.0 do not report that.
     pub(crate) lacks_supervisor: bool,
+    /// The port for clients on its machine belongs to a proxy. Versions before 0.4.0 do not report that.
+    pub(crate) is_sharded: bool,
     /// The server was told to stop.
     pub(crate) is_leaving: bool,
     /// Empty without `--cluster-listen`.
@@ -205,6 +207,10 @@ impl Reports {
             *is_member && !is_replaying && !is_leaving
         };
         !self.is_silent(id) && self.heard.borrow().get(&id).is_none_or(|heard| is_ready(&heard.report))
+    }
+
+    pub(crate) fn is_sharded(&self, id: NodeId) -> bool {
+        self.heard.borrow().get(&id).is_some_and(|heard| heard.report.is_sharded)
     }
 
     /// Whether the proxy on the machine of this server does not answer.

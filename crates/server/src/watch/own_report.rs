@@ -49,6 +49,7 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         snapshots_failed: status.snapshots.failed,
         is_replaying: status.replay_percent.is_some(),
         lacks_supervisor: server.config.assignment.is_none(),
+        is_sharded: server.config.is_sharded(),
         is_leaving: server.replica.leaving.has_begun(),
         cluster_address: address(PortKind::Cluster),
         sentinel_address: address(PortKind::Sentinel),

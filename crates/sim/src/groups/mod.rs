@@ -44,8 +44,8 @@ pub enum Setup {
     /// In the first two scenarios, most clusters have `--whole-database-0`, and half have
     /// `--parallel-groups`. In `outages`, the proxies accept clients before they know the sharding.
     WholeDatabase0,
-    /// Only `outages`, in a cluster that grows by one to three splits. The servers take snapshots. A third of
-    /// the runs has no faults, and no command may fail in them.
+    /// Only `outages`, in a cluster of one to three groups that grows by one to three splits. The servers
+    /// take snapshots. A third of the runs has no faults, and no command may fail in them.
     Splits,
 }
 

@@ -9,6 +9,7 @@
 //! | `faults` | the outages, and what "healthy" means |
 //! | `server`, `dispatch` | a real replica with the real `Clients` |
 //! | `disk` | a server's log and snapshots |
+//! | `split_states` | checks what machines and restores conclude from old states of the groups |
 //! | `splitter` | the operator who splits groups, and the invariants of a split |
 //! | `courier` | the promise that a blocked client misses nothing in a split |
 //! | `scout` | how a proxy hears of a split |
@@ -33,6 +34,7 @@ mod proxy;
 mod scout;
 mod server;
 mod sharing;
+mod split_states;
 mod splitter;
 mod uplink;
 mod workload;
@@ -93,7 +95,10 @@ impl Settings {
 
     /// The sharding at the end of the run.
     fn sharding(self) -> Sharding {
-        let founding = Sharding::new(self.groups - self.splits, self.is_whole);
+        let founding = match self.groups - self.splits {
+            1 if self.splits > 0 => Some(Sharding::chosen(self.is_whole)),
+            groups => Sharding::new(groups, self.is_whole),
+        };
         founding.and_then(|sharding| sharding.grown_to(self.groups)).expect("few groups")
     }
 }
@@ -173,6 +178,7 @@ impl Scenario {
         let mut prng = Prng::new(seed);
         let (is_parallel, is_whole) = setup.choose(&mut prng);
         let counts = if setup == Setup::Default { [1, 1, 2, 2, 3] } else { [2, 2, 2, 3, 3] };
+        let counts = if setup == Setup::Splits && matches!(seed % 10, 0 | 3) { [1; 5] } else { counts };
         let (splits, is_calm) =
             if setup == Setup::Splits { (prng.between(1, 3) as u8, prng.chance(0.33)) } else { (0, false) };
         let settings = Settings {
@@ -244,6 +250,7 @@ impl Scenario {
             }
         }
         self.check_lists()?;
+        self.splitter.iter().try_for_each(|it| it.states.check(&mut self.network.prng))?;
         Ok(self.applications.iter().map(|application| application.workload.confirmed()).sum())
     }
 

@@ -48,7 +48,12 @@ impl Cluster {
             let (incarnation, is_voter) = (*incarnation, *vote == Vote::Voter);
             (*id, Place { incarnation, is_voter, peer: String::new(), client: id.to_string() })
         };
-        GroupMap { cluster: self.id.clone(), index, members: members.iter().map(place).collect() }
+        GroupMap {
+            cluster: self.id.clone(),
+            index,
+            members: members.iter().map(place).collect(),
+            groups: None,
+        }
     }
 
     /// The members after this change, unless the leader refuses it. `waiting` is the incarnation of the empty

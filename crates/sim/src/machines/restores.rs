@@ -91,7 +91,12 @@ fn members(cluster: &str, directories: impl IntoIterator<Item = (u64, u64)>) -> 
     let place = |(id, incarnation): (u64, u64)| {
         (id, Place { incarnation, is_voter: true, peer: format!("{}:1", host(id)), client: String::new() })
     };
-    GroupMap { cluster: cluster.to_owned(), index: 0, members: directories.into_iter().map(place).collect() }
+    GroupMap {
+        cluster: cluster.to_owned(),
+        index: 0,
+        members: directories.into_iter().map(place).collect(),
+        groups: None,
+    }
 }
 
 fn settings_of(id: u64) -> [u64; 3] {

@@ -34,17 +34,17 @@ impl View {
             let (command, awaited) = (&succession.command, succession.awaited(&BTreeSet::new()));
             let silent: Vec<u64> = awaited.difference(&answering).copied().collect();
             let names = |ids: &[u64]| list(ids.iter().map(|id| self.name_in(succession, *id)));
-            problems.extend(match &succession.successor {
-                None => Some(format!(
-                    "A restore has deleted the old data, and has not delivered the new data: if it no longer runs, \
+            problems.extend(match silent.is_empty() {
+                _ if succession.awaits_data() => Some(format!(
+"A restore has deleted the old data, and has not delivered the new data: if it no longer runs, \
                      continue with `{command}`"
                 )),
-                Some(_) if succession.may_start => None,
-                Some(_) if silent.is_empty() => Some(format!(
+                _ if succession.may_start => None,
+                true => Some(format!(
                     "A restore waits until the replaced servers have stopped on {}: if that lasts, see the logs there",
                     names(&Vec::from_iter(awaited))
                 )),
-                Some(_) => Some(format!(
+                false => Some(format!(
                     "A restore waits for {}, where the old cluster may still serve: start the service there. If \
                      those machines are switched off, continue with `{command} --old-machines-are-off`",
                     names(&silent)
@@ -73,7 +73,7 @@ impl View {
 
     /// Whether the servers of this group lack their data only because a restore may not start them yet.
     pub(super) fn awaits_restore(&self, group: u8) -> bool {
-        self.map.successions.get(&group).is_some_and(|it| !it.may_start || it.successor.is_none())
+        self.map.successions.get(&group).is_some_and(|it| !it.may_start || it.awaits_data())
     }
 
     /// Reports a machine whose data was written under another name.

@@ -73,8 +73,9 @@ async fn open_ports(supervisor: &Rc<Supervisor>, group: u8) -> Result<bool, Stri
         return Ok(true);
     }
     let mut listeners: Vec<TcpListener> = Vec::new();
-    for address in [&settings.peer_listen, &settings.listen] {
-        let Some(address) = in_group(address, group, settings.groups) else { continue };
+    let for_clients = settings.listen.of_group(if settings.is_sharded { group } else { 0 }).ok();
+    for address in [in_group(&settings.peer_listen, group, settings.groups), for_clients] {
+        let address = address.ok_or_else(|| format!("the ports of group {group} would exceed 65535"))?;
         let bound = listener::bind(&address).await;
         listeners.push(bound.map_err(|error| format!("group {group} cannot listen on {address}: {error}"))?);
     }

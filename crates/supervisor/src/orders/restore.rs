@@ -6,7 +6,6 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_basis::clock::now_ms;
 use quorate_basis::groups::file_of;
 use tokio::io::AsyncReadExt as _;
 use tokio::task::spawn_blocking;
@@ -36,7 +35,7 @@ pub(super) async fn restore(
     let slot = &supervisor.slots[&group];
     slot.borrow_mut().is_restoring = true;
     let from = supervisor.store.own_directory().join(BACKUP_FILE);
-    let file = if supervisor.is_sharded() { file_of(group, &from) } else { from.clone() };
+    let file = if supervisor.own.settings.groups > 1 { file_of(group, &from) } else { from.clone() };
     let restored = async {
         connection.send(&Reply::Done).await?;
         receive(connection, &file, bytes).await?;
@@ -64,7 +63,7 @@ fn make_room(supervisor: &Supervisor, group: u8) -> Result<(), Reply> {
     promise(supervisor, |state| {
         state.founders.remove(&group);
         if !is_free {
-            state.discarding.entry(group).or_insert(Discard { only: None, time_ms: now_ms() });
+            state.discarding.entry(group).or_insert(Discard::now());
         }
     })?;
     match supervisor.state().discarding.contains_key(&group) {
@@ -91,7 +90,7 @@ async fn create_directory(supervisor: &Supervisor, group: u8, from: &Path) -> io
     let (mut command, settings) = (own_binary(), &supervisor.own.settings);
     command.env_clear().arg("restore").arg("--from").arg(from).arg("--data").arg(&settings.data);
     command.args(["--id", &supervisor.own.id.to_string(), "--groups", &settings.groups.to_string()]);
-    if supervisor.is_sharded() {
+    if supervisor.own.settings.groups > 1 {
         command.args(["--group", &group.to_string()]);
     }
     let output = command.kill_on_drop(true).output().await?;

@@ -10,6 +10,8 @@ use anyhow::{Context as _, bail, ensure};
 use quorate_basis::address::parse_id;
 use quorate_basis::clock::now_ms;
 use quorate_basis::file_disk::FileDisk;
+use quorate_layout::splitting::Split;
+use quorate_raft::NodeId;
 use quorate_storage::{
     Disk, Identity, IfMissing, Incarnation, Origin, SEGMENT_BYTES_DEFAULT, SnapshotReceiver, Wal, WalConfig,
     identity,
@@ -35,12 +37,34 @@ pub(super) async fn stage(
     backup: &Staging,
     connection: &mut Connection,
 ) -> Result<u64, Reply> {
-    let group = backup.group;
     promise(supervisor, |state| state.restore_command.clone_from(&backup.command))?;
+    receive_alone(supervisor, backup, None, connection).await
+}
+
+/// Like [`stage`], for the child of a split.
+pub(super) async fn stage_child(
+    supervisor: &Supervisor,
+    split: &Split,
+    backup: &Staging,
+    connection: &mut Connection,
+) -> Result<u64, Reply> {
+    if !supervisor.state().child.as_ref().is_some_and(|it| it.split == *split && it.members.is_none()) {
+        return Err(Reply::NotYet("it does not know of this split yet".to_owned()));
+    }
+    receive_alone(supervisor, backup, Some(supervisor.store.for_child(split)), connection).await
+}
+
+async fn receive_alone(
+    supervisor: &Supervisor,
+    backup: &Staging,
+    for_child: Option<PathBuf>,
+    connection: &mut Connection,
+) -> Result<u64, Reply> {
+    let group = backup.group;
     if !supervisor.preparations.receiving.borrow_mut().insert(group) {
         return Err(Reply::NotYet(format!("it is receiving group {group} from another command")));
     }
-    let staged = receive(supervisor, backup, connection).await;
+    let staged = receive(supervisor, backup, for_child, connection).await;
     supervisor.preparations.receiving.borrow_mut().remove(&group);
     staged.map_err(|error| Reply::Refused(format!("the backup of group {group} cannot be stored: {error:#}")))
 }
@@ -48,11 +72,12 @@ pub(super) async fn stage(
 async fn receive(
     supervisor: &Supervisor,
     backup: &Staging,
+    for_child: Option<PathBuf>,
     connection: &mut Connection,
 ) -> anyhow::Result<u64> {
     let origin =
         backup.origin[..].try_into().ok().and_then(Origin::from_bytes).context("it has no origin")?;
-    let directory = supervisor.store.staged(backup.group, origin.digest);
+    let directory = for_child.clone().unwrap_or_else(|| supervisor.store.staged(backup.group, origin.digest));
     let own = parse_id(&supervisor.own.id.to_string()).map_err(anyhow::Error::msg)?;
     let is_wanted = |identity: &Identity| identity.origin == Some(origin) && identity.node == own;
     let found = identity_in(&directory);
@@ -61,8 +86,8 @@ async fn receive(
         return Ok(identity.incarnation.0);
     }
     let is_partial = matches!(found, Ok(None)) && !has_snapshot(&directory);
-    let mut others = deletable(supervisor, backup.group);
-    others.retain(|path| *path != directory || !is_partial);
+    let mut others = for_child.map_or_else(|| deletable(supervisor, backup.group), |own| vec![own]);
+    others.retain(|path| path.exists() && (*path != directory || !is_partial));
     // The supervisor must keep answering while the disk is slow.
     let (disk, mut receiver) = spawn_blocking(move || {
         others.iter().try_for_each(fs::remove_dir_all)?;
@@ -78,10 +103,8 @@ async fn receive(
         timeout(PIECE_WAIT, connection.0.read_exact(&mut piece)).await??;
         receiver = spawn_blocking(move || receiver.chunk(offset, &piece).map(|_| receiver)).await??;
     }
-    let incarnation = Incarnation(getrandom::u64().context("the operating system gives no random numbers")?);
-    let identity = Identity { origin: Some(origin), ..Identity::new(own, incarnation) };
-    spawn_blocking(move || complete(&disk, receiver, (&identity, origin))).await??;
-    Ok(incarnation.0)
+    let identity = spawn_blocking(move || complete(&disk, receiver, own, Some(origin.digest))).await??;
+    Ok(identity.incarnation.0)
 }
 
 /// Whether a transfer has ended here, without the steps after it.
@@ -91,16 +114,24 @@ fn has_snapshot(directory: &Path) -> bool {
 }
 
 /// Verifies the backup as the disk returns it, and makes the directory one on which a server can start.
-fn complete(
+pub(crate) fn complete(
     disk: &Arc<dyn Disk>,
     receiver: SnapshotReceiver,
-    (identity, origin): (&Identity, Origin),
-) -> anyhow::Result<()> {
+    own: NodeId,
+    expected_digest: Option<u64>,
+) -> anyhow::Result<Identity> {
     if !receiver.is_complete() {
         bail!("it ends too early");
     }
-    let digest = receiver.finish()?.verify(&mut |_, _| {})?;
-    ensure!(digest == origin.digest, "it has changed since it was verified");
+    let file = receiver.finish()?;
+    let origin =
+        Origin { cluster: file.cluster(), position: file.position(), digest: file.verify(&mut |_, _| {})? };
+    ensure!(
+        expected_digest.is_none_or(|digest| digest == origin.digest),
+        "it has changed since it was verified"
+    );
+    let incarnation = Incarnation(getrandom::u64().context("the operating system gives no random numbers")?);
+    let identity = Identity { origin: Some(origin), ..Identity::new(own, incarnation) };
     let config = WalConfig {
         owner: identity.incarnation,
         segment_bytes: SEGMENT_BYTES_DEFAULT,
@@ -109,7 +140,8 @@ fn complete(
         memory_bytes: 0,
     };
     drop(Wal::open(Arc::clone(disk), &config)?);
-    Ok(identity::store(&**disk, identity)?)
+    identity::store(&**disk, &identity)?;
+    Ok(identity)
 }
 
 /// The received backups of this group that neither a command nor a succession needs.

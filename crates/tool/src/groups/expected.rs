@@ -33,6 +33,7 @@ struct Expected {
 #[derive(Clone, Copy, Debug)]
 struct Found {
     group: u64,
+    /// The number of groups before any split. Only some groups know of a split.
     groups: u64,
 }
 
@@ -79,7 +80,7 @@ pub(crate) fn check(connection: &mut ServerConnection, server: &Address, wait: D
     let Some(all) = all else { return Ok(()) };
     let found = ask_group(connection, wait)?;
     let is_wrong = |Expected { group, groups }: &Expected| {
-        u64::from(*group) != found.group || groups.is_some_and(|groups| u64::from(groups) != found.groups)
+        u64::from(*group) != found.group || groups.is_some_and(|groups| u64::from(groups) < found.groups)
     };
     all.into_iter()
         .find(is_wrong)
@@ -90,13 +91,17 @@ fn ask_group(connection: &mut ServerConnection, wait: Duration) -> io::Result<Fo
     if let Frame::Array(items) = connection.call(&["GROUP"], wait)?
         && let [Frame::Integer(group), Frame::Integer(code), ..] = items[..]
     {
-        let groups = Sharding::of_code(code).map_or(code.unsigned_abs(), |it| it.groups().into());
+        let groups = Sharding::of_code(code).map_or(code.unsigned_abs(), |it| it.founding_groups().into());
         return Ok(Found { group: group.unsigned_abs(), groups });
     }
     // A server that has no state yet knows its group from its settings. A version that predates sharding
     // reports no group.
     let info = connection.info(wait)?;
-    Ok(Found { group: info.number("quorate_group").max(1), groups: info.number("quorate_groups").max(1) })
+    let groups = ["quorate_founding_groups", "quorate_groups"]
+        .into_iter()
+        .map(|name| info.number(name))
+        .find(|it| *it > 0);
+    Ok(Found { group: info.number("quorate_group").max(1), groups: groups.unwrap_or(1) })
 }
 
 /// Whether a connection has failed because the server belongs to another group. A retry does not help then.

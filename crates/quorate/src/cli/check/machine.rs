@@ -41,7 +41,7 @@ fn ports(own: &Own) -> anyhow::Result<String> {
     let MachineSettings { groups, listen, peer_listen, cluster_listen, http_listen, metrics_listen, .. } =
         &own.settings;
     let mut all = vec![own.listen()];
-    for group in (0..=*groups).filter(|_| *groups > 1) {
+    for group in (0..=own.stored_map().count_groups(*groups)).filter(|_| own.settings.is_sharded) {
         let shared = [listen].into_iter().chain(http_listen).chain(metrics_listen).filter(|_| group != 1);
         for address in shared.chain(Some(peer_listen).filter(|_| group > 1)).chain(cluster_listen) {
             all.push(address.of_group(group).map_err(anyhow::Error::msg)?);

@@ -10,6 +10,8 @@ use quorate::{MachineTls, PeerTls};
 use quorate_basis::address::Address;
 use quorate_basis::wording::list;
 use quorate_layout::map::Map;
+use quorate_resp::Frame;
+use quorate_supervisor::Owner;
 use quorate_supervisor::own::Own;
 use quorate_supervisor::protocol::{Connection, MachineReport, Reply, Request};
 use quorate_supervisor::view::View;
@@ -269,6 +271,31 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Connects to a server of this group that has caught up, and prefers its leader.
+    pub(super) async fn server_of(&self, view: &View, group: u8) -> Result<Owner, Setback> {
+        let cluster = view.map.cluster_of(group);
+        let current = view
+            .servers(group)
+            .filter(|(_, it)| it.report.has_caught_up && it.report.cluster.as_deref() == cluster);
+        let address = current
+            .max_by_key(|(_, it)| it.report.leads_in)
+            .and_then(|(machine, _)| self.address_of(machine.id));
+        let Some((address, cluster)) = address.zip(cluster) else {
+            return Err(Setback::NotYet(format!("group {group} has no leader: see `quorate status`")));
+        };
+        let server = Owner::through(self.tls.clone(), address, group, cluster).await;
+        server.map_err(|error| Setback::NotYet(format!("{}: {error}", address.host)))
+    }
+
+    /// Sends `GROUP SPLIT` with these further words to a group.
+    pub(super) async fn take_split_step(&self, view: &View, group: u8, step: &str) -> Result<Frame, Setback> {
+        let reply = self.server_of(view, group).await?.run(&format!("GROUP SPLIT {step}")).await;
+        reply.map_err(|error| match error.kind() == io::ErrorKind::InvalidInput {
+            true => Setback::Refused(format!("group {group}: {error}")),
+            false => Setback::NotYet(format!("group {group}: {error}")),
+        })
     }
 
     /// Like [`Self::request`], for a request whose reply says nothing more.

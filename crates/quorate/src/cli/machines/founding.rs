@@ -33,7 +33,7 @@ pub(super) async fn bootstrap(
     let all: Vec<u8> = (1..=cluster.own.settings.groups).collect();
     let (view, ids) = loop {
         let view = cluster.look().await?;
-        if view.map.groups.len() == all.len() {
+        if all.iter().all(|group| view.map.groups.contains_key(group)) {
             return Ok(print("done: nothing to change. The cluster exists already\n")?);
         }
         let (view, ids) = cluster.wait_for(&hosts, &mut patience).await?;
@@ -116,7 +116,7 @@ fn copies(args: &MachinesArgs, machines: &[u64]) -> Result<usize, Failed> {
 /// Adds to each founder its address in its group.
 pub(super) fn addresses(view: &View, placed: BTreeMap<u8, Vec<u64>>) -> Founders {
     let founder = |group: u8, id: u64| {
-        Some((id, in_group(&view.machine(id)?.peer.parse().ok()?, group, view.groups)?.to_string()))
+        Some((id, in_group(&view.machine(id)?.peer.parse().ok()?, group, view.founding)?.to_string()))
     };
     placed
         .into_iter()
@@ -177,7 +177,7 @@ pub(super) async fn wait_until_serving(
                 machine.is_old() && members.is_some_and(|it| machine.map.retired.contains_key(&it.cluster))
             };
             let is_known = view.machines.iter().filter(|it| !is_lost(it)).all(|machine| {
-                let has_proxy = view.groups > 1 && !machine.is_proxy_down;
+                let has_proxy = machine.has_proxy() && !machine.is_proxy_down;
                 machine.map.groups.contains_key(group) && (!has_proxy || machine.proxy_serves.contains(group))
             });
             is_known

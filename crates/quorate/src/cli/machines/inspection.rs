@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_basis::address::Address;
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::{Bytes, list, utc};
 use quorate_supervisor::own::in_group;
-use quorate_supervisor::protocol::{Inspection, Reply, Request};
+use quorate_supervisor::protocol::{Inspection, MachineReport, Reply, Request};
 use quorate_supervisor::view::View;
 
 use super::cluster::{Cluster, Setback};
@@ -73,6 +74,11 @@ pub(super) async fn inspect_with_clocks(
 pub(super) fn refusal(faults: impl IntoIterator<Item = String>) -> Failed {
     let lines: Vec<String> = faults.into_iter().collect();
     Failed::not_executed(format!("nothing was changed, because this is missing:\n  {}", lines.join("\n  ")))
+}
+
+/// Describes a machine that cannot belong to a cluster with several groups.
+pub(super) fn lacking_proxy(machine: &MachineReport) -> Option<String> {
+    (!machine.has_proxy()).then(|| format!("{}: it runs no proxy. Write sharded = true into its settings, and restart it while the cluster is healthy", machine.name))
 }
 
 /// Describes a disk that has less than `needed` bytes for new data.
@@ -162,9 +168,11 @@ fn ports_for(
         let others = others.chain(present.iter().filter(|_| new.contains(&from))).filter(|id| **id != from);
         for machine in others.filter_map(|id| view.machine(*id)) {
             // Without sharding, there is no proxy on the machines.
-            let client = Some((&machine.client, false)).filter(|_| view.groups > 1);
-            for (address, is_for_servers) in [(&machine.peer, true)].into_iter().chain(client) {
-                let address = address.parse().ok().and_then(|it| in_group(&it, *group, view.groups));
+            let client = machine.client.parse::<Address>().ok().filter(|_| machine.has_proxy());
+            let peer = machine.peer.parse().ok().and_then(|it| in_group(&it, *group, view.founding));
+            for (address, is_for_servers) in
+                [(peer, true), (client.and_then(|it| it.of_group(*group).ok()), false)]
+            {
                 ports.extend(address.map(|address| (address.to_string(), (machine.id, is_for_servers))));
             }
         }

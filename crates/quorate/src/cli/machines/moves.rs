@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::MachinesArgs;
 use super::cluster::{Cluster, Setback};
 use super::founding::describe_zones;
-use super::inspection::{Holders, inspect, lacking_disk, refusal};
+use super::inspection::{Holders, inspect, lacking_disk, lacking_proxy, refusal};
 use super::patience::{Patience, unseen_work};
 use crate::cli::{Failed, print};
 
@@ -145,6 +145,7 @@ impl<'a> Move<'a> {
         layout.machines.iter_mut().for_each(|(id, host)| host.is_leaving &= !self.named.contains(id));
         let steps = self.wish.steps(&layout).map_err(|why| Failed::not_executed(no_machine(view, why)))?;
         if !steps.is_empty() {
+            super::split::refuse_during_split(view).map_err(Failed::not_executed)?;
             self.test(view, &layout, &steps).await?;
             let size = |step: &Step| Bytes(layout.groups[&step.group].bytes);
             let lines: String =
@@ -176,6 +177,10 @@ impl<'a> Move<'a> {
             let holders = groups.entry(group).or_default();
             holders.new.insert(new);
             holders.present = staying.map(|(id, _)| *id).filter(|id| view.machine(*id).is_some()).collect();
+        }
+        let new = groups.values().flat_map(|it| &it.new).filter_map(|id| view.machine(*id));
+        if let Some(fault) = new.filter(|_| view.groups > 1).find_map(lacking_proxy) {
+            return Err(refusal([fault]));
         }
         let inspections = inspect(self.cluster, &groups).await?;
         let lacking = inspections.iter().filter_map(|(id, inspection)| {
@@ -256,7 +261,7 @@ impl<'a> Move<'a> {
         let address = |id| {
             let peer = view
                 .machine(id)
-                .and_then(|machine| in_group(&machine.peer.parse().ok()?, group, view.groups));
+                .and_then(|machine| in_group(&machine.peer.parse().ok()?, group, view.founding));
             peer.map(|peer| peer.to_string()).unwrap_or_default()
         };
         let new = change.joiner();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub(super) use quorate_supervisor::transfer::unseen_work;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::Setback;
@@ -11,13 +12,6 @@ use crate::cli::{Failed, complain};
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The time before a wait is first reported, and between two reports.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// The lowest expected speed at which a snapshot is written, verified or loaded.
-const SLOW_BYTES_PER_SECOND: u64 = 10_000_000;
-
-/// The time to allow for work on a snapshot of this size, during which no progress is visible.
-pub(super) fn unseen_work(bytes: u64) -> Duration {
-    Duration::from_secs(bytes / SLOW_BYTES_PER_SECOND)
-}
 
 pub(super) struct Patience {
     timeout: Duration,

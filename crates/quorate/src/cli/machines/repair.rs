@@ -97,10 +97,16 @@ pub(super) async fn accept(
              those that are down, when they return. Then the group gets its copies again.\n"
         ))?;
         args.confirm()?;
-        let peer = machine.peer.parse().ok().and_then(|peer| in_group(&peer, group, view.groups));
+        super::split::repeat_lost(cluster, &view, (group, id), args).await?;
+        let peer = machine.peer.parse().ok().and_then(|peer| in_group(&peer, group, view.founding));
         let peer = peer.map(|peer| peer.to_string()).unwrap_or_default();
         let place = Place { incarnation: report.incarnation, is_voter: true, peer, ..Place::default() };
-        let successor = GroupMap { cluster: new.to_owned(), index: 0, members: [(id, place)].into() };
+        let successor = GroupMap {
+            cluster: new.to_owned(),
+            index: 0,
+            members: [(id, place)].into(),
+            groups: (view.groups > view.founding).then_some(view.groups),
+        };
         let time_ms = view.map.next_time_ms(now_ms());
         let planned = plan_succession(cluster, &view, (group, Some(successor)), [id].into_iter(), time_ms);
         // The recovered server runs already: `quorate recover` has asked whether the old majority is gone.

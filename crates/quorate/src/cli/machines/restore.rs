@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use quorate_backup::groups::later_sharding_in;
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::shell_word;
-use quorate_layout::map::{GroupMap, Place};
+use quorate_layout::map::GroupMap;
 use quorate_layout::succession::{EARLIER_MAX, Succession};
-use quorate_supervisor::cluster_of;
+use quorate_supervisor::founded_by;
 use quorate_supervisor::protocol::{Founders, KEPT_LASTS, Request};
 use quorate_supervisor::view::View;
 use tokio::time::Instant;
@@ -27,6 +28,7 @@ use super::MachinesArgs;
 use super::cluster::Cluster;
 use super::founding::describe;
 use super::patience::{Patience, unseen_work};
+use super::split::refuse_during_split;
 use crate::cli::init::parse_host;
 use crate::cli::{Failed, groups, print};
 use backup::Backup;
@@ -72,12 +74,31 @@ pub(super) async fn restore(
     args: &MachinesArgs,
     own: &RestoreArgs,
 ) -> Result<(), Failed> {
-    let (count, sharding) = (cluster.own.settings.groups, cluster.own.settings.sharding);
-    if let Some(group) = own.group.filter(|group| *group > count) {
-        return Err(Failed::not_executed(format!("there is no group {group}: the cluster has {count}")));
-    }
+    let founding = cluster.own.settings.sharding;
+    // A single group must fit to the other groups as they are now.
+    let present = match own.group {
+        Some(group) => {
+            let view = cluster.look().await?;
+            if group > view.groups {
+                return Err(Failed::not_executed(format!(
+                    "there is no group {group}: the cluster has {}",
+                    view.groups
+                )));
+            }
+            let unknown = || {
+                Failed::not_executed(
+                    "no server reports how the cluster is split: start one, or restore all groups",
+                )
+            };
+            let of_settings =
+                founding.grown_to(view.groups).filter(|_| view.founding > 1 || view.groups == 1);
+            Some(of_settings.or(view.sharding()).ok_or_else(unknown)?)
+        }
+        None => None,
+    };
     let Some(from) = &own.from else { return undo::undo(cluster, args, own).await };
-    let groups = own.group.map_or(1..=count, |group| group..=group);
+    let sharding = present.unwrap_or_else(|| later_sharding_in(founding, from));
+    let groups = own.group.map_or(1..=sharding.groups(), |group| group..=group);
     let backups = groups.map(|group| Ok((group, Backup::verify(from, group, sharding, args.ignore_size)?)));
     let backups: BTreeMap<u8, Backup> = backups.collect::<anyhow::Result<_>>()?;
     let view = placement::look(cluster, args, own).await?;
@@ -87,7 +108,12 @@ pub(super) async fn restore(
         (!known.may_start && known.backup == Some(backup.origin.digest)).then(|| (*group, known.clone()))
     };
     let successions = match backups.iter().map(is_unfinished).collect::<Option<Successions>>() {
-        Some(unfinished) => switch.resume(cluster, &view, unfinished).await?,
+        Some(mut unfinished) => {
+            unfinished.extend(
+                view.map.successions.clone().into_iter().filter(|(_, it)| it.is_dropped && !it.may_start),
+            );
+            switch.resume(cluster, &view, unfinished).await?
+        }
         None => prepare(cluster, &switch, own, &view, &backups).await?,
     };
     let bytes = backups.values().map(|backup| backup.memory_bytes).max().unwrap_or(0);
@@ -103,13 +129,16 @@ async fn prepare(
     backups: &BTreeMap<u8, Backup>,
 ) -> Result<Successions, Failed> {
     let args = switch.args;
+    refuse_during_split(view).map_err(Failed::not_executed)?;
+    let count = if own.group.is_some() { view.groups } else { backups.len() as u8 };
     let founders = placement::place_groups(cluster, args, own, view, backups)?;
     // Nothing is known about the successors yet, but these records say which servers must stop.
     let mut time_ms = view.map.next_time_ms(now_ms());
-    let draft = Draft { own, command: &switch.command, backups, founders: &founders };
+    let draft = Draft { own, command: &switch.command, backups, founders: &founders, count };
     let mut drafts = draft.plan(cluster, view, time_ms, &BTreeMap::new());
     let declared = switch.check_silent(cluster, view, &mut drafts).await?;
     let disks = placement::test(cluster, args, own, backups, &founders).await?;
+    print(switch::describe_dropped(&drafts))?;
     show(view, own, backups, &founders)?;
     print(&disks.notes)?;
     print(switch::describe_silent(view, &drafts, &declared))?;
@@ -122,9 +151,7 @@ async fn prepare(
         switch.decide(cluster, &drafts, &mut patience).await?;
         planned_from = placement::wait_for_room(cluster, &founders, &mut patience).await?;
         time_ms = planned_from.map.next_time_ms(now_ms());
-    } else if backups
-        .keys()
-        .any(|group| view.map.successions.get(group).is_some_and(|it| it.successor.is_none()))
+    } else if backups.keys().any(|group| view.map.successions.get(group).is_some_and(Succession::awaits_data))
     {
         patience.advise_before_change(after_deletion);
     } else {
@@ -137,7 +164,10 @@ async fn prepare(
     for (group, backup) in backups {
         let incarnations = backup.send(cluster, &founders[group], &switch.command, &mut patience).await?;
         print(format!("group {group}: the machines have verified the backup\n"))?;
-        successors.insert(*group, successor(&founders[group], &incarnations));
+        successors.insert(
+            *group,
+            founded_by(&founders[group], &incarnations, (count > view.founding).then_some(count)),
+        );
     }
     let checked = async {
         let kept = Instant::now();
@@ -168,6 +198,8 @@ struct Draft<'a> {
     command: &'a str,
     backups: &'a BTreeMap<u8, Backup>,
     founders: &'a Founders,
+    /// The number of groups afterwards.
+    count: u8,
 }
 
 impl Draft<'_> {
@@ -186,7 +218,10 @@ impl Draft<'_> {
             let deleting = ids.filter(|_| self.own.delete_old_data).collect();
             (*group, Succession { command: self.command.to_owned(), backup, deleting, ..planned })
         };
-        self.founders.iter().map(of_group).collect()
+        let mut all = switch::drop_groups_above(self.count, cluster, view, time_ms);
+        all.values_mut().for_each(|dropped| self.command.clone_into(&mut dropped.command));
+        all.extend(self.founders.iter().map(of_group));
+        all
     }
 }
 
@@ -218,15 +253,6 @@ fn show(
         }
         (true, true) => "The present data of these groups is DELETED, with all writes since the backup.\n",
     })?)
-}
-
-/// The cluster that these founders form with the directories that they have received.
-fn successor(founders: &BTreeMap<u64, String>, incarnations: &BTreeMap<u64, u64>) -> GroupMap {
-    let place = |(id, peer): (&u64, &String)| {
-        (*id, Place { incarnation: incarnations[id], is_voter: true, peer: peer.clone(), ..Place::default() })
-    };
-    let cluster = cluster_of(incarnations.iter().map(|(id, incarnation)| (*id, *incarnation)));
-    GroupMap { cluster, index: 0, members: founders.iter().map(place).collect() }
 }
 
 /// This command, as an operator can repeat it from any directory of this machine. It lacks the flags with

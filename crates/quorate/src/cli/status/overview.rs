@@ -18,7 +18,7 @@ use crate::cli::{Info, table};
 pub(super) struct Figures {
     machine: Address,
     leads: bool,
-    has_whole_database_0: bool,
+
     memory_bytes: u64,
     memory_bytes_max: u64,
     commands_per_s: u64,
@@ -34,7 +34,7 @@ impl Figures {
         Self {
             machine,
             leads: info.text("raft_role") == "leader",
-            has_whole_database_0: info.number("quorate_whole_database_0") == 1,
+
             memory_bytes: info.number("used_memory").saturating_sub(info.number("mem_clients_normal")),
             memory_bytes_max: info.number("maxmemory"),
             commands_per_s: info.number("instantaneous_ops_per_sec"),
@@ -68,6 +68,8 @@ pub(super) struct Overview<'a> {
     pub(super) proxies: BTreeMap<Address, io::Result<Map>>,
     /// The servers of each group that have answered.
     pub(super) groups: Vec<&'a [Figures]>,
+    /// `None` if no server answers.
+    pub(super) sharding: Option<Sharding>,
 }
 
 /// One machine.
@@ -211,8 +213,7 @@ impl Overview<'_> {
                 row.commands_per_s.to_string(),
             ]
         });
-        let is_whole = self.groups.iter().copied().flatten().any(|server| server.has_whole_database_0);
-        let placement = |group| Sharding::new(self.groups.len() as u8, is_whole)?.placement(group);
+        let placement = |group| self.sharding?.placement(group);
         let groups = (1..).zip(&self.groups).zip(states).map(|((group, servers), state): ((u8, _), _)| {
             let leader = servers.iter().find(|server| server.leads);
             let of_leader = |cell: fn(&Figures) -> String| leader.map(cell).unwrap_or_default();

@@ -53,8 +53,13 @@ pub(super) fn look(
         let proxies = overview::ask_proxies(&target.access.servers, &map, wait);
         (asked.into_iter().map(|asked| asked.join().expect("asking does not panic")).collect(), proxies)
     });
-    let overview =
-        Overview { map: &map, proxies, groups: looks.iter().map(|look| &look.figures[..]).collect() };
+    let sharding = looks.iter().flat_map(|look| look.status.answers()).find_map(|info| info.sharding(count));
+    let overview = Overview {
+        map: &map,
+        sharding,
+        proxies,
+        groups: looks.iter().map(|look| &look.figures[..]).collect(),
+    };
     let is_serving = looks.iter().all(|look| look.status.serving.is_ok());
     let answers: Vec<&Info> = looks.iter().flat_map(|look| look.status.answers()).collect();
     let of_proxies = || supervisors::of_proxies(&map, count).filter(|_| answers.is_empty());

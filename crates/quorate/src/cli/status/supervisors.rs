@@ -66,7 +66,7 @@ pub(super) fn notes(diagnosis: &Diagnosis, infos: &[&Info]) -> Vec<String> {
         let (group, id) = (group_of(info), info.number("raft_id"));
         info.problems().map(move |(name, text)| ServerProblem { group, id, name, text })
     });
-    [diagnosis.problems.clone(), diagnosis.of_servers(of_servers)].concat()
+    [diagnosis.problems.clone(), diagnosis.of_servers(of_servers), diagnosis.splits.clone()].concat()
 }
 
 fn group_of(info: &Info) -> u8 {

@@ -91,7 +91,7 @@ fn split(machines: &Machines, meanwhile: impl FnOnce()) -> Server {
     machines.groups[0][0].serving_at_newest_level();
     let parent = owner_of(&machines.plans[0].data.join("group-1"));
     let parents_id = text(&items(call(&mut machines.groups[0][0].client(), "group"))[2]);
-    let Frame::Integer(attempt) = split_step(&parent, &[b"PREPARE", b"3"]) else { panic!("no attempt") };
+    let Frame::Integer(attempt) = split_step(&parent, &[b"PREPARE", b"1002"]) else { panic!("no attempt") };
     let (attempt, server) = (attempt.to_string(), start_child(machines, &plan));
     let child = owner_of(&plan.data.join("group-3"));
     meanwhile();

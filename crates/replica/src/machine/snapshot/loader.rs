@@ -54,6 +54,11 @@ pub struct Loader {
 }
 
 impl Loader {
+    /// The group whose state this is. It is known after the first blocks.
+    pub fn placement(&self) -> Option<quorate_keyspace::Placement> {
+        self.splitter.placement()
+    }
+
     /// Expects the state of this cluster at this position.
     pub fn new(cluster: ClusterId, position: Position) -> Self {
         Self { splitter: Splitter::new(cluster, position), worker: LoadWorker::default() }

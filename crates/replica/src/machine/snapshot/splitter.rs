@@ -94,6 +94,11 @@ struct Head {
 }
 
 impl Splitter {
+    /// The group whose state this is, as soon as the first record is decoded.
+    pub(super) fn placement(&self) -> Option<Placement> {
+        self.head.as_ref().map(|head| head.placement)
+    }
+
     /// Expects the state of this cluster at this position.
     pub fn new(cluster: ClusterId, position: Position) -> Self {
         Self {

@@ -4,9 +4,10 @@
 //! | field | content |
 //! |---|---|
 //! | placement | the number of the group (1), the code of the sharding (2) |
-//! | \[attempt\] | its index (8), the number of the child (1), \[the child's cluster id (16), the followed index (8)\] |
+//! | \[attempt\] | its index (8), the number of the child (1), its founders (7 × 8), \[the child's cluster id (16), the followed index (8)\] |
 //! | \[following\] | the parent's cluster id (16), term (8), index (8), the number of the child (1), 1 if abandoned (1) |
 //! | ancestors | their number (1); for each its cluster id (16) and an index (8) |
+//! | \[takeover\] | its index (8) |
 //! | \[parting\] | the stage (1), trimmed key tables (2), the time of the next slice (8), \[first upper slot (2), counted key tables (2), upper keys (8)\] |
 
 use bytes::{BufMut, Bytes};
@@ -15,7 +16,7 @@ use quorate_keyspace::{Placement, Sharding, mix};
 use quorate_raft::{Index, Position, Term};
 use quorate_storage::ClusterId;
 
-use super::{Attempt, Following, Lineage};
+use super::{Attempt, ChildFounders, Following, Lineage};
 use crate::bytes_read::{Malformed, Reader};
 use crate::machine::Machine;
 
@@ -59,6 +60,20 @@ fn put_place(out: &mut Vec<u8>, (cluster, index): (ClusterId, Index)) {
     out.put_u64_le(index.0);
 }
 
+pub(crate) fn put_founders(out: &mut impl BufMut, founders: ChildFounders) {
+    for id in founders {
+        out.put_u64_le(id);
+    }
+}
+
+pub(crate) fn parse_founders(reader: &mut Reader) -> Result<ChildFounders, Malformed> {
+    let mut founders = ChildFounders::default();
+    for id in &mut founders {
+        *id = reader.u64()?;
+    }
+    Ok(founders)
+}
+
 fn flag(reader: &mut Reader) -> Result<bool, Malformed> {
     match reader.u8()? {
         flag @ (0 | 1) => Ok(flag == 1),
@@ -91,12 +106,13 @@ impl LineageRecord {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let Lineage { attempt, following, ancestors } = &self.lineage;
+        let Lineage { attempt, following, ancestors, takeover } = &self.lineage;
         let mut out = vec![self.placement.group()];
         out.put_u16_le(self.placement.sharding().code());
-        put_optional(&mut out, *attempt, |out, Attempt { index, child, commit }| {
+        put_optional(&mut out, *attempt, |out, Attempt { index, child, founders, commit }| {
             out.put_u64_le(index.0);
             out.put_u8(child);
+            put_founders(out, founders);
             put_optional(out, commit, put_place);
         });
         put_optional(&mut out, *following, |out, Following { parent, position, child, is_abandoned }| {
@@ -109,6 +125,7 @@ impl LineageRecord {
         for ancestor in ancestors {
             put_place(&mut out, *ancestor);
         }
+        put_optional(&mut out, *takeover, |out, index| out.put_u64_le(index.0));
         put_optional(&mut out, self.parting, |out, (Parting { stage, next_slice_ms }, halves)| {
             let (stage, tables) = match stage {
                 PartingStage::Counting => (0, 0),
@@ -133,7 +150,12 @@ impl LineageRecord {
         let placement = Sharding::of_code(code.into()).and_then(|sharding| sharding.placement(group));
         let placement = placement.ok_or(Malformed("there is no such group"))?;
         let attempt = optional(&mut reader, |reader| {
-            Ok(Attempt { index: Index(reader.u64()?), child: reader.u8()?, commit: optional(reader, place)? })
+            Ok(Attempt {
+                index: Index(reader.u64()?),
+                child: reader.u8()?,
+                founders: parse_founders(reader)?,
+                commit: optional(reader, place)?,
+            })
         })?;
         let following = optional(&mut reader, |reader| {
             let (parent, position) =
@@ -141,6 +163,7 @@ impl LineageRecord {
             Ok(Following { parent, position, child: reader.u8()?, is_abandoned: flag(reader)? })
         })?;
         let ancestors = (0..reader.u8()?).map(|_| place(&mut reader)).collect::<Result<_, _>>()?;
+        let takeover = optional(&mut reader, |reader| reader.u64().map(Index))?;
         let parting = optional(&mut reader, parse_parting)?;
         reader.end()?;
         let is_possible = |following: Following| {
@@ -150,7 +173,7 @@ impl LineageRecord {
         if !following.is_none_or(is_possible) {
             return Err(Malformed("a group follows a parent that prepares no such split"));
         }
-        Ok(Self { placement, lineage: Lineage { attempt, following, ancestors }, parting })
+        Ok(Self { placement, lineage: Lineage { attempt, following, ancestors, takeover }, parting })
     }
 }
 

@@ -27,7 +27,7 @@ impl Machine {
 
     /// The caller that the log must record. Without any split in the cluster, it records nothing more.
     #[inline]
-    pub(crate) fn for_log(&self, caller: Caller) -> Caller {
+    pub fn for_log(&self, caller: Caller) -> Caller {
         if self.level < LEVEL_OF_GROUP_SPLITS {
             return caller.routed_by(None);
         }

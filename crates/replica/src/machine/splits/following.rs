@@ -56,7 +56,8 @@ impl Machine {
         self.lineage.ancestors.push((parent, last));
         (self.lineage.attempt, self.lineage.following) = (None, None);
         self.sessions.close_gateways();
-        self.archive = self.archive.inherited();
+        // The mark of the archive stays, so that the child keeps its log until the archiver has found it.
+        self.lineage.takeover = Some(index);
         self.begin_changes(index.0);
         self.keyspace.split(as_child.expect("`Commit` has added the child to the sharding"));
         self.keyspace.trim();

@@ -97,7 +97,7 @@ impl Group {
     }
 
     fn prepare(&mut self) -> Index {
-        self.step(SplitStep::Prepare { child: 3 });
+        self.step(preparing(3));
         self.machine.split_attempt().unwrap().index
     }
 
@@ -324,13 +324,18 @@ fn a_group_that_cannot_be_split_says_why() {
     let mut group = Group::founded();
     let why = |reply: Reply| if let Reply::Error(error) = reply { error.to_string() } else { String::new() };
     let digest = group.machine.lineage_record();
-    assert!(why(group.step(SplitStep::Prepare { child: 4 })).contains("does not create group 4"));
+    assert!(why(group.step(preparing(4))).contains("does not create group 4"));
     group.machine.level = LEVEL_OF_GROUP_SPLITS - 1;
-    assert!(why(group.step(SplitStep::Prepare { child: 3 })).contains("upgrade finish"));
+    assert!(why(group.step(preparing(3))).contains("upgrade finish"));
     assert_eq!((digest, group.machine.lineage_record()), (None, None));
     let (attempt, mut parent, _) = split(|_| {});
     parent.step(SplitStep::Release { attempt });
-    assert!(why(parent.step(SplitStep::Prepare { child: 5 })).contains("has not ended"));
+    assert!(why(parent.step(preparing(5))).contains("has not ended"));
     parent.finish_slices();
-    assert_eq!(why(parent.step(SplitStep::Prepare { child: 5 })), "");
+    assert_eq!(why(parent.step(preparing(5))), "");
+}
+
+fn preparing(child: u8) -> SplitStep {
+    let after = placements()[0].sharding().grown_to(child).unwrap();
+    SplitStep::Prepare { after, founders: [7, 8, 9, 0, 0, 0, 0] }
 }

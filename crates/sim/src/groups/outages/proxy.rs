@@ -2,7 +2,7 @@
 //! [`Router`]. This is a model of `client.rs` in `quorate-proxy`.
 
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::Sharding;
+use quorate_keyspace::{Placement, Sharding};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
 use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, SharedScripts, ToGroups};
 
@@ -75,7 +75,11 @@ impl Proxy {
         if !self.health[..founding.groups().into()].iter().all(|health| health.is_checked) {
             return;
         }
-        let sharding = founding.grown_to(self.health.len() as u8).expect("few groups");
+        let sharding = match self.health.len() {
+            // The operator tries the choices for database 0, and a proxy may miss the last one.
+            1 if (network.now() / (3 * SECOND)).is_multiple_of(2) => Placement::ALONE.sharding(),
+            groups => founding.grown_to(groups as u8).expect("few groups"),
+        };
         let serves = |health: &Health| health.is_well() || network.now() < health.young_until;
         let serving: GroupSet =
             (1..).zip(&self.health).filter(|(_, it)| serves(it)).map(|(group, _)| group).collect();

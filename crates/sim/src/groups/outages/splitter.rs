@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_keyspace::{Command, Reply as Data};
+use quorate_keyspace::{Command, Placement, Reply as Data};
+use quorate_layout::splitting::Split;
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::Machine;
 use quorate_replica::command::{Operation, ParentEntries, Reply, ReplyError};
@@ -20,6 +21,7 @@ use super::disk::Snapshot;
 use super::faults::Record;
 use super::network::{Happening, Network};
 use super::server::{EPOCH_MS, GROUP_SIZE, Server};
+use super::split_states::SplitStates;
 use crate::groups::text;
 use crate::world::schedule::{MS, Micros, SECOND};
 
@@ -45,6 +47,8 @@ pub(super) enum Order {
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
+    /// The only group must choose how it divides database 0.
+    Choose,
     Prepare,
     /// The operator waits for a server of the parent that has applied the `Prepare` of this attempt.
     Copy(Index),
@@ -83,6 +87,7 @@ pub(super) struct Splitter {
     /// The group that the current split creates.
     child: u8,
     stage: Stage,
+    pub(super) states: SplitStates,
     /// The tag of the latest request, which awaits its answer if `asked` is set.
     tag: u64,
     asked: Option<Question>,
@@ -113,7 +118,8 @@ impl Splitter {
         Self {
             settings,
             child: settings.groups - settings.splits + 1,
-            stage: Stage::Prepare,
+            stage: if settings.groups - settings.splits == 1 { Stage::Choose } else { Stage::Prepare },
+            states: SplitStates::default(),
             tag: 0,
             asked: None,
             next_at: network.prng.between(9, if settings.is_calm { 14 } else { 30 }) * SECOND,
@@ -174,8 +180,22 @@ impl Splitter {
             self.send_step(late, network);
             self.asked = None;
         }
+        // Another operator withdraws the choice too late.
+        if child == 2 && matches!(self.stage, Stage::Follow(_)) && network.prng.chance(0.05) {
+            self.send_step((parent, SplitStep::Choose(Placement::ALONE.sharding())), network);
+            self.asked = None;
+        }
         match self.stage {
-            Stage::Prepare => self.send_step((parent, SplitStep::Prepare { child }), network),
+            Stage::Choose => {
+                self.send_step((parent, SplitStep::Choose(self.settings.sharding().at_founding())), network);
+            }
+            Stage::Prepare => {
+                let after = self.settings.sharding().at_founding().grown_to(child).expect("few groups");
+                self.send_step(
+                    (parent, SplitStep::Prepare { after, founders: [1, 2, 3, 0, 0, 0, 0] }),
+                    network,
+                );
+            }
             Stage::Follow(_) if let Some(commit) = self.commit.take() => {
                 self.send_step((parent, commit), network);
             }
@@ -228,6 +248,12 @@ impl Splitter {
             (Question::Step(SplitStep::Cancel { .. }), Stage::Follow(_), Reply::OK) => {
                 return Ok(Some(self.discard_child(servers, network)));
             }
+            (Question::Step(SplitStep::Choose(_)), Stage::Choose, Reply::OK) => self.stage = Stage::Prepare,
+            (Question::Step(SplitStep::Prepare { .. }), Stage::Prepare, Reply::Error(_))
+                if self.child == 2 =>
+            {
+                (self.stage, self.next_at) = (Stage::Choose, network.now() + 20 * MS);
+            }
             (question, stage, Reply::Error(_)) => {
                 if let (Question::Follow, Stage::Follow(feed)) = (question, stage) {
                     feed.leader = (feed.leader + 1) % GROUP_SIZE;
@@ -263,7 +289,7 @@ impl Splitter {
             }
             (Question::Follow, Stage::Follow(feed), Reply::NIL) => self.stage = Stage::Release(feed.attempt),
             (Question::Follow, Stage::Follow(feed), Reply::Data(Data::Array(numbers))) => {
-                let [Data::Integer(index), Data::Integer(term), Data::Integer(followed), _] = numbers[..]
+                let [Data::Integer(index), Data::Integer(term), Data::Integer(followed), ..] = numbers[..]
                 else {
                     return Err(format!("the child reports {numbers:?}"));
                 };
@@ -280,7 +306,12 @@ impl Splitter {
     /// Chooses what follows a piece of the log.
     fn decide(&mut self, feed: Feed, servers: &[Server], network: &mut Network) -> Option<Order> {
         let Feed { attempt, followed, leader, is_committed, .. } = feed;
-        let cluster = servers[first_place(self.child) + leader].machine()?.cluster();
+        let machine = servers[first_place(self.child) + leader].machine()?;
+        let (cluster, split) = (machine.cluster(), Split { child: self.child, ..Split::default() });
+        if is_committed && split.may_release(&machine.split_state()) {
+            self.stage = Stage::Release(attempt);
+            return None;
+        }
         let may_be_committed = self
             .sent
             .iter()
@@ -328,7 +359,11 @@ impl Splitter {
         record: &mut Record,
         now: Micros,
     ) -> Result<(), String> {
-        let digest = || machine.keyspace().digest() ^ machine.sessions().digest();
+        self.states.watch(machine);
+        let (digest, sharding) = (|| machine.inherited_digest(), machine.keyspace().placement().sharding());
+        if machine.is_splitting() && sharding.at_founding() != self.settings.sharding().at_founding() {
+            return Err(format!("server {place} splits with another choice for database 0"));
+        }
         if let Some(following) = machine.following() {
             let of_parent = self.digests.get(&(following.parent, following.position.index));
             return match of_parent.is_some_and(|of_parent| *of_parent != digest()) {

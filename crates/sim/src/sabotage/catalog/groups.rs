@@ -54,9 +54,9 @@ bugs! {
     /// parent and child of a split answer for the same keys
     "child-serves-early": Groups(outages::run_splits), seed 1;
     /// a late step gives half of the keys to a child that was discarded
-    "late-step-counts": Groups(outages::run_splits), seed 5;
+    "late-step-counts": Groups(outages::run_splits), seed 12;
     /// the child of a split is discarded although it owns keys
-    "cancel-after-commit": Groups(outages::run_splits), seed 27;
+    "cancel-after-commit": Groups(outages::run_splits), seed 1;
     /// the child of a split can never take over
     "log-dropped-before-release": Groups(outages::run_splits), seed 1;
     /// a session has another key in the child than in its parent
@@ -64,11 +64,11 @@ bugs! {
     /// a retried write finds no session in the child of a split
     "child-without-sessions": Groups(outages::run_splits), seed 1;
     /// a session ends in the child of a split
-    "parents-session-refused": Groups(outages::run_splits), seed 6;
+    "parents-session-refused": Groups(outages::run_splits), seed 10;
     /// keys and sessions expire early in the child of a split
     "child-time-from-wall-clocks": Groups(outages::run_splits), seed 6;
     /// a write runs in the parent, and again in the child
-    "fence-before-stored-reply": Groups(outages::run_splits), seed 63;
+    "fence-before-stored-reply": Groups(outages::run_splits), seed 170;
     /// a proxy that has not heard of a split writes only to the parent
     "fence-only-for-moved-keys": Groups(outages::run_splits), seed 18;
     /// a new session does not exist in the child of a split
@@ -80,19 +80,31 @@ bugs! {
     /// a blocked reader of a stream misses an entry in a split
     "stream-start-forgotten": Groups(outages::run_splits), seed 6;
     /// KEYS misses the keys that have just moved
-    "round-without-child": Groups(outages::run_splits), seed 5;
+    "round-without-child": Groups(outages::run_splits), seed 6;
     /// a session with parallel groups ends in the child of a split
     "offer-taken-for-part": Groups(outages::run_splits), seed 55;
     /// a part of DEL runs twice in a split
     "all-parts-resent": Groups(outages::run_splits), seed 9;
     /// a write that is sent again runs in the next database
-    "setting-overtakes-refused": Groups(outages::run_splits), seed 57;
+    "setting-overtakes-refused": Groups(outages::run_splits), seed 20;
     /// the commands of a transaction run one by one after a split
-    "resent-without-multi": Groups(outages::run_splits), seed 37;
+    "resent-without-multi": Groups(outages::run_splits), seed 5;
     /// a transaction runs after a split although a watched key has changed
     "watch-forgotten-in-split": Groups(outages::run_splits), seed 4;
     /// a transaction runs although its key has changed since a WATCH that was retried
     "retried-watch-counts": Groups(outages::run_splits), seed 301;
+    /// a group is split by another rule than its keys were counted by
+    "choice-during-split": Groups(outages::run_splits), seed 20;
+    /// KEYS returns the keys that have moved twice
+    "foreign-keys-visible": Groups(outages::run_splits), seed 7;
+    /// after a restore, parent and child have the same keys
+    "parent-restored-unsplit": Groups(outages::run_splits), seed 1;
+    /// a server that is behind makes a machine delete the child of a split
+    "child-discarded-by-old-report": Groups(outages::run_splits), seed 1;
+    /// a machine that has missed the end of a split deletes the new group
+    "ended-split-taken-for-cancelled": Groups(outages::run_splits), seed 1;
+    /// the parent removes keys and entries that its child still needs
+    "released-before-takeover": Groups(outages::run_splits), seed 4;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it

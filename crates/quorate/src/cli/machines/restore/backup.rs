@@ -1,30 +1,22 @@
 //! The backup of one group: verifies it, and sends it to the machines.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate::PeerTls;
-use quorate_basis::address::Address;
-use quorate_basis::groups::file_of;
+use quorate_backup::groups::{file_in, later_sharding_in};
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{plural, utc};
 use quorate_keyspace::Sharding;
 use quorate_storage::{Origin, SnapshotFile};
-use quorate_supervisor::protocol::{Connection, Reply, Request, Staging};
-use tokio::io::AsyncWriteExt as _;
+use quorate_supervisor::protocol::{Reply, Request, Staging};
+use quorate_supervisor::transfer::{PIECE_BYTES, Transfer};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::super::cluster::{Cluster, Setback, outcome};
-use super::super::patience::{Patience, unseen_work};
+use super::super::patience::Patience;
 use crate::cli::{Failed, backup_file, complain, old_backup};
-
-/// The bytes of a backup that are read at once.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// The verified backup of one group.
 pub(super) struct Backup {
@@ -44,14 +36,25 @@ impl Backup {
         sharding: Sharding,
         ignore_size: bool,
     ) -> anyhow::Result<Self> {
-        let count = sharding.groups();
         anyhow::ensure!(
             !from.is_dir() && !from.starts_with("s3:"),
             "{} is not a file on this machine. For an archive, write a backup first: `quorate restore --from \
              archive --out backup.snap`",
             from.display()
         );
-        let path = if count > 1 { file_of(group, from) } else { from.to_owned() };
+        // A backup from before the split has the keys of this group in the file of an ancestor.
+        let (founding, own) = (
+            Sharding::new(sharding.founding_groups(), sharding.has_whole_database_0()).unwrap_or(sharding),
+            file_in(sharding, group, from),
+        );
+        let of_holder = file_in(sharding, later_sharding_in(founding, from).holder_of(group), from);
+        anyhow::ensure!(
+            own == of_holder || !own.exists() || !of_holder.exists(),
+            "{} and {} both have the keys of group {group}, from different times: move one of them away",
+            own.display(),
+            of_holder.display()
+        );
+        let path = if of_holder.exists() { of_holder } else { own };
         let name = || path.display().to_string();
         let mut progress = Progress::new(format!("verifying {}", name()), &complain);
         let (file, mut next_look) = (backup_file::open(&path).with_context(name)?, 0);
@@ -66,16 +69,26 @@ impl Backup {
             }
             Ok(())
         };
-        let (file, machine) =
+        let (mut file, mut machine) =
             old_backup::load_while(file, &mut progress, &mut has_memory).with_context(name)?;
-        quorate_backup::groups::check(&machine, (group, count)).with_context(name)?;
-        let is_whole = machine.keyspace().placement().sharding().has_whole_database_0();
+        let (found, wanted) =
+            (machine.keyspace().placement(), sharding.placement(group).context("no such group")?);
+        let (is_whole, count) = (found.sharding().has_whole_database_0(), found.sharding().founding_groups());
         anyhow::ensure!(
-            is_whole == sharding.has_whole_database_0(),
+            count == sharding.founding_groups(),
+            "{} is the backup of a cluster with groups = {count}, so nothing was changed. Restore it on machines with that setting",
+            name()
+        );
+        anyhow::ensure!(
+            found.sharding().agrees_with(sharding),
             "{} is the backup of a cluster with whole-database-0 = {is_whole}, so nothing was changed. Restore it \
              on machines with that setting, or export it to an RDB file and import that file",
             name()
         );
+        if !machine.is_exactly(wanted) {
+            machine.narrow_to(wanted).map_err(anyhow::Error::msg).with_context(name)?;
+            file = backup_file::temporary(|directory| backup_file::write(&machine, directory))?;
+        }
         let summary = format!("{} at {}", plural(machine.keyspace().keys(), "key"), utc(machine.now_ms()));
         let digest = file.verify(&mut |_, _| {}).with_context(name)?;
         let origin = Origin { cluster: file.cluster(), position: file.position(), digest };
@@ -104,8 +117,8 @@ impl Backup {
             let Some(first) = left.first() else { return Ok(incarnations) };
             let (view, mut sending) = (cluster.look().await?, JoinSet::new());
             for (id, address) in left.iter().filter_map(|id| Some((*id, cluster.address_of(*id)?.clone()))) {
-                let (file, staging) = (Rc::clone(&self.file), staging.clone());
-                let mut transfer = Transfer { file, staging, wait: patience.timeout(), resumed_at: 0 };
+                let (file, request) = (Rc::clone(&self.file), Request::Stage(staging.clone()));
+                let mut transfer = Transfer { file, request, wait: patience.timeout(), resumed_at: 0 };
                 let tls = cluster.tls.clone();
                 sending
                     .spawn_local(async move { (id, transfer.run(tls, &address).await, transfer.resumed_at) });
@@ -131,35 +144,5 @@ impl Backup {
                 patience.bear(setback).await?;
             }
         }
-    }
-}
-
-/// One attempt to send a backup to one machine.
-struct Transfer {
-    file: Rc<SnapshotFile>,
-    staging: Staging,
-    /// How long the machine may take for one piece.
-    wait: Duration,
-    /// The bytes that the machine had from earlier attempts.
-    resumed_at: u64,
-}
-
-impl Transfer {
-    async fn run(&mut self, tls: PeerTls, address: &Address) -> io::Result<Reply> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer in time at {address}"));
-        // Before the first and the last reply, the machine may verify the whole file.
-        let long_wait = self.wait + unseen_work(self.file.bytes());
-        let mut connection = Connection::open(tls, address).await?;
-        timeout(self.wait, connection.send(&Request::Stage(self.staging.clone()))).await.map_err(late)??;
-        let reply = timeout(long_wait, connection.receive()).await.map_err(late)??;
-        let Reply::SendFrom(mut offset) = reply else { return Ok(reply) };
-        self.resumed_at = offset;
-        while offset < self.file.bytes() {
-            let piece = self.file.read_at(offset, PIECE_BYTES).map_err(io::Error::other)?;
-            timeout(self.wait, connection.0.write_all(&piece)).await.map_err(late)??;
-            offset += piece.len() as u64;
-        }
-        timeout(self.wait, connection.0.flush()).await.map_err(late)??;
-        timeout(long_wait, connection.receive()).await.map_err(late)?
     }
 }

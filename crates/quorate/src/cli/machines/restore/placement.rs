@@ -10,7 +10,7 @@ use quorate_supervisor::view::View;
 use super::super::MachinesArgs;
 use super::super::cluster::Cluster;
 use super::super::founding::{INFORMED_AFTER_S, addresses, holders_of, unique};
-use super::super::inspection::{inspect_with_clocks, lacking_disk, refusal};
+use super::super::inspection::{inspect_with_clocks, lacking_disk, lacking_proxy, refusal};
 use super::super::patience::Patience;
 use super::RestoreArgs;
 use super::backup::Backup;
@@ -40,7 +40,7 @@ pub(super) async fn look(
 
 /// The machines that should get the groups: the node ids of those that answer, and the names of the others.
 fn candidates(cluster: &Cluster, own: &RestoreArgs, view: &View) -> Result<(Vec<u64>, Vec<String>), Failed> {
-    let emptied = view.map.successions.values().filter(|it| it.successor.is_none());
+    let emptied = view.map.successions.values().filter(|it| it.awaits_data());
     let groups = view.map.groups.values().chain(emptied.filter_map(|it| it.earlier().next()));
     let voters = groups.flat_map(|group| &group.members).filter(|(_, place)| place.is_voter);
     let holders: BTreeMap<u64, String> =
@@ -90,7 +90,8 @@ pub(super) fn place_groups(
     }
     let layout = view.layout();
     let kept_on = |id: &u64| {
-        let kept = layout.groups.iter().filter(|(number, _)| !backups.contains_key(number));
+        let kept =
+            layout.groups.iter().filter(|(number, _)| own.group.is_some() && !backups.contains_key(number));
         kept.filter(|(_, group)| group.members.contains_key(id))
             .map(|(_, group)| group.bytes)
             .collect::<Vec<_>>()
@@ -117,6 +118,7 @@ pub(super) fn place_groups(
             ));
         }
     }
+    faults.extend(view.machines.iter().filter(|_| backups.len() > 1).filter_map(lacking_proxy));
     if faults.is_empty() { Ok(addresses(view, placed)) } else { Err(refusal(faults)) }
 }
 

@@ -16,6 +16,7 @@ use super::super::MachinesArgs;
 use super::super::cluster::Cluster;
 use super::super::founding::wait_until_serving;
 use super::super::patience::Patience;
+use super::super::split::refuse_during_split;
 use crate::cli::{Failed, print};
 
 /// One record for each group that a command replaces.
@@ -45,6 +46,27 @@ pub(in super::super) fn plan_succession(
         }
     }
     planned
+}
+
+/// The records that end all further groups, because the data is from before their splits.
+pub(super) fn drop_groups_above(count: u8, cluster: &Cluster, view: &View, time_ms: u64) -> Successions {
+    // An unfinished restore may have left such a group without a cluster.
+    let earlier = view
+        .map
+        .successions
+        .iter()
+        .filter(|(_, it)| it.awaits_data() || !it.may_start)
+        .map(|(group, _)| group);
+    let dropped = |group: u8| {
+        (
+            group,
+            Succession {
+                is_dropped: true,
+                ..plan_succession(cluster, view, (group, None), std::iter::empty(), time_ms)
+            },
+        )
+    };
+    view.map.groups.keys().chain(earlier).copied().filter(|group| *group > count).map(dropped).collect()
 }
 
 /// The last steps of a restore, or of its undoing.
@@ -78,12 +100,13 @@ impl Switch<'_> {
             servers.extend(peers.filter_map(Result::<Address, _>::ok));
             declared.extend(awaited);
             // If no machine knows the group, then any machine of the settings may hold it, or lead to it.
-            if succession.predecessors.is_empty() && !view.map.successions.contains_key(group) {
+            let is_new = *group > view.groups && view.map.groups.len() == usize::from(view.groups);
+            if succession.predecessors.is_empty() && !view.map.successions.contains_key(group) && !is_new {
                 let server = |host: &String| {
                     in_group(
                         &Address { host: host.clone(), port: cluster.own.settings.peer_port },
                         *group,
-                        view.groups,
+                        view.founding,
                     )
                 };
                 servers.extend(succession.silent.iter().filter_map(server));
@@ -121,6 +144,10 @@ impl Switch<'_> {
         successions: &mut Successions,
         declared: &BTreeSet<u64>,
     ) -> Result<(), String> {
+        refuse_during_split(view)?;
+        if view.groups != before.groups {
+            return Err("another command has changed the number of groups meanwhile".to_owned());
+        }
         let answering = answering(view);
         for (group, succession) in successions {
             let [was, is] = [before, view].map(|view| view.map.successions.get(group).map(Succession::rank));
@@ -206,11 +233,21 @@ impl Switch<'_> {
         let mut patience = Patience::new(self.args.timeout);
         patience.advise(ADVICE.to_owned());
         self.decide(cluster, &successions, &mut patience).await?;
-        let groups: Vec<u8> = successions.into_keys().collect();
+        let groups: Vec<u8> =
+            successions.iter().filter(|(_, it)| !it.is_dropped).map(|(group, _)| *group).collect();
         groups.iter().try_for_each(|group| print(format!("group {group} is restored\n")))?;
         patience.allow(loading);
         wait_until_serving(cluster, &groups, absent, &mut patience).await
     }
+}
+
+/// A line of the plan for each group that ends.
+pub(super) fn describe_dropped(successions: &Successions) -> String {
+    let dropped = successions.iter().filter(|(_, it)| it.is_dropped);
+    Vec::from_iter(
+        dropped.map(|(group, _)| format!("group {group} ends, because the data is from before its split\n")),
+    )
+    .concat()
 }
 
 /// A line of the plan about the old members that do not answer; empty if all of them answer.

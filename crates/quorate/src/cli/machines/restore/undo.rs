@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::wording::{list, utc};
-use quorate_layout::map::{GroupMap, Place};
+use quorate_keyspace::Sharding;
+use quorate_layout::map::{GroupMap, Place, count_groups};
 use quorate_layout::succession::Succession;
 use quorate_supervisor::view::View;
 
@@ -14,7 +15,9 @@ use super::super::cluster::Cluster;
 use super::super::inspection::{Holders, inspect_with_clocks, refusal};
 use super::super::patience::unseen_work;
 use super::RestoreArgs;
-use super::switch::{Successions, Switch, describe_silent, plan_succession};
+use super::switch::{
+    Successions, Switch, describe_dropped, describe_silent, drop_groups_above, plan_succession,
+};
 use crate::cli::{Failed, print};
 
 pub(super) async fn undo(
@@ -49,21 +52,17 @@ pub(super) async fn undo(
         let unfinished = switch.resume(cluster, &view, latest).await?;
         return switch.finish(cluster, unfinished, &absent, args.timeout).await;
     }
-    let mut wanted = BTreeMap::new();
-    for (group, known) in &latest {
-        let earlier = known.earlier().nth(steps.unwrap_or(1) - 1).ok_or_else(|| {
-            Failed::not_executed(format!("the machines know no such earlier data of group {group}"))
-        })?;
-        wanted.insert(*group, earlier.clone());
-    }
+    let (wanted, count) = earlier_clusters(&view, &latest, (steps.unwrap_or(1), own.group.is_some()))?;
     let time_ms = view.map.next_time_ms(now_ms());
     let plan = |cluster: &Cluster, view: &View| {
         let of_group = |(group, earlier): (&u8, &GroupMap)| {
             let holders = earlier.members.keys().copied();
             let planned = plan_succession(cluster, view, (*group, Some(earlier.clone())), holders, time_ms);
-            (*group, Succession { command: switch.command.clone(), is_undo: true, ..planned })
+            (*group, planned)
         };
-        wanted.iter().map(of_group).collect::<Successions>()
+        let all = wanted.iter().map(of_group).chain(drop_groups_above(count, cluster, view, time_ms));
+        all.map(|(group, it)| (group, Succession { command: switch.command.clone(), is_undo: true, ..it }))
+            .collect::<Successions>()
     };
     let mut drafts = plan(cluster, &view);
     let declared = switch.check_silent(cluster, &view, &mut drafts).await?;
@@ -74,7 +73,7 @@ pub(super) async fn undo(
         print(format!("group {group} gets the data back that is set aside on {hosts}\n"))?;
     }
     print(format!("The present data is set aside, with all writes since {}.\n", utc(first.time_ms)))?;
-    print(describe_silent(&view, &drafts, &declared))?;
+    print(describe_dropped(&drafts) + &describe_silent(&view, &drafts, &declared))?;
     args.confirm()?;
     let again = cluster.look().await?;
     let absent = find_data(cluster, &again, &wanted).await?;
@@ -82,6 +81,40 @@ pub(super) async fn undo(
     switch.check_again(&view, &again, &mut successions, &declared).map_err(Failed::not_executed)?;
     let bytes = again.layout().groups.values().map(|group| group.bytes).max().unwrap_or(0);
     switch.finish(cluster, successions, &absent, unseen_work(bytes)).await
+}
+
+/// The clusters that were these groups `steps` restores ago, and the number of groups afterwards.
+fn earlier_clusters(
+    view: &View,
+    latest: &Successions,
+    (steps, is_one_group): (usize, bool),
+) -> Result<(BTreeMap<u8, GroupMap>, u8), Failed> {
+    let earlier = |group: u8, steps: usize| latest.get(&group)?.earlier().nth(steps - 1);
+    let count_at = |steps| count_groups(view.founding, |group| earlier(group, steps));
+    let is_of_all = (1..=count_at(steps)).all(|group| latest.contains_key(&group)) && !is_one_group;
+    let count = if is_of_all { count_at(steps) } else { view.groups };
+    // A group that did not exist in between has fewer earlier clusters than the others.
+    if is_of_all && count > view.founding && (1..steps).any(|between| count_at(between) < count) {
+        return Err(Failed::not_executed(
+            "the cluster had fewer groups in between, so this cannot be undone in one step",
+        ));
+    }
+    let mut wanted = BTreeMap::new();
+    for group in latest.keys().copied().filter(|group| *group <= count) {
+        let earlier = earlier(group, steps).ok_or_else(|| {
+            Failed::not_executed(format!("the machines know no such earlier data of group {group}"))
+        })?;
+        let slots_among = |groups: u8| {
+            Some(Sharding::new(view.founding, false)?.grown_to(groups)?.placement(group)?.slots())
+        };
+        if slots_among(earlier.groups.unwrap_or(1)) != slots_among(count) {
+            return Err(Failed::not_executed(format!(
+                "the earlier data of group {group} does not fit to the other groups, because a split lies in between"
+            )));
+        }
+        wanted.insert(group, earlier.clone());
+    }
+    Ok((wanted, count))
 }
 
 /// Returns the group and the node id of each member that does not answer, or no longer has its directory of

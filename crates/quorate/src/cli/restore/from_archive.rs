@@ -1,0 +1,219 @@
+//! Point-in-time recovery: builds the state of each group from the archive, for a backup or for single keys.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use jiff::Timestamp;
+use quorate_backup::archive::family::Archives;
+use quorate_backup::archive::replay::PointInTime;
+use quorate_backup::archive::{is_archive, time_of};
+use quorate_backup::groups;
+use quorate_backup::history::{LatestWrite, first_write};
+use quorate_basis::progress::Progress;
+use quorate_basis::wording::plural;
+use quorate_keyspace::{Placement, Sharding};
+use quorate_replica::Machine;
+use quorate_tool::groups::{for_each, of_group};
+
+use super::RestoreArgs;
+use crate::cli::restore_keys::RestoreKeys;
+use crate::cli::{Failed, Target, backup_file, complain, print};
+
+struct Recovery<'a> {
+    args: &'a RestoreArgs,
+    archives: Archives<'a>,
+    point: PointInTime,
+    /// The archive is known to have the directories of groups. If not, it can also be that of a single group.
+    has_groups: bool,
+}
+
+/// `count` is the number of groups that the flags or the directories show.
+pub(super) fn restore(args: &RestoreArgs, count: u8) -> Result<(), Failed> {
+    let (from, only_group) = (args.from.to_string_lossy(), args.target.access.group);
+    let has_groups = count.max(groups::count_in(&args.from)) > 1 || is_archive(&groups::place_of(2, &from));
+    let point =
+        args.at.map(PointInTime::At).or(args.before.map(PointInTime::Before)).unwrap_or(PointInTime::Latest);
+    let recovery = Recovery {
+        args,
+        archives: Archives::new(&from, args.decrypt.as_ref(), has_groups),
+        point,
+        has_groups,
+    };
+    if has_groups && only_group.is_none() {
+        recovery.refuse_position()?;
+        // A missing archive is reported below, with the name of its group.
+        if args.at.is_none()
+            && let Ok(Some(gap)) = groups::gap_between(&from, count.max(groups::count_in(&args.from)))
+        {
+            complain(&format!("{gap}. Without --at, each group is restored to its own end"));
+        }
+    }
+    match (&args.out, &args.only, only_group) {
+        (Some(out), _, None) => recovery.write_all(out),
+        (Some(out), _, Some(group)) => for_each([group], |group| recovery.write_one(group, out)),
+        (None, Some(pattern), _) => recovery.put_back(pattern, count),
+        (None, None, _) => Err(Failed::not_executed("--data and --id say which data directory to create")),
+    }
+}
+
+impl Recovery<'_> {
+    fn refuse_position(&self) -> Result<(), Failed> {
+        match self.args.before {
+            Some(_) => Err(Failed::not_executed(
+                "each group has positions of its own: go back to a time with --at, or add --group",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes a backup of the groups that the cluster had at the point in time. Each state can name further
+    /// groups.
+    fn write_all(&self, out: &Path) -> Result<(), Failed> {
+        let mut first = Some(
+            self.go_back(1).map_err(|failed| if self.has_groups { of_group(1, failed) } else { failed })?,
+        );
+        let own = first.as_ref().map_or(Placement::ALONE, |it| it.keyspace().placement());
+        let (mut sharding, mut written) = (own.sharding(), BTreeMap::new());
+        let is_one_of_several = !self.has_groups && (own.group() > 1 || sharding.founding_groups() > 1);
+        if !is_one_of_several && (self.args.incomplete || self.point == PointInTime::Latest) {
+            sharding = self.archives.later_sharding(sharding, self.point);
+        }
+        if let Some(only) = first.take_if(|_| is_one_of_several || sharding.groups() == 1) {
+            write(&only, out)?;
+            let out = out.display();
+            return Ok(print(format!(
+                "{out} is a backup: create the data directory of each server from it, such as `quorate restore \
+                 --from {out} --data DIR --id 1`\n"
+            ))?);
+        }
+        self.refuse_position()?;
+        while written.len() < sharding.groups().into() {
+            for_each(written.len() as u8 + 1..=sharding.groups(), |group| {
+                let machine = first.take().map_or_else(|| self.go_back(group), Ok)?;
+                sharding = sharding.or_later(machine.keyspace().placement().sharding());
+                written.insert(group, sharding);
+                let file = write_as(machine, (group, sharding), out)?;
+                Ok(print(format!("{} is a backup\n", file.display()))?)
+            })?;
+        }
+        // A later group has shown a split that an earlier state lacks.
+        for (group, before) in written {
+            if before.placement(group).map(Placement::slots)
+                != sharding.placement(group).map(Placement::slots)
+            {
+                let file = backup_file::open(&groups::file_in(sharding, group, out))?;
+                let machine = backup_file::load(
+                    &file,
+                    &mut Progress::new(format!("splitting group {group}"), &complain),
+                )?;
+                write_as(machine, (group, sharding), out)?;
+            }
+        }
+        let out = out.display();
+        Ok(print(format!(
+            "All groups have their backup. To restore the cluster from it: `quorate machines restore --from {out}`\n"
+        ))?)
+    }
+
+    fn write_one(&self, group: u8, out: &Path) -> Result<(), Failed> {
+        let machine = self.go_back(if self.has_groups { group } else { 1 })?;
+        let sharding = machine.keyspace().placement().sharding();
+        let file = match sharding.grown_to(group).filter(|_| self.has_groups) {
+            // The keys of a group depend on a choice that this state has not made yet.
+            Some(_) if sharding.groups() == 1 => write(&machine, out).map(|()| out.to_owned())?,
+            Some(sharding) => write_as(machine, (group, sharding), out)?,
+            None => write(&machine, out).map(|()| out.to_owned())?,
+        };
+        Ok(print(format!("{} is a backup\n", file.display()))?)
+    }
+
+    /// Restores keys into the groups that the cluster has now.
+    fn put_back(&self, pattern: &str, count: u8) -> Result<(), Failed> {
+        let args = self.args;
+        let run = |target: &Target, group: u8| {
+            let (replaces, deletes, is_confirmed) = (!args.missing, args.delete, args.yes);
+            RestoreKeys { target, pattern, replaces, deletes, is_confirmed }.run(&self.go_back(group)?)
+        };
+        if let Some(group) = args.target.access.group {
+            return for_each([group], |group| {
+                run(&args.target.located(), if self.has_groups { group } else { 1 })
+            });
+        }
+        match &args.target.each_of(count.max(args.target.count_groups()))?[..] {
+            [only] => run(only, 1),
+            all => {
+                self.refuse_position()?;
+                for_each(1..=all.len() as u8, |group| run(&all[usize::from(group - 1)], group))
+            }
+        }
+    }
+
+    /// The running servers of the group that has this state.
+    fn servers_of(&self, machine: &Machine) -> anyhow::Result<Target> {
+        let (Target { access, timeout }, group) = (&self.args.target, machine.keyspace().placement().group());
+        let is_named = access.group.is_some() || !self.has_groups && self.args.target.count_groups() == 1;
+        Ok(Target {
+            access: if is_named { access.located() } else { access.of_group(group)?.located() },
+            timeout: *timeout,
+        })
+    }
+
+    /// Builds a state that has the keys of this group at the point in time. It can be that of an ancestor.
+    fn go_back(&self, group: u8) -> Result<Machine, Failed> {
+        let ((mut replay, unusable), point) = (self.archives.begin(group, self.point)?, self.point);
+        let mut latest = LatestWrite::default();
+        let (next, lack) = match replay.go_to(point, &mut latest) {
+            Err(error) if self.args.has_servers && replay.is_at_end() && !replay.has_reached_heir() => {
+                complain(&format!("{error:#}. The rest comes from the cluster"));
+                (replay.go_on(&self.servers_of(&replay.machine)?, point, &mut latest)?, None)
+            }
+            Err(error) if replay.is_at_end() => (None, Some(error)),
+            reached => (reached?, None),
+        };
+        let lack = unusable.filter(|_| replay.has_reached_heir()).or(lack);
+        let (place, reached) = (replay.archive(), time_of(replay.machine.now_ms()));
+        match lack {
+            Some(why) if self.args.incomplete => {
+                complain(&format!("the writes to group {group} after {reached} are LEFT OUT: {why:#}"));
+            }
+            Some(why) if group > 1 || self.has_groups => {
+                return Err(Failed::not_executed(format!(
+                    "{why:#}. With --incomplete, the group is restored as it was at {reached}"
+                )));
+            }
+            Some(why) => return Err(why.into()),
+            None => {}
+        }
+        let machine = replay.finish(u64::try_from(Timestamp::now().as_millisecond())?)?;
+        let mut text = format!("{place} at {reached}: {}\n", plural(machine.keyspace().keys(), "key"));
+        if let Some(write) = latest.describe() {
+            text.push_str(&format!("last command: {write}\n"));
+        }
+        if let Some(write) = next.as_ref().and_then(|entry| first_write(entry, point)) {
+            text.push_str(&format!("not included: {write}\n"));
+        }
+        print(text)?;
+        Ok(machine)
+    }
+}
+
+/// Writes the keys that this group has in this sharding to its share of the backup `out`.
+fn write_as(mut machine: Machine, (group, sharding): (u8, Sharding), out: &Path) -> Result<PathBuf, Failed> {
+    machine
+        .narrow_to(sharding.placement(group).context("there is no such group")?)
+        .map_err(Failed::not_executed)?;
+    let file = groups::file_in(sharding, group, out);
+    if file != out {
+        groups::create_file_of(group, out)?;
+    }
+    write(&machine, &file).map(|()| file)
+}
+
+fn write(machine: &Machine, out: &Path) -> Result<(), Failed> {
+    let directory =
+        out.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let context = || format!("{}; nothing was written", out.display());
+    let file = backup_file::write(machine, directory).with_context(context)?;
+    Ok(std::fs::rename(directory.join(file.name()), out).with_context(context)?)
+}

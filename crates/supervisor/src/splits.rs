@@ -1,0 +1,290 @@
+//! The part of this machine in the split of a group. `quorate machines split` only writes the attempt into
+//! the parent's log. The supervisors do the rest, so an interrupted command leaves no split half done.
+//!
+//! 1. The first founder fetches a backup of the parent, and sends it to the other founders (`copying`).
+//! 2. It stores the members of the child. All founders learn them, and start their servers.
+//! 3. The machine that leads the child carries the parent's log to it, and commits the split (`carrying`).
+//! 4. The machines of the parent release the split when the child has taken over.
+//!
+//! Each step can be repeated after a crash. [`quorate_layout::splitting`] decides what becomes of the child.
+
+mod carrying;
+mod copying;
+mod progress;
+pub mod sizes;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+
+use anyhow::{Context as _, bail, ensure};
+use quorate_layout::map::GroupMap;
+use quorate_layout::splitting::{Fate, Split};
+use quorate_resp::Frame;
+use serde::{Deserialize, Serialize};
+use tokio::task::{JoinHandle, spawn_local};
+use tracing::{info, warn};
+
+use crate::protocol::{GroupServer, MachineReport};
+use crate::servers::{Found, Owner};
+use crate::store::{Discard, identity_in};
+use crate::succession::found_cluster;
+use crate::supervisor::Supervisor;
+use crate::view::View;
+
+/// The child that a machine founds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Child {
+    /// The attempt to which it belongs.
+    pub split: Split,
+    /// Its cluster, as soon as all founders have the backup.
+    pub members: Option<GroupMap>,
+}
+
+/// What a machine tells the others about splits.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct SplitReport {
+    /// The child that the machine founds, until its fate is known.
+    pub child: Option<Child>,
+    /// The server of that child.
+    pub server: Option<GroupServer>,
+    /// The bytes of the child's backup that have arrived here.
+    pub copied_bytes: u64,
+    /// The latest failure of a step on this machine, with its attempt.
+    pub trouble: Option<(u64, String)>,
+    /// For each full group that the machine leads: the lowest number of groups that would relieve it.
+    pub reliefs: BTreeMap<u8, u8>,
+    /// With one group: how often each command has used several slots of database 0 at the machine's proxy.
+    pub several_slots: BTreeMap<String, u64>,
+    /// With one group: how often each command has used two databases there.
+    pub several_databases: BTreeMap<String, u64>,
+}
+
+/// The work of this machine for splits. A restart may forget all of it.
+#[derive(Default)]
+pub(crate) struct Splits {
+    for_child: Task,
+    for_parent: Task,
+    measuring: Task,
+    trouble: RefCell<Option<(u64, String)>>,
+    reliefs: RefCell<BTreeMap<u8, u8>>,
+}
+
+/// Work that runs at most once at a time.
+#[derive(Default)]
+struct Task(RefCell<Option<JoinHandle<()>>>);
+
+impl Task {
+    fn start(&self, work: impl Future<Output = ()> + 'static) {
+        if self.0.borrow().as_ref().is_none_or(JoinHandle::is_finished) {
+            self.0.replace(Some(spawn_local(work)));
+        }
+    }
+
+    fn stop(&self) {
+        self.0.take().inspect(JoinHandle::abort);
+    }
+}
+
+pub(crate) fn report(supervisor: &Supervisor) -> SplitReport {
+    let child = supervisor.state().child.clone();
+    let split = child.as_ref().map(|child| &child.split);
+    let [several_slots, several_databases] = supervisor.proxy.borrow().forecast();
+    SplitReport {
+        server: split.and_then(|split| supervisor.slots.get(&split.child)?.borrow().describe()),
+        copied_bytes: split.map_or(0, |split| crate::spares::bytes_in(&supervisor.store.for_child(split))),
+        trouble: supervisor.splits.trouble.borrow().clone(),
+        reliefs: supervisor.splits.reliefs.borrow().clone(),
+        child,
+        several_slots,
+        several_databases,
+    }
+}
+
+/// Whether any server reports an attempt, or this machine still has a child of one.
+pub(crate) fn is_under_way(supervisor: &Supervisor) -> bool {
+    let elsewhere =
+        |machine: &MachineReport| machine.servers.values().any(|it| it.report.splitting.split.is_some());
+    supervisor.state().child.is_some()
+        || supervisor
+            .slots
+            .values()
+            .any(|slot| slot.borrow().report().is_some_and(|it| it.splitting.split.is_some()))
+        || supervisor.neighbours.each(elsewhere).contains(&true)
+}
+
+/// Takes the next steps of this machine. After a failure, the next look tries again.
+pub(crate) fn advance(supervisor: &Rc<Supervisor>) {
+    supervisor.splits.measuring.start(sizes::find_reliefs(Rc::clone(supervisor)));
+    if is_under_way(supervisor) {
+        let view = supervisor.view();
+        settle(supervisor, &view);
+        if let Some((split, _)) = view.split() {
+            release(supervisor, &view, split);
+            found(supervisor, &view, split).unwrap_or_else(|error| complain(supervisor, split, &error));
+        }
+    }
+    let state = supervisor.state();
+    let in_use = state.child.iter().map(|child| supervisor.store.for_child(&child.split));
+    supervisor.store.delete_for_children(&Vec::from_iter(in_use.chain(state.installing.values().cloned())));
+}
+
+/// Keeps or discards the child on this machine, if its fate is known.
+fn settle(supervisor: &Supervisor, view: &View) {
+    let Some(Child { split, members }) = supervisor.state().child.clone() else { return };
+    let cluster = members.as_ref().map(|members| &*members.cluster);
+    match (split.fate(cluster, view.split_state(split.parent, &split.cluster), &view.map), &members) {
+        (Fate::Open, _) => {}
+        (Fate::Chosen, Some(members)) => adopt(supervisor, &split, members),
+
+        (fate, _) => {
+            supervisor.splits.for_child.stop();
+            let is_here =
+                cluster.is_some() && Found::read(&supervisor.store, split.child).cluster() == cluster;
+            let discard = Discard { is_copy: fate == Fate::Cancelled, ..Discard::now() };
+            supervisor.note(|state| {
+                state.child = None;
+                let is_half_here =
+                    state.installing.get(&split.child) == Some(&supervisor.store.for_child(&split));
+                state.installing.retain(|group, _| *group != split.child || !is_half_here);
+                state.discarding.extend((is_here || is_half_here).then_some((split.child, discard)));
+            });
+        }
+    }
+}
+
+/// Makes the child an ordinary group of this machine.
+fn adopt(supervisor: &Supervisor, split: &Split, members: &GroupMap) {
+    supervisor.note(|state| {
+        state.map.add_child(split, members);
+        state.child.take_if(|child| child.split == *split);
+    });
+}
+
+/// Does the work of a founder, if this machine is one.
+fn found(supervisor: &Rc<Supervisor>, view: &View, split: &Split) -> anyhow::Result<()> {
+    let (id, tasks) = (supervisor.own.id, &supervisor.splits);
+    let Some(slot) = supervisor.slots.get(&split.child) else { return Ok(()) };
+    let is_open = split.fate(None, view.split_state(split.parent, &split.cluster), &view.map) == Fate::Open
+        && view.groups < split.child;
+    let own = supervisor.state().child.clone();
+    if is_open
+        && split.founders.contains(&id)
+        && own.as_ref().is_none_or(|it| it.split == *split && it.members.is_none())
+    {
+        let children = view.machines.iter().filter_map(|machine| machine.splits.child.as_ref());
+        let members = children.filter(|child| child.split == *split).find_map(|child| child.members.clone());
+        supervisor.promise(|state| state.child = Some(Child { split: split.clone(), members }))?;
+    }
+    let own = supervisor.state().child.clone().filter(|child| child.split == *split);
+    let members = own.as_ref().map_or(view.map.groups.get(&split.child), |child| child.members.as_ref());
+    let is_installed = members.is_some_and(|it| slot.borrow().found.cluster() == Some(&it.cluster));
+    let knows_split = |id: &u64| {
+        view.machine(*id).and_then(|it| it.splits.child.as_ref()).is_some_and(|it| it.split == *split)
+    };
+    match members {
+        Some(members) if is_installed => {
+            if slot.borrow().report().is_some_and(|report| report.splitting.followed.is_some()) {
+                tasks.for_child.start(carrying::carry(Rc::clone(supervisor), split.clone(), members.clone()));
+            }
+        }
+        Some(members) if own.is_some() => install(supervisor, split, members)?,
+        None if own.is_some()
+            && split.founders.first() == Some(&id)
+            && split.founders.iter().all(knows_split) =>
+        {
+            tasks.for_child.start(copying::copy(Rc::clone(supervisor), split.clone()));
+        }
+        Some(_) | None => {}
+    }
+    Ok(())
+}
+
+/// Makes the backup on this machine the data directory of the child.
+fn install(supervisor: &Supervisor, split: &Split, members: &GroupMap) -> anyhow::Result<()> {
+    let (store, group, state) = (&supervisor.store, split.child, supervisor.state().clone());
+    if let Some(why) = &supervisor.slots[&group].borrow().switch_failure {
+        bail!("{why}");
+    }
+    if state.installing.contains_key(&group) || state.discarding.contains_key(&group) {
+        return Ok(());
+    }
+    ensure!(
+        Found::read(store, group) == Found::Nothing,
+        "{} has other data",
+        store.directory(group).display()
+    );
+    let path = store.for_child(split);
+    let identity = identity_in(&path)?.context("its copy of the data is lost")?;
+    let cluster = match identity.cluster() {
+        Some(cluster) => Some(cluster),
+        None => found_cluster(&path, &identity, members)?,
+    };
+    ensure!(cluster.is_some_and(|it| it.to_string() == members.cluster), "it has another copy of the data");
+    supervisor.promise(|state| drop(state.installing.insert(group, path)))
+}
+
+/// Lets the parent remove the child's keys, if the child has taken over. Each machine of the parent may do
+/// that, so a supervisor that hangs delays nothing.
+fn release(supervisor: &Rc<Supervisor>, view: &View, split: &Split) {
+    let chosen = view.split_state(split.parent, &split.cluster).and_then(|parent| parent.chosen.as_ref());
+    let child = chosen.and_then(|cluster| view.split_state(split.child, cluster));
+    let is_here = view.servers(split.parent).any(|(machine, _)| machine.id == supervisor.own.id);
+    if is_here && child.is_some_and(|child| split.may_release(child)) {
+        let (own, split) = (Rc::clone(supervisor), split.clone());
+        supervisor.splits.for_parent.start(async move {
+            let released = async {
+                connect(&own, &split, 0).await?.run(&format!("GROUP SPLIT RELEASE {}", split.attempt)).await
+            };
+            if let Err(error) = released.await {
+                complain(&own, &split, &error.into());
+            }
+        });
+    }
+}
+
+/// Connects to a server of the parent. With each `turn`, another server is chosen, beginning with the
+/// nearest.
+async fn connect(supervisor: &Supervisor, split: &Split, turn: usize) -> io::Result<Owner> {
+    let view = supervisor.view();
+    let mut sources: Vec<_> = view.sources(split).collect();
+    sources.sort_by_key(|machine| {
+        (machine.id != supervisor.own.id, machine.zone != supervisor.own.settings.zone)
+    });
+    let Some(machine) = turn.checked_rem(sources.len()).map(|at| sources[at]) else {
+        return Err(io::Error::other(format!("no server of group {} answers", split.parent)));
+    };
+    if machine.id == supervisor.own.id {
+        return Owner::connect(&supervisor.store.directory(split.parent)).await;
+    }
+    let (tls, address) =
+        (supervisor.tls.borrow().peers.clone(), machine.address.parse().map_err(io::Error::other)?);
+    Owner::through(tls, &address, split.parent, &split.cluster).await
+}
+
+/// Logs a failure once, and shows it to the operator.
+fn complain(supervisor: &Supervisor, split: &Split, error: &anyhow::Error) {
+    let trouble = Some((split.attempt, format!("{error:#}")));
+    if supervisor.splits.trouble.replace(trouble.clone()) != trouble {
+        warn!("the split of group {}: {error:#}", split.parent);
+    }
+}
+
+/// Logs that a step has succeeded, which ends the earlier failures.
+fn tell(supervisor: &Supervisor, split: &Split, step: &str) {
+    supervisor.splits.trouble.take();
+    info!("the split of group {}: {step}", split.parent);
+}
+
+/// An item of a server's reply, which is a list.
+fn item<T: std::str::FromStr>(reply: &Frame, at: usize) -> io::Result<T> {
+    let item = if let Frame::Array(items) = reply { items.get(at) } else { None };
+    let text = match item {
+        Some(Frame::Integer(number)) => Some(number.cast_unsigned().to_string()),
+        other => other.and_then(Frame::as_text).map(|text| String::from_utf8_lossy(text).into_owned()),
+    };
+    text.and_then(|text| text.parse().ok()).ok_or_else(|| io::Error::other("a server's reply is malformed"))
+}
