@@ -111,7 +111,7 @@ part_faults() {
     local faults=$target/debug/quorate-faults status=0
     build_tests
     step "fault test: Quorate has no violation"
-    as_root "$faults" run quorate quorate-proxy quorate-sharded --runs "${QUORATE_FAULT_RUNS:-34}" --seed "$(date +%s)"
+    as_root "$faults" run quorate quorate-proxy quorate-sharded quorate-split --runs "${QUORATE_FAULT_RUNS:-34}" --seed "$(date +%s)"
     step "fault test: the deliberate bug is found"
     as_root "$faults" run quorate-with-bug --runs 6 || status=$?
     [ "$status" = 1 ]

@@ -96,12 +96,11 @@ impl<'a> Machines<'a> {
     }
 
     /// Starts a process in the namespace of the clients. It ends with the run.
-    pub(crate) fn start_beside_clients(&self, script: &str) -> Result<()> {
+    pub(crate) fn start_beside_clients(&self, script: &str) -> Result<Child> {
         let mut command = Command::new("sh");
         command.args(["-ec", script]);
         let log = self.directory.join("beside-clients.log");
-        self.complete(command, &data_directory(self.directory), &log)?.spawn()?;
-        Ok(())
+        Ok(self.complete(command, &data_directory(self.directory), &log)?.spawn()?)
     }
 
     /// Starts the servers of a machine that do not run.

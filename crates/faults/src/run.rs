@@ -191,6 +191,8 @@ fn start(machines: &mut Machines<'_>) -> Result<()> {
 /// Runs the clients during the faults, and for a short time afterwards.
 fn load(machines: &mut Machines<'_>, recorder: &Arc<Recorder>, seed: u64) -> Result<Vec<Fault>> {
     let (setup, mut seeds) = (machines.setup, Prng::new(seed));
+    let operation =
+        setup.operation.as_ref().map(|script| machines.start_beside_clients(script)).transpose()?;
     std::thread::scope(|scope| {
         let start = |number| {
             let prng = seeds.fork();
@@ -198,6 +200,9 @@ fn load(machines: &mut Machines<'_>, recorder: &Arc<Recorder>, seed: u64) -> Res
         };
         let clients: Vec<_> = (0..setup.client.count()).map(start).collect();
         let faults = faults::inject(machines, recorder, seed).inspect_err(|_| recorder.ends())?;
+        if operation.is_some_and(|mut operation| !operation.wait().is_ok_and(|status| status.success())) {
+            machines.crashes.push("`operation` has failed: see beside-clients.log".to_owned());
+        }
         if setup.strict {
             complain_about(strict::check_service(machines, recorder), recorder);
         } else {

@@ -21,6 +21,7 @@ pub const BUILT_IN: &[(&str, &str)] = built_in![
     "quorate",
     "quorate-proxy",
     "quorate-sharded",
+    "quorate-split",
     "quorate-strict",
     "quorate-with-bug",
     "redis-sentinel",
@@ -48,6 +49,8 @@ pub struct Setup {
     pub bootstrap: Option<String>,
     /// A process on the machine of the clients, such as a proxy. No fault affects it.
     pub beside_clients: Option<String>,
+    /// Runs on the machine of the clients during the faults. The clients work until it has succeeded.
+    pub operation: Option<String>,
     /// The port on which the servers accept each other. If it is set, the run has forwarders.
     pub peer_port: Option<u16>,
     pub client: ClientSettings,
