@@ -10,8 +10,12 @@ image:
 
 # The number of pods. With one group, each pod has all data, and at most 7 are possible.
 machines: 3
-# The number of groups (shards), from 1 to 16. It cannot be changed later.
+# The number of groups (shards) with which the cluster is created, from 1 to 16. It cannot be changed later.
 groups: 1
+# Raise this value to split the running cluster into that number of groups. Groups cannot be merged again.
+splitTo: 0
+# With groups: 1, a split needs this choice, which it makes final: whole or spread. Setting it gives each pod a proxy.
+database0: ""
 # With several groups: the number of machines that hold each group. 3, 5 or 7.
 copies: 3
 

@@ -21,6 +21,8 @@ WRONG_VALUES = {
     "machines=2": "machines",
     "machines=8": "at most 7 machines",
     "groups=17": "groups",
+    "splitTo=2": "database0 is empty",
+    "groups=2,database0=whole": "begins with one group",
     "groups=2,copies=4": "copies",
     "groups=2,copies=5": "only 3 machines",
     "memory=4GB": "memory",
@@ -36,7 +38,7 @@ WRONG_VALUES = {
     "restore.from=old,archive.existingClaim=archives": "A restore needs a cluster",
 }
 WRONG_CHANGES = {
-    "groups=4": "the number of groups cannot change",
+    "groups=4": "that value cannot change",
     "disk.size=20Gi": "--cascade=orphan",
     "existingSecret=keys": "could not reach the other machines",
     "restore.from=old,archive.existingClaim=archives,archive.to=old": "needs a new archive",
@@ -115,7 +117,7 @@ def check_reinstall(cluster: Cluster) -> None:
     cluster.connect().ask("SET greeting hello")
     cluster.follow_guide("helm uninstall quorate")
     wait_until("the machines are gone", lambda: not any(cluster.nodes.pod(f"quorate-{number}") for number in (1, 2, 3)))
-    refused("the number of groups cannot change", *shlex.split(INSTALL), "--set=groups=2")
+    refused("that value cannot change", *shlex.split(INSTALL), "--set=groups=2")
     cluster.follow_guide(INSTALL, "--set=tls.names={db.example.com},settings.memory-policy=allkeys-lru")
     cluster.wait_until_healthy(3)
     client = cluster.connect(name="db.example.com")

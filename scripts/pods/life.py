@@ -188,3 +188,31 @@ def test(cluster: Cluster, groups: int) -> None:
         service.check(cluster.connect(), times)
         sidecar.check(cluster.connect())
     check_containers(cluster, killed)
+
+
+def test_split(cluster: Cluster) -> None:
+    with cluster.step("install one group, with a client at the service, and a pod with the sidecar"):
+        install_with_archive(cluster, 1)
+        sidecar = cluster.start_sidecar()
+        service = Writer("service", cluster.connect)
+        cluster.writers = [service, sidecar]
+    with cluster.step("the pods get their proxies"):
+        cluster.follow_guide(f"{UPGRADE} --set database0=spread")
+        cluster.wait_until_healthy(3)
+    with cluster.step("from one to four groups"):
+        before, errors = machines(cluster), len(service.errors)
+        cluster.follow_guide(f"{UPGRADE} --set splitTo=4")
+        check_placement(cluster, 3, 4)
+        require(before == machines(cluster), "the machines were restarted")
+        require(not sidecar.errors and len(service.errors) == errors, f"the clients have got errors: {sidecar.errors + service.errors}")
+        cluster.follow_guide("helm test quorate")
+    sidecar.stop()
+    cluster.writers = [service]
+    with cluster.step("from three to six machines"):
+        resize(cluster, 6, 4)
+    with cluster.step("a restore"):
+        times = restore(cluster, "first", "second")
+        check_placement(cluster, 6, 4)
+    service.stop()
+    cluster.writers = []
+    print(f"          {service.check(cluster.connect(), times) + sidecar.check(cluster.connect())} writes, none lost or duplicated")

@@ -18,9 +18,16 @@
 {{- toJson $names -}}
 {{- end -}}
 
+{{/* The highest number of groups that this release has asked for. A lowered splitTo must not close their ports. */}}
+{{- define "quorate.groups" -}}
+{{- $before := lookup "v1" "ConfigMap" .Release.Namespace (include "quorate.name" .) | dig "metadata" "annotations" "quorate/groups" "1" -}}
+{{- $isSharded := or .Values.database0 (gt (int .Values.groups) 1) -}}
+{{- max .Values.groups (int .Values.splitTo) (empty $isSharded | ternary 1 (int $before)) -}}
+{{- end -}}
+
 {{/* With one group, a machine without a copy could not serve clients, so each machine has a copy. */}}
 {{- define "quorate.copies" -}}
-{{- eq (int .Values.groups) 1 | ternary .Values.machines .Values.copies -}}
+{{- eq (include "quorate.groups" .) "1" | ternary .Values.machines .Values.copies -}}
 {{- end -}}
 
 {{/* The number of pods before this command; 0 if Helm cannot see them. While the disks grow, they have no StatefulSet. */}}

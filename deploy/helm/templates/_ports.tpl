@@ -18,8 +18,9 @@
 {{- end -}}
 {{- if eq (int $values.groups) 1 -}}
 {{- $_ := set $servers "servers" 7379 -}}
-{{- else -}}
-{{- range $group := untilStep 1 (add1 $values.groups | int) 1 -}}
+{{- end -}}
+{{- if or $values.database0 (gt (int $values.groups) 1) -}}
+{{- range $group := untilStep 1 (include "quorate.groups" (first .) | add1 | int) 1 -}}
 {{- $_ := set $servers (printf "servers-%d" $group) (mul 10 $group | add 7379) -}}
 {{- range $name, $port := pick $service "redis" "cluster" -}}
 {{- $_ := set $groups (printf "%s-%d" $name $group) (mul 10 $group | add $port) -}}

@@ -5,13 +5,19 @@
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" $name) -}}
 {{- fail (printf "The name %s does not fit into the host names of the pods. Choose a release name of at most 32 letters, digits and hyphens that begins with a letter." $name) -}}
 {{- end -}}
-{{- if and (eq (int .Values.groups) 1) (gt $machines 7) -}}
+{{- if and (eq (int .Values.groups) 1) (gt (int .Values.splitTo) 1) (not .Values.database0) -}}
+{{- fail "splitTo is set, but database0 is empty. The first split of one group needs a final choice: set database0 to whole or spread (docs/guides/splitting.md)." -}}
+{{- end -}}
+{{- if and (gt (int .Values.groups) 1) .Values.database0 -}}
+{{- fail "database0 is only for a cluster that begins with one group. With more groups, settings.whole-database-0 decides." -}}
+{{- end -}}
+{{- if and (eq (include "quorate.groups" .) "1") (gt $machines 7) -}}
 {{- fail (printf "machines is %d, but one group has at most 7 machines. More machines need a cluster with several groups." $machines) -}}
 {{- end -}}
 {{- if gt (include "quorate.copies" . | int) $machines -}}
 {{- fail (printf "copies is %v, but there are only %d machines. Lower copies, or raise machines." .Values.copies $machines) -}}
 {{- end -}}
-{{- $owned := "id data listen advertise peer-listen peer-advertise peers join machines machine-name zone groups group cluster-key peer-certs peer-name client-certs client-ca tls-names admin-password-file http-listen stop-delay" -}}
+{{- $owned := "id data listen advertise peer-listen peer-advertise peers join machines machine-name zone groups group sharded cluster-key peer-certs peer-name client-certs client-ca tls-names admin-password-file http-listen stop-delay" -}}
 {{- range splitList " " $owned -}}
 {{- if hasKey $.Values.settings . -}}
 {{- fail (printf "settings.%s would conflict with the settings that the chart writes. Remove it." .) -}}
@@ -39,7 +45,7 @@
 
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-identity" $name)).data -}}
 {{- if ne (int .groups) (int $.Values.groups) -}}
-{{- fail (printf "groups is %v, but this cluster has %s, and the number of groups cannot change. Set groups=%s. For another number, install a second release and migrate the data (docs/guides/sharding.md, Resharding)." $.Values.groups .groups .groups) -}}
+{{- fail (printf "groups is %v, but this cluster was created with %s, and that value cannot change. Set groups=%s. For more groups, raise splitTo (docs/guides/kubernetes.md, More groups)." $.Values.groups .groups .groups) -}}
 {{- end -}}
 {{- if ne .certificates (include "quorate.certificates" $) -}}
 {{- fail (printf "The certificates of this cluster come from %s. With certificates from %s, a restarted machine could not reach the other machines. Keep existingSecret and tls.certManager as they were." .certificates (include "quorate.certificates" $)) -}}

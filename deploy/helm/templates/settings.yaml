@@ -7,6 +7,9 @@ listen = "{{ $any }}:6379"
 peer-listen = "{{ $any }}:7379"
 http-listen = "{{ $any }}:8080"
 stop-delay = "5s"
+{{- if .Values.database0 }}
+sharded = true
+{{- end }}
 admin-password-file = "/etc/quorate/admin-password"
 {{- if eq (include "quorate.certificates" .) "existingSecret" }}
 cluster-key = "/etc/quorate/cluster.key"
@@ -24,6 +27,8 @@ metadata:
   name: {{ include "quorate.name" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
+  annotations:
+    quorate/groups: {{ include "quorate.groups" . | quote }}
 data:
   quorate.toml: |
     {{- include "quorate.settings" . | nindent 4 }}

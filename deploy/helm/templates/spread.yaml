@@ -12,14 +12,18 @@ spec:
   terminationGracePeriodSeconds: 1
   initContainers:
     - {{ include "quorate.machinesContainer" (list . (prepend $all "bootstrap")) | indent 6 | trim }}
+    {{- if gt (int .Values.splitTo) (int .Values.groups) }}
+    {{- $choice := empty .Values.database0 | ternary list (list "--database-0" .Values.database0) }}
+    - {{ include "quorate.machinesContainer" (list . (concat (list "split" "--to" (toString .Values.splitTo)) $choice $all)) | indent 6 | trim }}
+    {{- end }}
   containers:
     - {{ include "quorate.machinesContainer" (list . (prepend $all "add")) | indent 6 | trim }}
   volumes:
     {{- include "quorate.machineFiles" . | nindent 4 }}
 {{- end -}}
 {{- $pod := include "quorate.spreadPod" . -}}
-# Creates the cluster unless it exists, and spreads the groups over all machines. It is no hook, because with --wait,
-# Helm runs hooks only when the pods are ready, and a pod may need this job to become ready.
+# Creates the cluster unless it exists, splits it, and spreads the groups over all machines. It is no hook, because with
+# --wait, Helm runs hooks only when the pods are ready, and a pod may need this job to become ready.
 apiVersion: batch/v1
 kind: Job
 metadata:
