@@ -28,15 +28,16 @@ class Figures:
 class Shop:
     """One client that increments a counter in each group, again and again."""
 
-    def __init__(self, language: str, kind: str, name: str, addresses: list[str], secrets: Path) -> None:
+    def __init__(self, language: str, kind: str, name: str, addresses: list[str], secrets: Path, log_file: Path = Path("/mnt/shops.log"), source: Path = ROOT) -> None:
+        """`source` is the tree from which the program and Quorate's client library come."""
         self.name = name
         password = (secrets / "admin-password").read_text().strip()
         arguments = [kind, name, ",".join(addresses), str(secrets / "ca.crt"), password]
-        modules = f"{ROOT}/clients/python/src:{os.environ.get('PYTHONPATH', '')}"
-        with open("/mnt/shops.log", "ab") as log:
+        modules = f"{source}/clients/python/src:{os.environ.get('PYTHONPATH', '')}"
+        with log_file.open("ab") as log:
             self.process = subprocess.Popen(
                 [*PROGRAMS[language], *arguments],
-                cwd=CLIENTS,
+                cwd=source / CLIENTS.relative_to(ROOT),
                 env={**os.environ, "PYTHONPATH": modules},
                 text=True,
                 stdin=subprocess.PIPE,

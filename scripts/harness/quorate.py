@@ -145,19 +145,22 @@ class Quorate(Cluster):
         return command
 
 
-def supervisors(scope: Scope, hosts: Sequence[str], groups: int) -> list[Server]:
-    """Founds a cluster with `quorate init` and `quorate machines`. Each supervisor starts its servers and its proxy."""
-    run(BINARY, "init", *hosts, "--groups", groups, "--out", scope.directory)
-    port, shared = scope.port(groups + 1), (scope.directory / "quorate.toml").read_text().splitlines()
+def supervisors(scope: Scope, hosts: Sequence[str], groups: int, spares: Sequence[str] = (), program: str = BINARY, groups_max: int = 0) -> list[Server]:
+    """Founds a cluster with `quorate init` and `quorate machines`. Each supervisor starts its servers and its proxy.
+
+    The machines `spares` stay empty. The ports are free for splits up to `groups_max` groups. Clients need no TLS.
+    """
+    run(program, "init", *hosts, "--groups", groups, "--out", scope.directory)
+    port, shared = scope.port(max(groups, groups_max) + 1), (scope.directory / "quorate.toml").read_text().splitlines()
     machines = []
-    for host in hosts:
+    for host in [*hosts, *spares]:
         own = {"data": scope.directory / host, "listen": f"{host}:{port}"}
         own |= {f"{kind}-listen": f"{host}:{port + OFFSETS[kind]}" for kind in ("peer", "http")}
-        lines = [line for line in shared if line.split(" =")[0] not in own] + [f'{name} = "{value}"' for name, value in own.items()]
+        lines = [line for line in shared if line.split(" =")[0] not in [*own, "require-tls"]] + [f'{name} = "{value}"' for name, value in own.items()]
         settings = scope.directory / f"{host}.toml"
         settings.write_text("\n".join(lines))
-        machines.append(Server(scope, host, [BINARY, "serve", "--config", settings], port, host).start())
+        machines.append(Server(scope, host, [program, "serve", "--config", settings], port, host).start())
         # Unlike a killed supervisor, a stopped one waits for its servers.
         scope.callback(machines[-1].stop)
-    run(BINARY, "machines", "bootstrap", "--config", settings)
+    run(program, "machines", "bootstrap", "--config", machines[0].command[-1])
     return machines
