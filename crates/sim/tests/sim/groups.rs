@@ -24,6 +24,11 @@ fn groups_are_split_while_applications_use_them() {
     passes(Setup::Splits, 60);
 }
 
+#[test]
+fn a_stopped_command_does_not_get_the_error_of_its_probe() {
+    run(1_400_001_416, Setup::Splits).unwrap();
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {
