@@ -60,6 +60,12 @@ impl Supervisor {
             is_sharded || groups == 1,
             "the cluster was split into {groups} groups: set --sharded"
         );
+        // A group that knows no split was founded with the cluster.
+        if let Some((group, _)) =
+            state.map.groups.iter().rfind(|(group, it)| **group > groups && it.groups.is_none())
+        {
+            anyhow::bail!("the cluster has a group {group}, but --groups is {groups}: set it as before");
+        }
         let mut possible = 1..=if is_sharded { GROUPS_MAX } else { 1 };
         Ok(Self {
             tls: RefCell::new(MachineTls::read(&server)?),

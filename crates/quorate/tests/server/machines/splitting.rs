@@ -194,6 +194,20 @@ fn a_full_group_is_split_as_advised_and_its_archive_has_every_instant() {
     assert_says(&fleet.succeeds(1, "export --from after.snap --out after.rdb"), &["200 keys"]);
 }
 
+#[test]
+fn a_lower_number_of_groups_in_the_settings_is_not_taken_for_a_split() {
+    let mut fleet = Fleet::plan(3);
+    fleet.apart = vec![1];
+    fleet.start([1]);
+    fleet.succeeds(1, "machines bootstrap");
+    fleet.kill(1);
+    refuses(
+        &fleet,
+        "serve --groups 2 --exit-on-stdin-close",
+        &["the cluster has a group 3, but --groups is 2"],
+    );
+}
+
 /// A time after all earlier writes and before all later ones, by the clocks of all groups.
 fn instant(client: &mut Client) -> jiff::Timestamp {
     let mut times = || {
