@@ -179,8 +179,8 @@ impl Relay {
         let transaction = &self.commands[self.sent].transaction;
         let lacks_replies = reply.length().is_some_and(|length| length + 1 < transaction.len());
         let refusal = match probe {
-            // The second word of a command such as `KEYS` is no key, and can belong to another group. The probe
-            // has then used up the number all the same.
+            // The second word of a command such as `KEYS` is no key, and can belong to another group. The
+            // probe has then used up the number all the same.
             Probe::IsFree if error.is_empty() || error.starts_with(b"WRONGGROUP") => STOPPED,
             Probe::IsFree => {
                 let meaning = if error.ends_with(TAKEN) { MeaningOfOk::HasRun } else { MeaningOfOk::Either };
