@@ -119,6 +119,9 @@ impl Router {
                 self.resending.push(waiting.words, is_silent);
             }
             Expected::Keys | Expected::Answer { .. } | Expected::Watch | Expected::Scan if is_refusal => {
+                // A `WATCH` that is sent again would miss the changes since the commands behind it have run.
+                self.resending.has_lost_watch |=
+                    matches!(expected, Expected::Watch) && self.may_be_overtaken();
                 let copy = self.commands.pop_front().unwrap_or_default().copy;
                 // Only a command between `MULTI` and `EXEC` has no copy. Its `EXEC` is refused too.
                 if copy.is_empty() {
@@ -149,6 +152,13 @@ impl Router {
             | Expected::Round => return Some(expected),
         }
         None
+    }
+
+    /// Whether commands behind a refused read may have run before the split, in an earlier attempt. None has
+    /// run behind a refused transaction.
+    fn may_be_overtaken(&self) -> bool {
+        let mut names = self.resending.again.iter().filter_map(|it| it.words.as_ref().ok()?.first());
+        !self.is_quiet() && !names.any(|name| name.eq_ignore_ascii_case(b"multi"))
     }
 
     fn holds_settings(&self) -> bool {

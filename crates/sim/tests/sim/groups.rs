@@ -29,6 +29,11 @@ fn a_stopped_command_does_not_get_the_error_of_its_probe() {
     run(1_400_001_416, Setup::Splits).unwrap();
 }
 
+#[test]
+fn a_watch_that_is_sent_again_behind_later_commands_does_not_count() {
+    run(1_401_004_050, Setup::Splits).unwrap();
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {
