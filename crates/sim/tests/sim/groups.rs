@@ -34,6 +34,11 @@ fn a_watch_that_is_sent_again_behind_later_commands_does_not_count() {
     run(1_401_004_050, Setup::Splits).unwrap();
 }
 
+#[test]
+fn a_child_that_never_hears_of_the_cancellation_is_discarded() {
+    run(1_401_004_228, Setup::Splits).unwrap();
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {

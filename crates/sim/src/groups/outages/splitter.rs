@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use quorate_keyspace::{Command, Placement, Reply as Data};
-use quorate_layout::splitting::Split;
+use quorate_layout::map::Map;
+use quorate_layout::splitting::{Fate, Split};
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::Machine;
 use quorate_replica::command::{Operation, ParentEntries, Reply, ReplyError};
@@ -303,8 +304,18 @@ impl Splitter {
         Ok(None)
     }
 
+    /// Whether a server of the parent reports that this attempt is cancelled, as a supervisor would see it.
+    /// The child may never learn that, because the parent no longer keeps its log.
+    fn is_cancelled(&self, attempt: Index, servers: &[Server]) -> bool {
+        let split = Split { attempt: attempt.0, child: self.child, ..Split::default() };
+        let machines = servers[first_place(self.parent())..][..GROUP_SIZE].iter().filter_map(Server::machine);
+        machines
+            .map(Machine::split_state)
+            .any(|it| it.split.is_none() && split.fate(None, Some(&it), &Map::default()) == Fate::Cancelled)
+    }
+
     /// Chooses what follows a piece of the log.
-    fn decide(&mut self, feed: Feed, servers: &[Server], network: &mut Network) -> Option<Order> {
+    fn decide(&mut self, feed: Feed, servers: &mut [Server], network: &mut Network) -> Option<Order> {
         let Feed { attempt, followed, leader, is_committed, .. } = feed;
         let machine = servers[first_place(self.child) + leader].machine()?;
         let (cluster, split) = (machine.cluster(), Split { child: self.child, ..Split::default() });
@@ -317,6 +328,7 @@ impl Splitter {
             .iter()
             .any(|(_, step)| matches!(step, SplitStep::Commit { cluster: named, .. } if *named == cluster));
         match network.prng.below(24) {
+            0 if self.is_cancelled(attempt, servers) => return Some(self.discard_child(servers, network)),
             0 => self.send_step((self.parent(), SplitStep::Cancel { attempt }), network),
             1 if !self.settings.is_calm || !may_be_committed => {
                 self.next_at = network.now() + network.prng.below(8 * SECOND);
