@@ -119,15 +119,16 @@ impl Router {
                 self.resending.push(waiting.words, is_silent);
             }
             Expected::Keys | Expected::Answer { .. } | Expected::Watch | Expected::Scan if is_refusal => {
-                // A `WATCH` that is sent again would miss the changes since the commands behind it have run.
-                self.resending.has_lost_watch |=
-                    matches!(expected, Expected::Watch) && self.may_be_overtaken();
+                // The mark belongs to the command, because an earlier `UNWATCH` may be sent again too.
+                let is_overtaken = matches!(expected, Expected::Watch)
+                    && (self.resending.has_lost_watch || self.may_be_overtaken());
                 let copy = self.commands.pop_front().unwrap_or_default().copy;
                 // Only a command between `MULTI` and `EXEC` has no copy. Its `EXEC` is refused too.
                 if copy.is_empty() {
                     return Some(Expected::Replaced(QUEUED));
                 }
-                self.resending.push(Ok(with_starts(words_of(&copy), reply)), is_silent);
+                let waiting = Waiting::new(Ok(with_starts(words_of(&copy), reply)));
+                self.resending.again.push(Waiting { is_silent, is_overtaken, ..waiting });
             }
             Expected::Exec(_) if is_refusal => {
                 let end = self.commands.pop_front().unwrap_or_default().copy;
@@ -309,4 +310,47 @@ fn with_starts(mut words: Words, refusal: &[u8]) -> Words {
         *word = Bytes::copy_from_slice(id.as_bytes());
     }
     words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ToGroups;
+
+    /// Lets the groups answer, until the router sends nothing more.
+    fn serve(router: &mut Router, out: &mut Output, reply_to: impl Fn(&[u8]) -> String) {
+        while !out.to_groups.is_empty() {
+            if let ToGroups::Send(group, command) = out.to_groups.remove(0) {
+                router.received(group, reply_to(&words_of(&command)[0]).into(), out);
+            }
+        }
+    }
+
+    #[test]
+    fn an_earlier_unwatch_does_not_make_an_overtaken_watch_count() {
+        let two = Sharding::new(2, false).unwrap();
+        let (mut router, mut out) = (Router::new(two, (1..=3).collect(), "", None), Output::default());
+        let send = |router: &mut Router, out: &mut Output, commands: &str| {
+            for line in commands.split("; ") {
+                router.command(Ok(line.split(' ').map(|word| word.to_owned().into()).collect()), out);
+            }
+        };
+        send(&mut router, &mut out, "GET b; UNWATCH; WATCH b; SET b 1");
+        router.learn_sharding(two.grown_to(3).unwrap());
+        let ok = |_: &[u8]| "+OK\r\n".to_owned();
+        // The write has run before the split, and the reads are retried after it.
+        for order in std::mem::take(&mut out.to_groups) {
+            let ToGroups::Send(group, command) = order else { continue };
+            let reply = match &words_of(&command)[0][..] {
+                b"GET" | b"WATCH" => format!("-{SPLIT_REFUSAL}3 groups\r\n"),
+                name => ok(name),
+            };
+            router.received(group, reply.into(), &mut out);
+        }
+        serve(&mut router, &mut out, ok);
+        assert_eq!(out.client.split(), "+OK\r\n".repeat(4));
+        send(&mut router, &mut out, "MULTI; SET b 2; EXEC");
+        serve(&mut router, &mut out, ok);
+        assert!(out.client.ends_with(b"*-1\r\n"), "{:?}", out.client);
+    }
 }

@@ -21,6 +21,8 @@ pub(super) struct Waiting {
     pub(super) groups_of_slots: OnceCell<Option<GroupSet>>,
     /// The client wants no answer, or has it from an earlier attempt.
     pub(super) is_silent: bool,
+    /// This `WATCH` is sent again, and would miss the changes since the commands behind it have run.
+    pub(super) is_overtaken: bool,
     /// An earlier attempt in several groups, some of which have run their parts.
     pub(super) partial: Option<Box<Split>>,
 }
@@ -29,6 +31,7 @@ impl Waiting {
     pub(super) fn new(words: Result<Words, Bytes>) -> Self {
         let of_words = |words: &Words| words.iter().map(|word| WORD_BYTES + word.len()).sum();
         let bytes = WORD_BYTES + words.as_ref().map_or_else(Bytes::len, of_words);
-        Self { words, bytes, groups_of_slots: OnceCell::new(), is_silent: false, partial: None }
+        let groups_of_slots = OnceCell::new();
+        Self { words, bytes, groups_of_slots, is_silent: false, is_overtaken: false, partial: None }
     }
 }

@@ -10,6 +10,7 @@ impl Router {
     /// Handles a `WATCH` with a key of this group. Like every command, it first waits for the answers from
     /// other groups, including the answer to an earlier `WATCH`.
     pub(super) fn watch(&mut self, group: u8, out: &mut Output) -> bool {
+        self.resending.has_lost_watch |= self.waiting.front().is_some_and(|next| next.is_overtaken);
         match self.watched {
             Some(watched) if watched != group => self.answer(error(ErrorText::CrossSlot.text()), out),
             Some(_) | None => self.pass_watch(group, out),
