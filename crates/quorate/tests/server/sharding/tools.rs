@@ -131,16 +131,11 @@ fn a_group_moves_to_another_machine_while_it_serves() {
     let mut client = proxy.client();
     answers(&mut client, &[("incr a", ":1"), ("incr b", ":1")]);
 
-    let _new = machines.server(1, 2);
-    machines.succeeds(&[
-        "members",
-        "replace",
-        "1",
-        "4",
-        &format!("127.0.0.1:{}", peer_port + 20),
-        "--group",
-        "2",
-    ]);
+    let (_new, address) = (machines.server(1, 2), format!("127.0.0.1:{}", peer_port + 20));
+    wait_for("the leader to know the new server", || {
+        machines.run(&["members", "list", "--group", "2"]).1.contains(&address).then_some(())
+    });
+    machines.succeeds(&["members", "replace", "1", "4", &address, "--group", "2"]);
     machines.kill_group(2);
     answers(&mut client, &[("incr a", ":2"), ("incr b", ":2")]);
     let said = wait_for("health", || {
