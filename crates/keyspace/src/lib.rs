@@ -47,7 +47,7 @@
 //! | `slots` | Sharding: which group has a key |
 //! | `load` | The keyspace in a snapshot, and loading it |
 //! | `dump` | The payloads of `DUMP` and `RESTORE` |
-//! | `sample` | Candidates for eviction |
+//! | `eviction_policy`, `sample` | The policies for eviction, and its candidates |
 //! | `news` | Messages, key events and changed keys for the clients of a server |
 //! | `history`, `feed` | The latest changes of all keys, and how clients read them |
 //! | `wanted_entries`, `followers` | The entries and changes for which blocked `XREAD` commands wait |
@@ -70,6 +70,7 @@ mod discarded;
 pub mod dump;
 pub mod edit;
 pub mod error;
+mod eviction_policy;
 mod extensions;
 pub mod feed;
 mod flags;
@@ -106,6 +107,7 @@ pub use collection::{Collection, Kind};
 pub use command::{Call, Command, Malformed, Transaction, WatchedKey};
 pub use database_set::DatabaseSet;
 pub use error::{CommandError, ErrorText};
+pub use eviction_policy::EvictionPolicy;
 pub use flags::Flags;
 pub use followers::Followers;
 pub use glob::{beginning, matches, steps_max, steps_per_byte};

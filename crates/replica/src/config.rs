@@ -10,8 +10,8 @@ use quorate_keyspace::view::WORK_MAX;
 use quorate_raft::{ENTRY_OVERHEAD_BYTES, NodeId};
 use quorate_storage::{Incarnation, Past, QuarantinedWrites};
 
+use crate::EvictionPolicy;
 use crate::cluster::checks::CHECK_INTERVAL_MS;
-use crate::eviction_policy::EvictionPolicy;
 use crate::machine::entry::StateLimits;
 use crate::write_marks::{NoMarks, WriteMarks};
 use quorate_keyspace::levels::LEVEL_MAX;

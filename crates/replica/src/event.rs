@@ -10,10 +10,10 @@ use quorate_keyspace::{Published, Wanted};
 use quorate_raft::{Entry, HardState, Index, NodeId, Position, WriteId};
 use quorate_storage::{Boot, ClusterId, Identity, Incarnation, KnownBoots, QuarantinedWrites, WritePlace};
 
+use crate::EvictionPolicy;
 use crate::cluster::member_info::MemberInfo;
 use crate::cluster::versions::Greeted;
 use crate::command::Reply;
-use crate::eviction_policy::EvictionPolicy;
 use crate::long_read::LongRead;
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use crate::wire::{self, PeerEnvelope, PeerMessage};

@@ -24,7 +24,6 @@
 //! | `keepalive` | The messages that a second thread sends during a long write |
 //! | `write_marks` | Records which write is running, so that a crash can be traced to it |
 //! | `status` | The figures for `INFO` and metrics |
-//! | `eviction_policy` | The choices of which keys to evict |
 //! | `bytes_read` | Checked decoding of bytes |
 //! | `sabotage` | Deliberate bugs for the simulator |
 
@@ -39,7 +38,6 @@ pub mod command;
 pub mod config;
 pub mod disk_queue;
 pub mod event;
-mod eviction_policy;
 pub mod gateway;
 mod group;
 pub mod keepalive;
@@ -59,10 +57,10 @@ pub use bytes_read::Malformed;
 pub use cluster::checks::{Agreement, CheckStatus};
 pub use config::Config;
 pub use event::{Actions, Answer, ConnectionId, Event, Request};
-pub use eviction_policy::EvictionPolicy;
 pub use machine::Machine;
 pub use machine::memory::Memory;
 pub use machine::snapshot::{Loader, MachineSnapshot};
+pub use quorate_keyspace::EvictionPolicy;
 pub use replica::{Replica, Standing};
 pub use status::{ArchiveStatus, LogDamage, Shortfall, Status};
 pub use transfer::SnapshotStatus;

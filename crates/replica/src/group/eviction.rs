@@ -9,13 +9,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_keyspace::{Command, Record, mix};
+use quorate_keyspace::{Command, EvictionPolicy, Record, mix};
 use quorate_raft::Index;
 
 use super::Group;
 use crate::config::BUNDLE_BYTES_MAX;
 use crate::event::Outbox;
-use crate::eviction_policy::EvictionPolicy;
 use crate::machine::Machine;
 use crate::machine::entry;
 use crate::wire::{READS_REPORTED_MAX, ServiceMessage};

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use quorate_raft::{NodeId, Term};
 
 use super::Group;
-use crate::eviction_policy::EvictionPolicy;
+use crate::EvictionPolicy;
 
 /// The fraction of a server's free memory that the data may take until the server's next report. The fraction
 /// is below 1, because data may need more memory than is accounted.

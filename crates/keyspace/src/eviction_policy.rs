@@ -38,7 +38,7 @@ impl EvictionPolicy {
     }
 
     /// Whether the policy removes the least recently used keys.
-    pub(crate) fn is_lru(self) -> bool {
+    pub fn is_lru(self) -> bool {
         matches!(self, Self::AllKeysLru | Self::VolatileLru)
     }
 }
