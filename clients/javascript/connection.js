@@ -267,7 +267,7 @@ class Connection extends Duplex {
 
   /** Leaves a server that runs, but has answered with a temporary error or closed the connection. */
   refuse(cause) {
-    this.limit.serverRefused(performance.now());
+    this.limit.serverRefused(performance.now(), String(cause));
     this.fail(cause);
   }
 

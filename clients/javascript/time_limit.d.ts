@@ -5,6 +5,6 @@ export class TimeLimit {
   connected(now: number): void;
   serverIsWell(): void;
   serverFailed(now: number): void;
-  serverRefused(now: number): void;
+  serverRefused(now: number, reason: string): void;
   get deadline(): number | undefined;
 }

@@ -5,6 +5,9 @@
  * than this time, the server has accepted the command.
  */
 const ACCEPTED_AFTER_MS = 5_000;
+/** The error with which a group refuses commands after its split. */
+const SPLIT_REFUSAL = /TRYAGAIN the number of groups has grown to (\d\d?) /;
+const GROUPS_MAX = 16;
 
 /** The latest knowledge about the server that should answer. */
 const Prospect = {
@@ -30,6 +33,8 @@ class TimeLimit {
     this.failingSince = undefined;
     this.connectedAt = 0;
     this.prospect = Prospect.TRYING;
+    /** The highest number of groups that an error has named. */
+    this.groups = 0;
   }
 
   /** Restarts the limit, because a command has received its answer or no command is waiting. */
@@ -54,7 +59,14 @@ class TimeLimit {
   }
 
   /** Records that a running server has sent a temporary error or closed the connection. */
-  serverRefused(now) {
+  serverRefused(now, reason) {
+    // Several splits in a row must not end a blocking command. A script can return the same text again and
+    // again, so each number of groups counts only once.
+    const groups = Number(SPLIT_REFUSAL.exec(reason)?.[1]);
+    if (groups > this.groups && groups <= GROUPS_MAX) {
+      this.groups = groups;
+      this.restart();
+    }
     // A server can pass every health check and still refuse every write. Its health checks must not keep
     // extending the deadline.
     if (now - this.connectedAt <= ACCEPTED_AFTER_MS) this.prospect = Prospect.FAILING;

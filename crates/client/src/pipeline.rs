@@ -223,6 +223,7 @@ impl Driver {
                     cause
                 }
                 Ended::Unavailable(cause) => {
+                    self.limit.note_error(cause.as_bytes());
                     self.limit.server_refused(self.now_ms());
                     cause
                 }

@@ -12,6 +12,10 @@ use std::time::Duration;
 /// longer than this time, the server has accepted the command.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
+/// The beginning of the error with which a group refuses commands after its split. The number of groups follows.
+const SPLIT_REFUSAL: &[u8] = b"TRYAGAIN the number of groups has grown to ";
+const GROUPS_MAX: u8 = 16;
+
 /// Converts a duration to the unit of [`TimeLimit`]. A duration that overflows becomes a limit that never
 /// ends.
 #[must_use]
@@ -41,13 +45,15 @@ pub struct TimeLimit {
     failing_since_ms: Option<u64>,
     connected_at_ms: u64,
     prospect: Prospect,
+    /// The highest number of groups that an error has named.
+    groups: u8,
 }
 
 impl TimeLimit {
     /// Creates a limit that gives up commands when no server could answer them for `limit_ms`.
     #[must_use]
     pub fn new(limit_ms: u64) -> Self {
-        Self { limit_ms, failing_since_ms: None, connected_at_ms: 0, prospect: Prospect::Trying }
+        Self { limit_ms, failing_since_ms: None, connected_at_ms: 0, prospect: Prospect::Trying, groups: 0 }
     }
 
     /// Changes the limit, also for the commands that are waiting.
@@ -89,6 +95,19 @@ impl TimeLimit {
         self.server_failed(now_ms);
     }
 
+    /// Reports the text of a temporary error, before [`Self::server_refused`]. A split restarts the limit, or
+    /// several splits in a row would end a blocking command. A script can return the same text again and again,
+    /// so each number of groups counts only once.
+    pub fn note_error(&mut self, text: &[u8]) {
+        let number =
+            text.strip_prefix(SPLIT_REFUSAL).and_then(|rest| rest.split(|byte| *byte == b' ').next());
+        let groups = number.and_then(|number| std::str::from_utf8(number).ok()?.parse::<u8>().ok());
+        if let Some(groups) = groups.filter(|groups| (self.groups + 1..=GROUPS_MAX).contains(groups)) {
+            self.groups = groups;
+            self.restart();
+        }
+    }
+
     /// The deadline if nothing else happens. `None` while the commands may wait without a limit.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
@@ -119,6 +138,19 @@ mod tests {
         assert!(!limit.is_over(31_999) && limit.is_over(32_000));
         limit.restart();
         assert!(!limit.is_over(u64::MAX));
+    }
+
+    #[test]
+    fn each_split_restarts_the_limit_once() {
+        let mut limit = TimeLimit::new(5_000);
+        for (groups, now_ms, deadline_ms) in
+            [(2, 0, 5_000), (3, 4_000, 9_000), (3, 8_000, 9_000), (17, 8_500, 9_000)]
+        {
+            limit.connected(now_ms);
+            limit.note_error(format!("TRYAGAIN the number of groups has grown to {groups} since").as_bytes());
+            limit.server_refused(now_ms);
+            assert_eq!(limit.deadline_ms(), Some(deadline_ms));
+        }
     }
 
     #[test]

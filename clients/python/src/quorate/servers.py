@@ -290,7 +290,7 @@ class Attempts:
 
     def refused(self, reason: object) -> None:
         """Records that a running server has sent a temporary error or closed the connection."""
-        self.limit.server_refused(time.monotonic())
+        self.limit.server_refused(time.monotonic(), str(reason))
         self._explain(reason)
 
     def checked(self, condition: Condition, relay: Relay) -> None:

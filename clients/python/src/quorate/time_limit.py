@@ -7,11 +7,15 @@ answer has followed.
 
 from __future__ import annotations
 
+import re
 from enum import Enum, auto
 
 # A server answers within 4 seconds, if only with an error. So if a command has waited on a server
 # for longer than this time, the server has accepted the command.
 ACCEPTED_AFTER = 5.0
+# The error with which a group refuses commands after its split.
+SPLIT_REFUSAL = re.compile(r"TRYAGAIN the number of groups has grown to (\d\d?) ")
+GROUPS_MAX = 16
 
 
 class Prospect(Enum):
@@ -33,6 +37,8 @@ class TimeLimit:
         self._failing_since: float | None = None
         self._connected_at = 0.0
         self._prospect = Prospect.TRYING
+        # The highest number of groups that an error has named.
+        self._groups = 0
 
     def restart(self) -> None:
         """Restarts the limit, because a command has received its answer or no command is waiting."""
@@ -51,8 +57,13 @@ class TimeLimit:
             self._failing_since = now
         self._prospect = Prospect.FAILING
 
-    def server_refused(self, now: float) -> None:
+    def server_refused(self, now: float, reason: str) -> None:
         """Records that a running server has sent a temporary error or closed the connection."""
+        # Several splits in a row must not end a blocking command. A script can return the same text
+        # again and again, so each number of groups counts only once.
+        if (split := SPLIT_REFUSAL.search(reason)) and self._groups < int(split[1]) <= GROUPS_MAX:
+            self._groups = int(split[1])
+            self.restart()
         # A server can pass every health check and still refuse every write. Its health checks must
         # not keep extending the deadline.
         if now - self._connected_at <= ACCEPTED_AFTER:

@@ -120,7 +120,7 @@ class Server {
     const answer = (reply) => {
       const fault = this.isHanging ? "swallow" : this.fault(command);
       if (fault === "cut") client.socket.destroy();
-      slot.reply = fault ? "" : reply;
+      slot.reply = !fault ? reply : fault.startsWith("-") ? fault : "";
       while (client.answers[0]?.reply !== undefined) {
         const { reply: next } = client.answers.shift();
         if (!client.socket.destroyed) client.socket.write(next);

@@ -81,6 +81,8 @@ class Cluster:
         # Those of Redis have none.
         self.has_sessions = True
         self.faults = {}
+        # For the name of a command: the errors that its next attempts get.
+        self.errors = {}
         self.servers = [Server(self) for _ in range(servers)]
         self.addresses = ",".join(f"127.0.0.1:{server.port}" for server in self.servers)
 
@@ -163,6 +165,9 @@ class Connection:
         with cluster.changed:
             cluster.received.append(words)
             cluster.changed.notify_all()
+            if cluster.errors.get(name):
+                self.send(f"-{cluster.errors[name].pop(0)}\r\n".encode())
+                return
         if cluster.faults.get(name) == "crash":
             self.server.crash()
             raise Lost

@@ -45,6 +45,18 @@ async function takes(atLeast, atMost, action) {
 }
 
 const tests = {
+  // The pauses between the attempts add up to more than `retryFor`.
+  async "splits in a row"(cluster, connect) {
+    const db = connect({ retryFor: 2 });
+    let groups = 1;
+    const refusal = () => `-TRYAGAIN the number of groups has grown to ${groups} since this connection began\r\n`;
+    for (const server of cluster.servers) server.fault = (command) => (/^INCR/i.test(command) && ++groups <= 16 ? refusal() : undefined);
+    assert.strictEqual(await db.incr("n"), 1);
+    groups = 16;
+    for (const server of cluster.servers) server.fault = (command) => (/^INCR/i.test(command) ? refusal() : undefined);
+    await assert.rejects(db.incr("n"), NoAnswer);
+  },
+
   async "a lost answer"(cluster, connect) {
     const db = connect();
     lose(cluster, /^INCR/i);

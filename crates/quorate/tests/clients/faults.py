@@ -225,6 +225,17 @@ def nobody_answers(cluster):
     assert db.incr("n") == 3
 
 
+def splits_in_a_row(cluster):
+    """The pauses between the attempts add up to more than `retry_for`."""
+    db = Redis(cluster.addresses, retry_for=2)
+    refusal = "TRYAGAIN the number of groups has grown to {} since this connection began"
+    cluster.errors["INCRBY"] = [refusal.format(groups) for groups in range(2, 17)]
+    assert db.incr("n") == 1
+    cluster.errors["INCRBY"] = [refusal.format(16)] * 1_000
+    with expect.assertRaises(NoAnswer):
+        db.incr("n")
+
+
 def a_command_that_closes_connections(cluster):
     """It is not repeated forever, because no server wants it."""
 
@@ -386,6 +397,7 @@ SCENARIOS = [
     subscribers,
     with_tls,
     nobody_answers,
+    splits_in_a_row,
     a_command_that_closes_connections,
     a_command_that_ends_servers,
     a_session_ends_before_the_answer,

@@ -39,6 +39,11 @@ fn a_child_that_never_hears_of_the_cancellation_is_discarded() {
     run(1_401_004_228, Setup::Splits).unwrap();
 }
 
+#[test]
+fn a_blocking_command_outlasts_several_splits_in_a_row() {
+    run(1_405_000_493, Setup::Splits).unwrap();
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {

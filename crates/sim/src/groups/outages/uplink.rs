@@ -193,6 +193,10 @@ impl Uplink {
                     fence.is_outdated |= groups > fence.known;
                     groups > fence.routed.groups() && groups <= fence.known
                 });
+            // The client libraries do this, but not the proxy, whose router handles the refusal.
+            if let (None, Some(text)) = (&self.fence, reply.0.strip_prefix(b"-")) {
+                self.limit.note_error(text);
+            }
             let received = match is_final {
                 true => self.relay.refused_after_split(reply, &mut self.out),
                 false => self.relay.received(reply, &mut self.out),
