@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::commands::is_word;
 
+use super::resending::groups_in_refusal;
 use super::{Expected, Output, Router};
 use crate::GroupSet;
 use crate::replies::error;
@@ -113,7 +114,7 @@ impl Router {
     /// Leaves out a group that has failed since the round began. Returns whether the round continues.
     fn skip_in_round(&mut self, group: u8) -> bool {
         if self.subscriptions.groups().contains(group)
-            && self.round.as_ref().is_some_and(|round| matches!(round.merge, Merge::Confirmed(_)))
+            && self.changes_subscriptions()
             && !self.leave_subscriptions(group)
         {
             return false;
@@ -122,7 +123,17 @@ impl Router {
         true
     }
 
+    /// Whether the present round subscribes or unsubscribes.
+    pub(super) fn changes_subscriptions(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| matches!(round.merge, Merge::Confirmed(_)))
+    }
+
     pub(super) fn answered_in_round(&mut self, group: u8, reply: Bytes) {
+        // A subscriber cannot continue in a new group without missing messages. Its relay passes the refusal on
+        // even before the proxy has heard of the split, and no script can have forged it.
+        if self.changes_subscriptions() && groups_in_refusal(&reply).is_some() {
+            return self.end();
+        }
         if self.round.as_mut().is_some_and(|round| !round.answered(group, reply)) {
             self.sent_bytes += Expected::Round.bytes();
             self.sent.push_front((Expected::Round, true));

@@ -104,12 +104,7 @@ impl Router {
     pub(super) fn resend(&mut self, expected: Expected, is_silent: bool, reply: &Bytes) -> Option<Expected> {
         let is_refusal = self.is_split_refusal(reply);
         match expected {
-            Expected::Round if is_refusal => {
-                // A subscriber cannot continue in a new group without missing messages.
-                if self.round.as_ref().is_some_and(|round| matches!(round.merge, Merge::Confirmed(_))) {
-                    self.end();
-                }
-            }
+            Expected::Round if is_refusal && !self.changes_subscriptions() => {}
             // The command for which the router has sent these is still waiting.
             Expected::LaterScan if is_refusal => {}
             _ if self.session.is_some() => return Some(expected),
