@@ -10,6 +10,8 @@
 //! | [`owner_path`] | the path of the owner's socket in a data directory |
 //! | [`open_files`] | the limit of open files, and the share that clients may use |
 //! | [`certificates`], [`cluster_key`] | read and issue certificates |
+//! | [`certificate_users`] | finds the user that a client certificate names |
+//! | [`database_figures`] | what servers report about each database, and its sum for a cluster |
 //! | [`log_output`], [`log_throttle`] | write log lines, and limit repeated warnings |
 //! | [`progress`] | progress bars |
 //! | [`wording`], [`json`] | format times, lists, sizes and replies |
@@ -18,9 +20,11 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod certificate_users;
 pub mod certificates;
 pub mod clock;
 pub mod cluster_key;
+pub mod database_figures;
 pub mod file_disk;
 pub mod groups;
 pub mod json;
