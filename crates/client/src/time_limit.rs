@@ -12,7 +12,8 @@ use std::time::Duration;
 /// longer than this time, the server has accepted the command.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
-/// The beginning of the error with which a group refuses commands after its split. The number of groups follows.
+/// The beginning of the error with which a group refuses commands after its split. The number of groups
+/// follows.
 const SPLIT_REFUSAL: &[u8] = b"TRYAGAIN the number of groups has grown to ";
 const GROUPS_MAX: u8 = 16;
 
@@ -96,8 +97,8 @@ impl TimeLimit {
     }
 
     /// Reports the text of a temporary error, before [`Self::server_refused`]. A split restarts the limit, or
-    /// several splits in a row would end a blocking command. A script can return the same text again and again,
-    /// so each number of groups counts only once.
+    /// several splits in a row would end a blocking command. A script can return the same text again and
+    /// again, so each number of groups counts only once.
     pub fn note_error(&mut self, text: &[u8]) {
         let number =
             text.strip_prefix(SPLIT_REFUSAL).and_then(|rest| rest.split(|byte| *byte == b' ').next());

@@ -129,8 +129,8 @@ impl Router {
     }
 
     pub(super) fn answered_in_round(&mut self, group: u8, reply: Bytes) {
-        // A subscriber cannot continue in a new group without missing messages. Its relay passes the refusal on
-        // even before the proxy has heard of the split, and no script can have forged it.
+        // A subscriber cannot continue in a new group without missing messages. Its relay passes the refusal
+        // on even before the proxy has heard of the split, and no script can have forged it.
         if self.changes_subscriptions() && groups_in_refusal(&reply).is_some() {
             return self.end();
         }

@@ -326,8 +326,8 @@ mod tests {
         let two = Sharding::new(2, false).unwrap();
         let (mut router, mut out) = (Router::new(two, (1..=3).collect(), "", None), Output::default());
         let send = |router: &mut Router, out: &mut Output, commands: &str| {
-            for line in commands.split("; ") {
-                router.command(Ok(line.split(' ').map(|word| word.to_owned().into()).collect()), out);
+            for words in commands.split("; ") {
+                router.command(Ok(words.split(' ').map(|word| word.to_owned().into()).collect()), out);
             }
         };
         send(&mut router, &mut out, "GET b; UNWATCH; WATCH b; SET b 1");
