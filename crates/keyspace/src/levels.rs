@@ -102,3 +102,7 @@ pub const LEVEL_OF_WHOLE_STREAMS: u16 = 13;
 /// A group can be split: the log can contain the steps of a split, the entries with which a new group follows
 /// its parent, and the number of splits by which a write was routed.
 pub const LEVEL_OF_GROUP_SPLITS: u16 = 13;
+/// A database can have a memory limit and an eviction policy of its own.
+pub const LEVEL_OF_DATABASE_LIMITS: u16 = 13;
+/// The caller of a write can have logged in with a client certificate instead of a password.
+pub const LEVEL_OF_CERTIFICATE_LOGINS: u16 = 13;

@@ -33,7 +33,8 @@ impl VirtualId {
 /// What a frame says. Only `Data` is subject to flow control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
-    /// The proxy opens the virtual connection with the next id. Data may follow at once.
+    /// The proxy opens the virtual connection with the next id. Data may follow at once. Its first `amount`
+    /// bytes do not come from the client, but are the name of the user that the client's certificate names.
     Open = 1,
     Data = 2,
     /// The receiver of this frame may send `amount` more bytes.
@@ -86,7 +87,9 @@ impl Header {
             Self { kind: *kind, amount: (all >> 32) as usize & AMOUNT_MAX, id: VirtualId(all as u32) };
         let has_amount = matches!(kind, FrameKind::Data | FrameKind::Credit);
         let has_id = !matches!(kind, FrameKind::Ping | FrameKind::Pong);
-        let is_valid = has_amount == (header.amount > 0) && has_id == (header.id != VirtualId::NONE);
+        let is_name = *kind == FrameKind::Open && header.amount <= u8::MAX.into();
+        let is_valid =
+            (is_name || has_amount == (header.amount > 0)) && has_id == (header.id != VirtualId::NONE);
         if is_valid { Ok(header) } else { Err(Violation::Frame(bytes)) }
     }
 }

@@ -77,12 +77,23 @@ struct Virtual {
     /// What this end has said, in the same terms.
     own: Remote,
     waker: Option<Waker>,
+    /// The length of the user's name at the beginning of the data from the proxy.
+    name_bytes: u8,
 }
 
 impl Virtual {
-    fn new(credit: usize) -> Self {
+    fn new(credit: usize, name_bytes: u8) -> Self {
         let (remote, own) = (Remote::Open, Remote::Open);
-        Self { input: BytesMut::new(), read_bytes: 0, credit, ticket: None, remote, own, waker: None }
+        Self {
+            input: BytesMut::new(),
+            read_bytes: 0,
+            credit,
+            ticket: None,
+            remote,
+            own,
+            waker: None,
+            name_bytes,
+        }
     }
 
     fn wake(&self) {
@@ -272,7 +283,7 @@ impl Multiplexer {
                 return Err(Violation::Flood);
             }
             (FrameKind::Open, Side::Server) if Some(id) == self.next_id() => {
-                self.add(id);
+                self.add(id, amount as u8);
                 self.unaccepted.push_back(id);
             }
             (FrameKind::Ping, Side::Server) => self.send_pong(),
@@ -367,9 +378,9 @@ impl Multiplexer {
         self.last_id.0.checked_add(1).map(VirtualId)
     }
 
-    fn add(&mut self, id: VirtualId) {
+    fn add(&mut self, id: VirtualId, name_bytes: u8) {
         self.last_id = id;
-        self.open.insert(id, Virtual::new(self.window_bytes));
+        self.open.insert(id, Virtual::new(self.window_bytes, name_bytes));
     }
 
     /// Whether a proxy can open another virtual connection. If not, it needs another shared connection.
@@ -379,10 +390,21 @@ impl Multiplexer {
 
     /// Opens a virtual connection, if [`Self::can_open`] allows it.
     pub fn open(&mut self) -> Option<VirtualId> {
+        self.open_named(0)
+    }
+
+    /// Like [`Self::open`], for a client whose certificate names a user. The caller must write that name
+    /// first, and `name_bytes` is its length.
+    pub fn open_named(&mut self, name_bytes: u8) -> Option<VirtualId> {
         let id = self.next_id().filter(|_| self.can_open())?;
-        self.add(id);
-        self.output.put_header(FrameKind::Open, 0, id);
+        self.add(id, name_bytes);
+        self.output.put_header(FrameKind::Open, name_bytes.into(), id);
         Some(id)
+    }
+
+    /// The length of the user's name with which the data of this virtual connection begins; 0 if it has none.
+    pub fn name_bytes(&self, id: VirtualId) -> usize {
+        self.open[&id].name_bytes.into()
     }
 
     /// The next virtual connection that the proxy has opened. The caller must close or refuse it in the end.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
+use crate::connector::CertifiedUser;
 use crate::link::Transport;
 use crate::{Group, connector};
 
@@ -37,14 +38,14 @@ pub(crate) enum Outcome {
 
 /// Pauses according to the number of earlier failures, waits until a server is healthy, and connects to that
 /// server.
-pub(crate) fn begin(group: Arc<Group>, failures: u32, may_use_spare: bool) -> Attempt {
+pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32, may_use_spare: bool) -> Attempt {
     Box::pin(async move {
         if failures > 0 {
             let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
             sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
         }
         let server = group.health.well_server().await;
-        let left = may_use_spare.then(|| group.spares.own().take(server)).flatten();
+        let left = may_use_spare.then(|| group.spares.own().take(server, &user)).flatten();
         let (transport, session) = left.map(|left| (left.transport, (left.session, left.since_ms))).unzip();
         if let Some(transport) = transport.flatten() {
             return Outcome::Connected { transport, server, session, is_used: true };
@@ -52,7 +53,7 @@ pub(crate) fn begin(group: Arc<Group>, failures: u32, may_use_spare: bool) -> At
         // The semaphore is never closed.
         let _place = group.connecting.acquire().await;
         let connected = tokio::select! {
-            connected = timeout(CONNECT_WAIT, Box::pin(connector::connect(&group, server))) => connected,
+            connected = timeout(CONNECT_WAIT, Box::pin(connector::connect(&group, server, &user))) => connected,
             () = is_replaced(&group, server) => {
                 return Outcome::Failed(format!("no connection to {}", group.health.server(server)));
             }

@@ -19,6 +19,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::batching;
 use crate::client_socket::ClientSocket;
+use crate::connector::CertifiedUser;
 use crate::group_connection::{Command, GroupConnection, Room};
 use crate::group_waits::Stopwatch;
 use crate::groups::{Groups, News};
@@ -50,6 +51,7 @@ struct Slot {
 struct Client {
     groups: Arc<Groups>,
     socket: ClientSocket,
+    user: CertifiedUser,
     /// `None` without sharding.
     router: Option<Router>,
     /// Set while a sharded cluster has one group.
@@ -88,13 +90,17 @@ enum Event {
 }
 
 /// Serves a client until it leaves.
-pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Option<NodePort>) {
+pub(crate) async fn serve(
+    groups: Arc<Groups>,
+    (socket, user): (Box<dyn Socket>, CertifiedUser),
+    port: Option<NodePort>,
+) {
     groups.metrics.clients.inc();
     let mut news = groups.news();
     let mut client = Client::new(groups.clone(), socket, Wakeups::new().await);
     let first = news.borrow_and_update().clone();
     client.router = groups.is_sharded().then(|| groups.router(&first, port.as_ref()));
-    client.port = port;
+    (client.port, client.user) = (port, user);
     client.hear(&first);
     let (waker, every) = (client.wakeups.waker(RARE_EVENT), Duration::from_millis(EXTEND_EVERY_MS));
     let mut extend_at = Instant::now() + every;
@@ -128,6 +134,7 @@ impl Client {
     fn new(groups: Arc<Groups>, socket: Box<dyn Socket>, wakeups: Arc<Wakeups>) -> Self {
         Self {
             socket: ClientSocket::new(socket),
+            user: None,
             router: None,
             forecast: groups.is_sharded().then(Forecast::default),
             port: None,
@@ -303,6 +310,7 @@ impl Client {
             let connection = GroupConnection::new(
                 self.groups.at(at).clone(),
                 self.router.as_ref().map_or(0, Router::splits),
+                self.user.clone(),
             );
             Box::new(Slot { connection, waker: self.wakeups.waker(1 << at), bytes: (0, 0) })
         });

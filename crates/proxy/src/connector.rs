@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use quorate_client::upstream::{SILENCE, Upstream};
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout};
 
 use crate::link::Transport;
@@ -18,6 +19,10 @@ use crate::{Group, questions};
 /// After a server has refused to share a connection, it is not asked again for this time. The time is short,
 /// because the server may be upgraded, or may only have been full.
 const UNSHARED_FOR: Duration = Duration::from_secs(5);
+const NEEDS_SHARING: &str = "the server is full, or its version is too old for client-cert-user";
+
+/// The user that the certificate of a client names, with `--client-cert-user`.
+pub(crate) type CertifiedUser = Option<Arc<[u8]>>;
 
 /// What one thread knows about one server.
 #[derive(Default)]
@@ -58,11 +63,22 @@ impl Connector {
 }
 
 /// Connects to a server and logs in. The inner error is the server's refusal of the login.
-pub(crate) async fn connect(group: &Arc<Group>, server: usize) -> io::Result<Result<Transport, String>> {
-    let Some(mut connection) = open_virtual(group, server).await? else {
+pub(crate) async fn connect(
+    group: &Arc<Group>,
+    server: usize,
+    user: &CertifiedUser,
+) -> io::Result<Result<Transport, String>> {
+    let name = user.as_deref().unwrap_or_default();
+    let name_bytes = u8::try_from(name.len()).map_err(io::Error::other)?;
+    let Some(mut connection) = open_virtual(group, server, name_bytes).await? else {
+        // On a connection of its own, the client would be the default user.
+        if user.is_some() {
+            return Ok(Err(NEEDS_SHARING.to_owned()));
+        }
         let connected = Box::pin(group.health.connect(server)).await?;
         return Ok(connected.map(Transport::Own).map_err(|refusal| refusal.text));
     };
+    connection.write_all(name).await?;
     if let Some(login) = &group.health.upstream().login
         && let Some(refusal) = questions::log_in(&mut connection, login).await?
     {
@@ -79,19 +95,23 @@ pub(crate) async fn needs_own_connections(group: &Arc<Group>) -> bool {
     let choice = group.health.chosen();
     if choice.is_well && !group.is_sharing.load(Ordering::Relaxed) {
         // The attempt updates `is_sharing`.
-        let _ = timeout(SILENCE, open_virtual(group, choice.server)).await;
+        let _ = timeout(SILENCE, open_virtual(group, choice.server, 0)).await;
     }
     choice.is_well && !group.is_sharing.load(Ordering::Relaxed)
 }
 
 /// `None` if the server does not share connections.
-async fn open_virtual(group: &Arc<Group>, server: usize) -> io::Result<Option<VirtualConnection>> {
+async fn open_virtual(
+    group: &Arc<Group>,
+    server: usize,
+    name_bytes: u8,
+) -> io::Result<Option<VirtualConnection>> {
     let slot = group.connectors.own().slot(group.health.server(server));
     let mut sharing = slot.lock().await;
     let upstream = Arc::downgrade(&group.health.upstream());
     match &*sharing {
         Sharing::Shared { connection, upstream: opened_with } if opened_with.ptr_eq(&upstream) => {
-            if let Some(opened) = connection.upgrade().and_then(|connection| connection.open()) {
+            if let Some(opened) = connection.upgrade().and_then(|connection| connection.open(name_bytes)) {
                 return Ok(Some(opened));
             }
         }
@@ -109,5 +129,5 @@ async fn open_virtual(group: &Arc<Group>, server: usize) -> io::Result<Option<Vi
         return Ok(None);
     };
     *sharing = Sharing::Shared { connection: Arc::downgrade(&connection), upstream };
-    connection.open().map(Some).ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
+    connection.open(name_bytes).map(Some).ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
 }

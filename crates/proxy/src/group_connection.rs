@@ -24,6 +24,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::Group;
 use crate::attempt::{self, Attempt, Outcome};
+use crate::connector::CertifiedUser;
 use crate::link::Link;
 use crate::spare::Left;
 use loss::{End, Inquiry};
@@ -41,6 +42,7 @@ pub(crate) struct GroupConnection {
     group: Arc<Group>,
     /// The number of splits by which the router routed when it opened this group connection.
     splits: u8,
+    user: CertifiedUser,
     relay: Relay,
     out: Output<RawReply>,
     /// The commands that the relay has not received yet.
@@ -87,12 +89,13 @@ pub(crate) struct Room {
 }
 
 impl GroupConnection {
-    pub(crate) fn new(group: Arc<Group>, splits: u8) -> Self {
+    pub(crate) fn new(group: Arc<Group>, splits: u8, user: CertifiedUser) -> Self {
         let wait_ms = milliseconds(group.settings.wait);
         let mut relay = Relay::default().behind_router(group.health.is_of_group());
         relay.retry_for(wait_ms);
         Self {
             splits,
+            user,
             relay,
             out: Output::default(),
             inbox: VecDeque::new(),
@@ -364,7 +367,8 @@ impl GroupConnection {
             self.attempt = None;
             return false;
         }
-        let begin = || attempt::begin(self.group.clone(), self.failures, self.relay.is_new());
+        let begin =
+            || attempt::begin(self.group.clone(), self.user.clone(), self.failures, self.relay.is_new());
         let Poll::Ready(outcome) = self.attempt.get_or_insert_with(begin).as_mut().poll(context) else {
             return false;
         };
@@ -418,7 +422,7 @@ impl GroupConnection {
         if let (Some(session), Some(link)) = (self.relay.leave_session(), self.link.take()) {
             let (server, since_ms) = (link.server, self.relay.session_since_ms());
             let transport = link.into_spare().filter(|_| self.out.server.is_empty());
-            self.group.spares.own().keep(Left { transport, server, session, since_ms });
+            self.group.spares.own().keep(Left { transport, user: self.user, server, session, since_ms });
         }
     }
 }

@@ -11,7 +11,6 @@ use quorate_keyspace::Sharding;
 use quorate_keyspace::levels::{LEVEL_OF_GROUP_SPLITS, LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_routing::{ClientIds, GroupSet, ParallelGroups, Router, SharedScripts, SubscriberCounts};
-use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -28,6 +27,7 @@ use crate::metrics::Metrics;
 use crate::nodes::{self, NodePort, Proxy};
 use crate::overview::Overview;
 use crate::questions::KnownGroup;
+use crate::secrets::ClientTls;
 use crate::spare::Spare;
 use crate::threads::PerThread;
 use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
@@ -84,7 +84,7 @@ pub(crate) struct Groups {
     /// The counts of subscribers. `None` unless there are ports for clients of Redis Cluster.
     pub(crate) subscriber_counts: Option<Arc<SubscriberCounts>>,
     pub(crate) sharding: Arc<KnownSharding>,
-    tls: Mutex<Option<Arc<ServerConfig>>>,
+    tls: Mutex<Option<ClientTls>>,
     news: watch::Sender<News>,
 }
 
@@ -142,7 +142,7 @@ impl Groups {
     }
 
     /// How to encrypt the connections of clients, if the proxy has a certificate.
-    pub(crate) fn tls(&self) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn tls(&self) -> Option<ClientTls> {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -75,7 +75,6 @@ use anyhow::Context as _;
 use quorate_basis::address::Address as HostAndPort;
 use quorate_client::time_limit::milliseconds;
 use quorate_client::upstream::Upstream;
-use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -92,7 +91,7 @@ use listener::Listener;
 use metrics::Metrics;
 use nodes::NodePort;
 pub use questions::call_within;
-pub use secrets::{Renew, Secrets};
+pub use secrets::{ClientTls, Renew, Secrets};
 use spare::Spare;
 use threads::{PerThread, Threads};
 pub use threads::{THREADS_MAX, threads_beside_servers};
@@ -144,7 +143,7 @@ pub struct Settings {
     /// The availability zone of the proxy, whose servers it prefers. Empty if it has none.
     pub zone: Arc<str>,
     /// The TLS settings for the connections of clients, in a sharded cluster.
-    pub for_clients: Option<Arc<ServerConfig>>,
+    pub for_clients: Option<ClientTls>,
     /// Which clients may connect without TLS, if `for_clients` is set.
     pub plain_clients: PlainClients,
     /// Whether the proxy also uses servers that it learns from the given servers.

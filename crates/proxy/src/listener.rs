@@ -7,11 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_basis::certificate_users::Bearer;
 use quorate_basis::open_files;
 use quorate_client::upstream::Socket;
 use rustix::fs::Mode;
 use rustix::process::umask;
-use rustls::ServerConfig;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream, lookup_host};
 use tokio::sync::Semaphore;
@@ -19,10 +19,11 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
+use crate::connector::CertifiedUser;
 use crate::groups::Groups;
 use crate::nodes::NodePort;
 use crate::threads::Threads;
-use crate::{Address, PlainClients, client, connector};
+use crate::{Address, ClientTls, PlainClients, client, connector};
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -30,6 +31,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const BACKLOG: u32 = 4_096;
 /// How long a client may take to begin the TLS handshake, and again to finish it.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
+/// How long a client whose certificate is refused may take to close its side.
+const REFUSED_WAIT: Duration = Duration::from_secs(1);
 /// The first byte of a TLS connection. No command begins with this byte.
 const HANDSHAKE: u8 = 0x16;
 const NOT_ENCRYPTED: &[u8] =
@@ -137,8 +140,8 @@ enum Arrival {
 
 impl Arrival {
     async fn serve(self, groups: Arc<Groups>, mut node: Option<NodePort>) -> io::Result<()> {
-        let socket: Box<dyn Socket> = match self {
-            Self::Unix(stream) => Box::new(UnixStream::from_std(stream)?),
+        let (socket, user): (Box<dyn Socket>, CertifiedUser) = match self {
+            Self::Unix(stream) => (Box::new(UnixStream::from_std(stream)?), None),
             Self::Tcp(stream) => {
                 let stream = TcpStream::from_std(stream)?;
                 if let Some(node) = node.as_mut().filter(|node| node.address.is_unspecified()) {
@@ -146,11 +149,11 @@ impl Arrival {
                 }
                 match groups.tls() {
                     Some(tls) => Box::pin(secure(stream, tls, groups.at(0).settings.plain_clients)).await?,
-                    None => Box::new(stream),
+                    None => (Box::new(stream), None),
                 }
             }
         };
-        client::serve(groups, socket, node).await;
+        client::serve(groups, (socket, user), node).await;
         Ok(())
     }
 }
@@ -158,19 +161,33 @@ impl Arrival {
 /// Encrypts the connection if the client begins a TLS handshake, and refuses a client that must do so.
 async fn secure(
     mut stream: TcpStream,
-    tls: Arc<ServerConfig>,
+    tls: ClientTls,
     plain: PlainClients,
-) -> io::Result<Box<dyn Socket>> {
+) -> io::Result<(Box<dyn Socket>, CertifiedUser)> {
     let mut first = [0];
     let is_local = quorate_sockets::listener::is_local(stream.peer_addr()?, stream.local_addr()?);
     let may_be_plain = plain == PlainClients::All || plain == PlainClients::Local && is_local;
     // Such a client gets no time limit, because Redis libraries open connections long before they use them.
     timeout(if may_be_plain { Duration::MAX } else { HANDSHAKE_WAIT }, stream.peek(&mut first)).await??;
     if first == [HANDSHAKE] {
-        return Ok(Box::new(timeout(HANDSHAKE_WAIT, TlsAcceptor::from(tls).accept(stream)).await??));
+        let mut stream = timeout(HANDSHAKE_WAIT, TlsAcceptor::from(tls.config).accept(stream)).await??;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        return match tls.users.map(|users| users.bearer(chain)).transpose() {
+            Ok(bearer) => Ok((Box::new(stream), bearer.and_then(Bearer::into_user))),
+            Err(refusal) => {
+                let refuse = async {
+                    stream.write_all(format!("-{refusal}\r\n").as_bytes()).await?;
+                    stream.shutdown().await?;
+                    // Closing with unread commands could discard the answer.
+                    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+                };
+                timeout(REFUSED_WAIT, refuse).await??;
+                Err(io::ErrorKind::PermissionDenied.into())
+            }
+        };
     }
     if may_be_plain {
-        return Ok(Box::new(stream));
+        return Ok((Box::new(stream), None));
     }
     stream.write_all(if plain == PlainClients::Refused { ONLY_ENCRYPTED } else { NOT_ENCRYPTED }).await?;
     Err(io::ErrorKind::PermissionDenied.into())

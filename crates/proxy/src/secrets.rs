@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_basis::certificate_users::CertificateUsers;
 use quorate_client::{Login, Tls};
 use rustls::ServerConfig;
 use tokio::task::spawn_blocking;
@@ -23,7 +24,16 @@ pub struct Secrets {
     /// The proxy's own login. `None` if each client logs in itself.
     pub login: Option<Login>,
     /// The TLS settings for the connections of clients, if the proxy has a certificate.
-    pub for_clients: Option<Arc<ServerConfig>>,
+    pub for_clients: Option<ClientTls>,
+}
+
+/// How the proxy encrypts the connections of its clients.
+#[derive(Debug, Clone)]
+pub struct ClientTls {
+    /// The proxy's certificate, and the certificates that clients need.
+    pub config: Arc<ServerConfig>,
+    /// Set if the certificate of a client logs it in. Servers believe that only from the proxy of a machine.
+    pub users: Option<CertificateUsers>,
 }
 
 /// Reads the files again. Returns `None` if they have not changed.

@@ -64,9 +64,10 @@ impl SharedConnection {
         self.multiplexer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a virtual connection. `None` if that needs another shared connection.
-    pub(crate) fn open(self: &Arc<Self>) -> Option<VirtualConnection> {
-        Some(VirtualConnection { id: self.lock().open()?, shared: self.clone() })
+    /// Opens a virtual connection. `None` if that needs another shared connection. The caller must first
+    /// write `name_bytes` bytes with the name of the client's user.
+    pub(crate) fn open(self: &Arc<Self>, name_bytes: u8) -> Option<VirtualConnection> {
+        Some(VirtualConnection { id: self.lock().open_named(name_bytes)?, shared: self.clone() })
     }
 
     async fn run(self: Arc<Self>, group: Arc<Group>, server: usize, mut socket: Box<dyn Socket>) {

@@ -10,6 +10,7 @@ use quorate_resp::encode_command;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout};
 
+use crate::connector::CertifiedUser;
 use crate::link::Transport;
 
 /// The maximum number of spare connections that the proxy keeps for each group.
@@ -23,6 +24,8 @@ const CLOSE_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct Left {
     /// `None` if only the session can be reused.
     pub(crate) transport: Option<Transport>,
+    /// The connection and the session belong to this user.
+    pub(crate) user: CertifiedUser,
     pub(crate) server: usize,
     pub(crate) session: (Bytes, u64),
     /// When the session was requested, by the clock of the proxy.
@@ -41,10 +44,12 @@ impl Spare {
         Self { all: Mutex::default(), count_max: SPARE_MAX / threads }
     }
 
-    /// Takes the most recently used spare connection, if it leads to this server.
-    pub(crate) fn take(&self, server: usize) -> Option<Left> {
+    /// Takes the most recently used spare connection of this user, if it leads to this server.
+    pub(crate) fn take(&self, server: usize, user: &CertifiedUser) -> Option<Left> {
         let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        all.pop_back_if(|(_, left)| left.server == server).map(|(_, left)| left)
+        let at =
+            all.iter().rposition(|(_, left)| left.user == *user).filter(|at| all[*at].1.server == server)?;
+        all.remove(at).map(|(_, left)| left)
     }
 
     pub(crate) fn keep(&self, left: Left) {

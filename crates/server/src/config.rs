@@ -10,6 +10,7 @@ use clap::builder::RangedU64ValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command};
 use quorate_basis::address::{Address, parse_id, parse_peers, parse_zone};
+use quorate_basis::certificate_users::NameField;
 use quorate_basis::certificates::PEER_NAME;
 use quorate_basis::log_output::LogFormat;
 use quorate_basis::settings::{Notes, Switch as _, is_in_file};
@@ -158,6 +159,10 @@ pub struct ServeConfig {
     /// Refuses clients without a certificate that is signed by a certificate authority in this file
     #[arg(long, value_name = "FILE", env = "QUORATE_CLIENT_CA")]
     pub(crate) client_ca: Option<PathBuf>,
+    /// With --client-ca: logs each client in as the user that its certificate names, in its common name (cn)
+    /// or its URI (uri). The client then needs no password
+    #[arg(long, value_name = "FIELD", env = "QUORATE_CLIENT_CERT_USER")]
+    pub(crate) client_cert_user: Option<NameField>,
     /// Also accepts clients on other machines that do not use TLS. Their passwords can then be read on the
     /// network
     #[arg(long, env = "QUORATE_PLAIN_CLIENTS", switch = false, hide_default_value = true)]
@@ -217,7 +222,9 @@ pub struct ServeConfig {
     #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_MAX", value_parser = parse_bytes)]
     memory_max: Option<u64>,
     /// Behaviour when the data reaches --memory-max: commands that may add data fail with OOM (noeviction),
-    /// or keys are evicted (allkeys-lru, volatile-lru, allkeys-random, volatile-random, volatile-ttl)
+    /// or keys are evicted (allkeys-lru, volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random,
+    /// volatile-random, volatile-ttl). `quorate databases set 1 --memory-policy allkeys-lru` gives one
+    /// database a policy of its own
     #[arg(long, value_name = "POLICY", env = "QUORATE_MEMORY_POLICY", default_value = "noeviction")]
     pub(crate) memory_policy: EvictionPolicy,
     /// Maximum memory for all client connections together. Above this limit, the clients that use most memory
@@ -323,6 +330,11 @@ impl ServeConfig {
                 "--join names {} servers; one is enough, and the limit is {JOIN_MAX}",
                 self.join.len()
             ));
+        }
+        if self.client_cert_user.is_some() && self.client_ca.is_none() {
+            return Err(
+                "--client-cert-user needs --client-ca, the authority whose certificates count".to_owned()
+            );
         }
         if self.peer_advertise.as_ref().is_some_and(Address::is_unspecified) {
             return Err("--peer-advertise must be an address that other servers can connect to".to_owned());

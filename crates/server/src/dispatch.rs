@@ -13,6 +13,7 @@ mod shared_connection;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use effects::tell;
@@ -48,10 +49,10 @@ async fn serve(
     socket.linger().await;
 }
 
-/// Serves a client that has come through a port, and has not logged in yet.
-async fn serve_stranger(
+/// Serves a client that has come through a port. `user` is set if its certificate logs it in.
+async fn serve_at_port(
     server: Rc<Server>,
-    transport: Transport,
+    (transport, user): (Transport, Option<Arc<[u8]>>),
     addresses: (SocketAddr, SocketAddr),
     port: PortKind,
     is_encrypted: bool,
@@ -59,7 +60,8 @@ async fn serve_stranger(
     if is_encrypted {
         server.clients.connections.count_encrypted(true);
     }
-    serve(Rc::clone(&server), transport, Identity::stranger(), addresses, port).await;
+    let identity = user.map_or_else(Identity::stranger, Identity::certified);
+    serve(Rc::clone(&server), transport, identity, addresses, port).await;
     if is_encrypted {
         server.clients.connections.count_encrypted(false);
     }

@@ -40,6 +40,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
+use quorate_basis::certificate_users::{Bearer, CertificateUsers};
 use quorate_sockets::TlsThread;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -79,6 +80,8 @@ struct Current {
     peers: PeerTls,
     clients: TlsAcceptor,
     client_verifier: Arc<dyn ClientCertVerifier>,
+    /// `None` without `--client-cert-user`.
+    users: Option<CertificateUsers>,
     /// The bytes that identify this installation, see [`Tls::installation`].
     installation: Vec<u8>,
     modified: Vec<Option<SystemTime>>,
@@ -110,6 +113,12 @@ impl Tls {
             [] => !verifier.client_auth_mandatory(),
             [own, rest @ ..] => verifier.verify_client_cert(own, rest, UnixTime::now()).is_ok(),
         }
+    }
+
+    /// The bearer of this chain of certificates from a handshake. `None` without `--client-cert-user`. The
+    /// error is the reply with which the client is refused.
+    pub(crate) fn bearer(&self, chain: &[CertificateDer<'_>]) -> Result<Option<Bearer>, String> {
+        self.current.borrow().users.as_ref().map(|users| users.bearer(chain)).transpose()
     }
 
     /// Bytes that identify this installation: the first certificate authority and `--peer-name`. All groups
@@ -205,8 +214,8 @@ impl Files {
         let peers = PeerTls::new(&for_peers, &config.peer_name)?;
         let authority = for_peers.authorities.first().map_or(&[][..], |authority| authority);
         let installation = [authority, config.peer_name.as_bytes()].concat();
-        let proxies =
-            config.has_proxy().then(|| proxies::Proxies::new(&for_peers, &config.peer_name)).transpose()?;
+        let proxies = proxies::Proxies::new(&for_peers, &config.peer_name)?;
+        let (users, proxies) = (proxies.users(config), config.has_proxy().then_some(proxies));
         let for_clients = match client_source {
             Some(source) => source.read(config).context("the certificate for clients")?,
             None => for_peers,
@@ -217,8 +226,16 @@ impl Files {
         }
         let client_verifier = clients::verifier(config.client_ca.as_deref(), proxies)?;
         let clients = clients::config(for_clients, Arc::clone(&client_verifier))?.into();
-        let current =
-            Current { peers, clients, client_verifier, installation, modified, read: Instant::now(), expiry };
+        let current = Current {
+            peers,
+            clients,
+            client_verifier,
+            users,
+            installation,
+            modified,
+            read: Instant::now(),
+            expiry,
+        };
         if let Some(notice) = current.notice() {
             warn!("{notice}");
         }

@@ -183,6 +183,25 @@ impl VirtualStream {
         self.is_refused = true;
     }
 
+    /// Reads the name of the user with which the proxy has opened this virtual connection. `None` if it has
+    /// named none. The name is empty if the connection ends before all of it has arrived.
+    pub async fn named_user(&self) -> Option<Vec<u8>> {
+        let length = Some(self.shared.multiplexer.borrow().name_bytes(self.id)).filter(|bytes| *bytes > 0)?;
+        let mut name = Vec::with_capacity(length).limit(length);
+        poll_fn(|context| {
+            self.wakes(context.waker());
+            while name.has_remaining_mut() {
+                match self.try_read_buf(&mut name) {
+                    Ok(0) => return Poll::Ready(Some(Vec::new())),
+                    Ok(_) => {}
+                    Err(_) => return Poll::Pending,
+                }
+            }
+            Poll::Ready(Some(std::mem::take(name.get_mut())))
+        })
+        .await
+    }
+
     /// Writes as much of the two pieces as the flow control allows. The bytes leave together with those of
     /// other clients.
     pub fn try_write(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {

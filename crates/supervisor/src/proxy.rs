@@ -12,7 +12,9 @@ use quorate::{MachineSettings, MachineTls, ServeConfig};
 use quorate_basis::address::Address;
 use quorate_client::upstream::Upstream;
 use quorate_layout::map::Map;
-use quorate_proxy::{Address as Listen, ClientLimit, PlainClients, ProxyReport, Secrets, Settings};
+use quorate_proxy::{
+    Address as Listen, ClientLimit, ClientTls, PlainClients, ProxyReport, Secrets, Settings,
+};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStdin, ChildStdout};
@@ -174,7 +176,7 @@ fn secrets(tls: &MachineTls) -> Secrets {
     Secrets {
         tls: Some(tls.to_servers.clone().into()),
         login: None,
-        for_clients: Some(tls.for_clients.clone()),
+        for_clients: Some(ClientTls { config: tls.for_clients.clone(), users: tls.users.clone() }),
     }
 }
 

@@ -66,7 +66,7 @@ struct CertificateArgs {
 
 #[derive(Args, Debug)]
 struct ClientArgs {
-    /// Name of the client
+    /// Name of the client. With the setting client-cert-user = "cn", this is its user
     name: String,
     #[command(flatten)]
     certificate: CertificateArgs,

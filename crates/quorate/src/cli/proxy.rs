@@ -17,7 +17,9 @@ use quorate_basis::settings::{Notes, Switch as _};
 use quorate_basis::text_file;
 use quorate_basis::units::{parse_bytes, parse_duration};
 use quorate_client::upstream::Upstream;
-use quorate_proxy::{Address as Listen, ClientLimit, PlainClients, Secrets, Settings, THREADS_MAX};
+use quorate_proxy::{
+    Address as Listen, ClientLimit, ClientTls, PlainClients, Secrets, Settings, THREADS_MAX,
+};
 use rustls::ServerConfig;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::warn;
@@ -266,7 +268,7 @@ fn is_loopback(address: &Address) -> bool {
 }
 
 /// Reads the directory of `--tls-certs`.
-fn for_clients(directory: &Path) -> anyhow::Result<Arc<ServerConfig>> {
+fn for_clients(directory: &Path) -> anyhow::Result<ClientTls> {
     let read = || {
         let key =
             certificates::private_key(&text_file::read_bytes(&directory.join(KEY_FILE)).context(KEY_FILE)?)
@@ -276,7 +278,8 @@ fn for_clients(directory: &Path) -> anyhow::Result<Arc<ServerConfig>> {
             .with_safe_default_protocol_versions()?;
         anyhow::Ok(Arc::new(builder.with_no_client_auth().with_single_cert(chain, key)?))
     };
-    read().with_context(|| format!("--tls-certs {}", directory.display()))
+    let config = read().with_context(|| format!("--tls-certs {}", directory.display()))?;
+    Ok(ClientTls { config, users: None })
 }
 
 /// The contents of these files; `None` for a file that cannot be read.

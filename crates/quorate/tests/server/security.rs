@@ -1,5 +1,6 @@
 //! TLS, users, and servers that do not belong to the cluster.
 
+mod certificate_logins;
 pub(crate) mod client_tls;
 pub(crate) mod impostors;
 mod local_clients;

@@ -166,6 +166,10 @@ pub enum Lacks {
     Channel(usize),
 }
 
+/// Takes the place of a [`password_id`] in the login of a client whose certificate names its user. It may be
+/// in the log from [`LEVEL_OF_CERTIFICATE_LOGINS`](quorate_keyspace::levels::LEVEL_OF_CERTIFICATE_LOGINS) on.
+pub const BY_CERTIFICATE: u64 = u64::MAX;
+
 /// Identifies a stored password; never 0.
 pub fn password_id(hash: &str) -> u64 {
     SipHasher13::new().hash(hash.as_bytes()).max(1)
@@ -366,8 +370,9 @@ impl User {
 
     /// Whether the user may be logged in with this password ([`password_id`]; 0 without one).
     pub fn accepts(&self, password: u64) -> bool {
-        let is_right =
-            self.needs_no_password || self.passwords.iter().any(|hash| password_id(hash) == password);
+        let is_right = self.needs_no_password
+            || password == BY_CERTIFICATE
+            || self.passwords.iter().any(|hash| password_id(hash) == password);
         self.is_on && is_right
     }
 

@@ -1,6 +1,7 @@
 //! The identity and the attributes of a client. The state of its commands is in `quorate-frontend`.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -18,6 +19,8 @@ pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     /// The user that the client is logged in as.
     pub(crate) identity: Identity,
+    /// The user that the client's certificate names. `RESET` returns to that user.
+    certified_user: Option<Arc<[u8]>>,
     /// The server's address of this connection.
     pub(crate) local_address: SocketAddr,
     /// `CLIENT SETNAME`.
@@ -77,6 +80,7 @@ impl Client {
     ) -> Self {
         Self {
             id,
+            certified_user: identity.certified_user().cloned(),
             identity,
             address,
             local_address,
@@ -106,7 +110,7 @@ impl Client {
     /// `RESET`: returns to the state of a new connection, but keeps the name and version of the client
     /// library.
     pub(crate) fn reset(&mut self) {
-        self.identity = Identity::stranger();
+        self.identity = self.certified_user.clone().map_or_else(Identity::stranger, Identity::certified);
         self.name = Bytes::new();
         self.proxy_id = None;
         self.is_protected = false;

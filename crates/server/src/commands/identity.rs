@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_frontend::{Kind, Mode};
+use quorate_keyspace::levels::LEVEL_OF_CERTIFICATE_LOGINS;
 use quorate_keyspace::spec::Function;
 use quorate_keyspace::{Categories, DATABASES, DatabaseSet, Flags, Spec};
 use quorate_replica::machine::users::{Action, Lacks, User};
@@ -50,13 +51,13 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
     let identity = &mut call.client.identity;
     let has_logged_in = identity.has_logged_in;
     let (is_owner, has_password) = (identity.is_owner(), identity.has_password());
+    // Servers of an older version would not accept this login when they apply a write.
+    let is_too_new = identity.certified_user().is_some()
+        && call.server.replica.level().is_none_or(|level| level < LEVEL_OF_CERTIFICATE_LOGINS);
     let user = match identity.user(&users) {
-        Some(user) => user,
+        Some(user) if !is_too_new => user,
         None if has_logged_in => return Err(CommandError::LoginLost),
-        None => {
-            call.check_users()?;
-            return Err(CommandError::Text("NOAUTH Authentication required.".to_owned()));
-        }
+        Some(_) | None => return Err(not_logged_in(call, is_too_new)),
     };
     if !is_owner {
         check_admin(call.server)?;
@@ -112,6 +113,28 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
             format!("NOPERM User {user} has no permissions to run the '{}' command", spec.name)
         }
     }))
+}
+
+/// The error for a client that has no valid user.
+#[cold]
+fn not_logged_in(call: &Call<'_>, is_too_new: bool) -> CommandError {
+    let certified = call.client.identity.certified_user();
+    let is_known =
+        || certified.map_or(Ok(()), |_| call.check_loaded().and_then(|()| check_admin(call.server)));
+    if let Err(error) = is_known().and_then(|()| call.check_users()) {
+        return error;
+    }
+    let Some(user) = certified else {
+        return CommandError::Text("NOAUTH Authentication required.".to_owned());
+    };
+    if is_too_new {
+        return CommandError::Text(NO_CERTIFICATE_LOGINS.to_owned());
+    }
+    call.note_denial(Reason::Login, b"certificate".to_vec(), user);
+    CommandError::Text(format!(
+        "NOAUTH the client certificate names the user {}, which does not exist or is switched off",
+        user.escape_ascii()
+    ))
 }
 
 /// With `--admin-password-file`, fails until the first user exists. Otherwise, any client could create a user
@@ -187,6 +210,8 @@ pub(crate) fn is_trusted(server: &Server, (client, reached): (SocketAddr, Socket
 }
 
 const NO_ADMIN_YET: &str = "TRYAGAIN the user admin is being created (--admin-password-file); not executed";
+const NO_CERTIFICATE_LOGINS: &str =
+    "NOAUTH a client certificate logs in only after `quorate upgrade finish`: log in with a password";
 const NO_PASSWORD: &str = "NOAUTH log in with a password: users without one can connect only through 127.0.0.1 on the machine of a \
                            server";
 const NO_PASSWORDS: &str = "NOAUTH this cluster has no passwords yet, so it answers only clients on its own machines. Run \

@@ -3,14 +3,16 @@
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
+use quorate_basis::certificate_users::Bearer;
 use quorate_basis::open_files::{self, Purpose};
 use quorate_sockets::listener::{ACCEPT_PAUSE, is_local, prepare};
 use quorate_sockets::{ClientStream, FIRST_BYTE, Transport};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
-use super::{serve_stranger, shared_connection};
+use super::{serve_at_port, shared_connection};
 use crate::commands::identity::is_trusted;
 use crate::config::PortKind;
 use crate::figures::counters::Counters;
@@ -18,6 +20,9 @@ use crate::server::Server;
 
 /// The answer to a client that must use TLS and does not.
 const NOT_ENCRYPTED: &[u8] = b"-ERR this server accepts only encrypted connections: use TLS (rediss://)\r\n";
+
+/// How long a refused client may take to close its side. Closing before that could discard the answer.
+const REFUSED_WAIT: Duration = Duration::from_secs(1);
 
 /// The answer to a client beyond `--max-connections`.
 pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -87,13 +92,30 @@ async fn welcome(server: Rc<Server>, stream: TcpStream, addresses: (SocketAddr, 
     // After an error, the client is served as usual, and its first read fails too.
     let first =
         if is_encrypted { stream.first_decrypted_byte().await.ok().flatten() } else { Some(first[0]) };
+    let bearer = match server.tls.bearer(&stream.certificates()) {
+        Ok(bearer) => bearer,
+        Err(refusal) => return Box::pin(refuse(&server, stream, address, &refusal)).await,
+    };
     if first == Some(quorate_multiplex::FIRST_BYTE) {
-        return Box::pin(shared_connection::serve(server, stream, addresses, kind, is_encrypted)).await;
+        return Box::pin(shared_connection::serve(server, (stream, bearer), addresses, kind, is_encrypted))
+            .await;
     }
+    let user = bearer.and_then(Bearer::into_user);
     match server.clients.sockets.assign(stream) {
-        Ok(stream) => serve_stranger(server, Transport::Own(stream), addresses, kind, is_encrypted).await,
+        Ok(stream) => {
+            serve_at_port(server, (Transport::Own(stream), user), addresses, kind, is_encrypted).await;
+        }
         Err(error) => warn_of_failure(&server, address, &error),
     }
+}
+
+/// Answers a client whose certificate names no user.
+async fn refuse(server: &Server, stream: ClientStream, address: SocketAddr, refusal: &str) {
+    server.clients.log.warn(format_args!("refused client {address}: {refusal}"));
+    // If these fail, the client is gone already.
+    let _ = stream.try_write(format!("-{refusal}\r\n").as_bytes(), &[]);
+    stream.say_goodbye();
+    let _ = tokio::time::timeout(REFUSED_WAIT, stream.linger()).await;
 }
 
 fn warn_of_failure(server: &Server, address: SocketAddr, error: &io::Error) {

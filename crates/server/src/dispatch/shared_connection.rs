@@ -2,15 +2,19 @@
 //!
 //! Anyone may open a shared connection, because it grants nothing: each virtual connection passes the checks
 //! of a new TCP connection from the same address, counts towards the same limits, and must log in by itself.
+//! The exception is a proxy of this cluster with `--client-cert-user`: it has verified the certificate of its
+//! client, and names that client's user when it opens the virtual connection.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_basis::certificate_users::{Bearer, check_name};
 use quorate_sockets::{ClientStream, SharedSocket, Transport, VirtualStream};
 
 use super::listener::{TOO_MANY, has_place};
-use super::serve_stranger;
+use super::serve_at_port;
 use crate::config::PortKind;
 use crate::figures::counters::Counters;
 use crate::server::Server;
@@ -22,7 +26,7 @@ const VERIFIED_FOR: Duration = Duration::from_secs(1);
 /// Serves a shared connection until it ends.
 pub(super) async fn serve(
     server: Rc<Server>,
-    stream: ClientStream,
+    (stream, bearer): (ClientStream, Option<Bearer>),
     addresses: (SocketAddr, SocketAddr),
     port: PortKind,
     is_encrypted: bool,
@@ -32,14 +36,19 @@ pub(super) async fn serve(
     // The certificate may have expired since the handshake, or its authority may have been removed.
     let mut is_trusted = || {
         if verified_at.is_none_or(|at| at.elapsed() > VERIFIED_FOR) {
-            verified_at = server.tls.accepts_client(&certificates).then(Instant::now);
+            let is_same = server.tls.bearer(&certificates).is_ok_and(|now| now == bearer);
+            verified_at = (is_same && server.tls.accepts_client(&certificates)).then(Instant::now);
         }
         verified_at.is_some()
     };
     let mut is_refused = false;
     let accept = |stream: VirtualStream| {
         is_refused = is_refused || server.clients.sockets.is_leaving() || is_encrypted && !is_trusted();
-        if is_refused { stream.refuse() } else { accept(&server, stream, addresses, port, is_encrypted) }
+        if is_refused {
+            stream.refuse();
+        } else {
+            accept(&server, (stream, bearer.clone()), addresses, port, is_encrypted);
+        }
     };
     let socket = SharedSocket::new(Rc::clone(&server.clients.sockets), stream);
     if let Err(violation) = socket.serve(accept).await {
@@ -49,7 +58,7 @@ pub(super) async fn serve(
 
 fn accept(
     server: &Rc<Server>,
-    stream: VirtualStream,
+    (stream, bearer): (VirtualStream, Option<Bearer>),
     (mut address, reached): (SocketAddr, SocketAddr),
     port: PortKind,
     is_encrypted: bool,
@@ -64,7 +73,36 @@ fn accept(
     let (server, place) = (Rc::clone(server), server.clients.places.take_virtual(address.ip()));
     address.set_port(place.port().unwrap_or(address.port()));
     tokio::task::spawn_local(async move {
-        serve_stranger(server, Transport::Virtual(stream), (address, reached), port, is_encrypted).await;
+        match user_of(stream.named_user().await, bearer) {
+            Ok(user) => {
+                serve_at_port(
+                    server,
+                    (Transport::Virtual(stream), user),
+                    (address, reached),
+                    port,
+                    is_encrypted,
+                )
+                .await;
+            }
+            Err(refusal) => {
+                server.clients.log.warn(format_args!("refused a client of {address}: {refusal}"));
+                // If this fails, the other end does not read.
+                let _ = stream.try_write(format!("-ERR {refusal}\r\n").as_bytes(), &[]);
+            }
+        }
         drop(place);
     });
+}
+
+/// The user of a virtual connection. `named` is the name with which it was opened, and `bearer` is the other
+/// end of the shared connection.
+fn user_of(named: Option<Vec<u8>>, bearer: Option<Bearer>) -> Result<Option<Arc<[u8]>>, &'static str> {
+    match (named, bearer) {
+        // Without the setting, certificates log no client in, here as on a direct connection.
+        (_, None) => Ok(None),
+        (None, Some(bearer)) => Ok(bearer.into_user()),
+        (Some(name), Some(Bearer::Proxy)) if check_name(&name).is_ok() => Ok(Some(name.into())),
+        (Some(_), Some(Bearer::Proxy)) => Err("the proxy has sent an invalid name of a user"),
+        (Some(_), Some(Bearer::User(_))) => Err("only a proxy of this cluster can name the user of a client"),
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
+use quorate_basis::certificate_users::CertificateUsers;
 use quorate_basis::certificates::provider;
 use rustls::{ClientConfig, ServerConfig};
 
@@ -20,6 +21,8 @@ pub struct MachineTls {
     pub peers: PeerTls,
     /// For the clients of the proxy, and of the machine's HTTP port.
     pub for_clients: Arc<ServerConfig>,
+    /// The users of the proxy's clients. `None` without `--client-cert-user`.
+    pub users: Option<CertificateUsers>,
     /// For connections to the client ports of servers and other proxies.
     pub to_servers: Arc<ClientConfig>,
     files: Files,
@@ -45,14 +48,13 @@ impl MachineTls {
             .with_safe_default_protocol_versions()?
             .with_root_certificates(trusted)
             .with_client_auth_cert(own.chain, own.key)?;
+        let proxies = Proxies::new(&for_peers, &config.peer_name)?;
         Ok(Self {
+            users: proxies.users(config),
             peers: PeerTls::new(&for_peers, &config.peer_name)?,
             for_clients: clients::config(
                 shown,
-                clients::verifier(
-                    config.client_ca.as_deref(),
-                    Some(Proxies::new(&for_peers, &config.peer_name)?),
-                )?,
+                clients::verifier(config.client_ca.as_deref(), Some(proxies))?,
             )?,
             to_servers: Arc::new(to_servers),
             files,

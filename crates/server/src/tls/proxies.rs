@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use quorate_basis::certificate_users::CertificateUsers;
 use rustls::DistinguishedName;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -10,6 +11,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 
 use super::certificates::Certificates;
+use crate::config::ServeConfig;
 
 /// The name in the certificate that a proxy issues from the cluster key.
 pub(super) fn proxy_name(cluster_name: &str) -> String {
@@ -33,6 +35,24 @@ impl Proxies {
             names: [proxy_name(cluster_name).try_into()?, cluster_name.to_owned().try_into()?],
         })
     }
+
+    fn is_named_in(&self, certificate: &CertificateDer<'_>) -> bool {
+        let parsed = ParsedCertificate::try_from(certificate);
+        parsed.is_ok_and(|parsed| self.names.iter().any(|name| verify_server_name(&parsed, name).is_ok()))
+    }
+
+    /// The rule of `--client-cert-user`, if that is set. A name alone makes no proxy, because the authority
+    /// of the clients may issue any name.
+    pub(super) fn users(&self, config: &ServeConfig) -> Option<CertificateUsers> {
+        let proxies = self.clone();
+        let is_of_proxy = Arc::new(move |chain: &[CertificateDer<'_>]| {
+            chain.split_first().is_some_and(|(own, others)| {
+                proxies.is_named_in(own)
+                    && proxies.authority.verify_client_cert(own, others, UnixTime::now()).is_ok()
+            })
+        });
+        Some(CertificateUsers { field: config.client_cert_user?, is_of_proxy })
+    }
 }
 
 /// Accepts the certificates that `clients` accepts, and those of `proxies`.
@@ -54,8 +74,7 @@ impl ClientCertVerifier for ClientsOrProxies {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         self.clients.verify_client_cert(certificate, others, now).or_else(|refusal| {
-            let parsed = ParsedCertificate::try_from(certificate)?;
-            match self.proxies.names.iter().any(|name| verify_server_name(&parsed, name).is_ok()) {
+            match self.proxies.is_named_in(certificate) {
                 true => self.proxies.authority.verify_client_cert(certificate, others, now),
                 false => Err(refusal),
             }

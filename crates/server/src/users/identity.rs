@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use quorate_replica::machine::users::{Caller, DEFAULT_USER, Login, User, Users};
+use quorate_replica::machine::users::{BY_CERTIFICATE, Caller, DEFAULT_USER, Login, User, Users};
 
 /// The permissions of the owner of the server.
 static EVERYTHING: LazyLock<Arc<User>> =
@@ -23,6 +23,19 @@ impl Identity {
     /// A client that has not logged in. It is the default user, if that user needs no password.
     pub(crate) fn stranger() -> Self {
         Self::new(DEFAULT_USER.into(), 0, false)
+    }
+
+    /// A client whose certificate names this user. While that user does not exist or is off, the client has
+    /// no permissions, not even those of the default user.
+    pub(crate) fn certified(user: Arc<[u8]>) -> Self {
+        assert!(!user.is_empty(), "the empty name belongs to the owner");
+        Self::new(user, BY_CERTIFICATE, false)
+    }
+
+    /// The user, if the client has logged in with its certificate.
+    pub(crate) fn certified_user(&self) -> Option<&Arc<[u8]>> {
+        let Login { user, password, .. } = self.caller.login();
+        (*password == BY_CERTIFICATE).then_some(user)
     }
 
     /// The owner of the server's process, who may do everything.
@@ -68,8 +81,8 @@ impl Identity {
         self.caller.login().user.is_empty()
     }
 
-    /// Whether the client has proven its identity. A user that needs no password can log in with any
-    /// password, which proves nothing.
+    /// Whether the client has proven its identity, with a password or a certificate. A user that needs no
+    /// password can log in with any password, which proves nothing.
     pub(crate) fn has_password(&self) -> bool {
         self.is_owner() || self.caller.login().password != 0
     }

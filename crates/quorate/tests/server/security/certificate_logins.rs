@@ -1,0 +1,251 @@
+//! Clients that log in with their certificates, at a server and through the proxy of a machine.
+//! `scripts/databases logins` also tests the proxy of the last release.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use quorate_harness::{Cluster, Fleet, Plan, Server, assert_says, binary, eventually, host, succeeds};
+use quorate_multiplex::{Multiplexer, Side};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType, date_time_ymd,
+};
+use rustls::{ClientConnection, StreamOwned};
+
+use super::client_tls::Certificates;
+
+/// The name in the certificates of proxies.
+const PROXY_NAME: &str = "proxy.server.quorate.internal";
+
+/// The certificate of a client and its key, in PEM.
+type Identity = (String, String);
+
+/// An authority for clients, which is not that of the servers.
+struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Authority {
+    fn new() -> Self {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    fn issue(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, name);
+        change(&mut params);
+        (params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem())
+    }
+
+    fn named(&self, name: &str) -> Identity {
+        self.issue(name, |_| {})
+    }
+}
+
+/// A port for clients, and the authority of its certificate.
+struct Entrance {
+    address: (String, u16),
+    authority: Vec<u8>,
+}
+
+struct Connection(BufReader<StreamOwned<ClientConnection, TcpStream>>);
+
+impl Entrance {
+    fn connect(&self, (certificate, key): &Identity) -> Connection {
+        let tls = quorate_client::Tls::new(&self.authority, Some((certificate.as_bytes(), key.as_bytes())))
+            .unwrap();
+        let tls = ClientConnection::new(Arc::clone(tls.config()), "localhost".try_into().unwrap()).unwrap();
+        Connection(BufReader::new(StreamOwned::new(tls, TcpStream::connect(&self.address).unwrap())))
+    }
+
+    /// The answer to this command on a virtual connection that is opened in the name of `user`.
+    fn ask_as_proxy(&self, identity: &Identity, user: &str, command: &str) -> String {
+        let (Connection(mut stream), mut multiplexer) =
+            (self.connect(identity), Multiplexer::new(Side::Proxy));
+        let id = multiplexer.open_named(user.len().try_into().unwrap()).unwrap();
+        multiplexer.write(id, user.as_bytes(), format!("{command}\r\n").as_bytes()).unwrap();
+        stream.get_mut().write_all(multiplexer.output()).unwrap();
+        let (mut answer, mut bytes) = (BytesMut::new(), [0; 1_024]);
+        while answer.is_empty() {
+            let count = stream.read(&mut bytes).unwrap();
+            assert!(count > 0, "the server has closed the connection");
+            multiplexer.receive(&bytes[..count]).unwrap();
+            multiplexer.take(id, &mut answer).unwrap();
+        }
+        String::from_utf8_lossy(&answer).into_owned()
+    }
+}
+
+impl Connection {
+    /// The first line of the answer, or the text of a string, or the error of the connection.
+    fn ask(&mut self, command: &str) -> String {
+        let mut line = String::new();
+        let mut asked = self
+            .0
+            .get_mut()
+            .write_all(format!("{command}\r\n").as_bytes())
+            .and_then(|()| self.0.read_line(&mut line));
+        if line.starts_with('$') && line != "$-1\r\n" {
+            line.clear();
+            asked = self.0.read_line(&mut line);
+        }
+        asked.map_or_else(|error| format!("no answer: {error}"), |_| line.trim_end().to_owned())
+    }
+}
+
+/// The user `default` needs no password, so a client that fell back to it could do everything.
+fn logs_in_only_the_named_user(entrance: &Entrance, authority: &Authority) {
+    let mut admin = entrance.connect(&authority.named("default"));
+    eventually("the cluster", || admin.ask("ACL SETUSER shop on ~shop:* +@all -@admin") == "+OK");
+    assert_eq!(admin.ask("ACL SETUSER clerk on >secret ~* +@all"), "+OK");
+    let mut shop = entrance.connect(&authority.named("shop"));
+    assert_eq!([shop.ask("SET shop:k v"), shop.ask("ACL WHOAMI")], ["+OK", "shop"]);
+    assert_says(&shop.ask("SET k v"), &["NOPERM"]);
+    assert_eq!([shop.ask("AUTH clerk secret"), shop.ask("SET k v")], ["+OK", "+OK"]);
+    assert_eq!([shop.ask("RESET"), shop.ask("ACL WHOAMI")], ["+RESET", "shop"]);
+    // A proxy keeps the connection of a client that has left, but only for the same user.
+    for _ in 0..3 {
+        assert_eq!(entrance.connect(&authority.named("clerk")).ask("SET shop:k w"), "+OK");
+        assert_says(&entrance.connect(&authority.named("nobody")).ask("SET shop:k x"), &["NOAUTH"]);
+    }
+
+    let expired = authority.issue("shop", |params| params.not_after = date_time_ymd(2020, 1, 1));
+    for refused in [Authority::new().named("shop"), expired] {
+        assert_says(&entrance.connect(&refused).ask("GET shop:k"), &["no answer"]);
+    }
+    for name in ["", "shop\0", "shop default", "shop\r\n", &"x".repeat(256)] {
+        assert_says(
+            &entrance.connect(&authority.named(name)).ask("GET shop:k"),
+            &["must name a user in its common name"],
+        );
+    }
+    let claims_proxy = |params: &mut CertificateParams| {
+        params.subject_alt_names.push(SanType::DnsName(PROXY_NAME.try_into().unwrap()));
+    };
+    assert_eq!(entrance.connect(&authority.issue("shop", claims_proxy)).ask("ACL WHOAMI"), "shop");
+
+    for (change, answer) in
+        [("SETUSER shop off", "NOAUTH"), ("SETUSER shop on", "w"), ("DELUSER shop", "does not exist")]
+    {
+        assert!(!admin.ask(&format!("ACL {change}")).starts_with('-'));
+        assert_says(&shop.ask("GET shop:k"), &[answer]);
+    }
+    assert_eq!(shop.ask("RESET"), "+RESET");
+    assert_says(&shop.ask("SET shop:k x"), &["NOAUTH"]);
+}
+
+fn start_server(
+    certificates: &Certificates,
+    authority: &Authority,
+    field: &str,
+) -> (Cluster, Server, Entrance) {
+    let (key, clients) = (certificates.path("cluster.key"), certificates.path("clients.crt"));
+    let of_servers = fs::read_to_string(certificates.path("ca.crt")).unwrap();
+    fs::write(&clients, authority.0.pem() + &of_servers).unwrap();
+    let cluster =
+        Cluster::plan(1, &["--cluster-key", &key, "--client-ca", &clients, "--client-cert-user", field]);
+    let server = cluster.plans[0].start();
+    let address = ("127.0.0.1".to_owned(), server.port);
+    (cluster, server, Entrance { address, authority: of_servers.into() })
+}
+
+#[test]
+fn a_server_logs_in_the_user_of_a_certificate_and_believes_only_a_proxy() {
+    let (certificates, authority) = (Certificates::create(), Authority::new());
+    let (_cluster, _server, entrance) = start_server(&certificates, &authority, "cn");
+    logs_in_only_the_named_user(&entrance, &authority);
+
+    let impostor = authority.issue("clerk", |params| {
+        params.subject_alt_names.push(SanType::DnsName(PROXY_NAME.try_into().unwrap()));
+    });
+    assert_says(
+        &entrance.ask_as_proxy(&impostor, "default", "ACL WHOAMI"),
+        &["only a proxy of this cluster"],
+    );
+    assert_says(&entrance.ask_as_proxy(&impostor, "", "ACL WHOAMI"), &["clerk"]);
+    // With --peer-certs, the proxy of a machine has the certificate of its servers.
+    let directory = certificates.path("server");
+    succeeds(&[
+        "certs",
+        "issue",
+        "2",
+        "--cluster-key",
+        &certificates.path("cluster.key"),
+        "--out",
+        &directory,
+    ]);
+    let [certificate, key] =
+        ["tls.crt", "tls.key"].map(|file| fs::read_to_string(format!("{directory}/{file}")).unwrap());
+    let proxy = (certificate, key);
+    assert_eq!(entrance.connect(&authority.named("clerk")).ask("ACL SETUSER default off"), "+OK");
+    assert_says(&entrance.ask_as_proxy(&proxy, "clerk", "ACL WHOAMI"), &["clerk"]);
+    assert_says(&entrance.ask_as_proxy(&proxy, "a b", "ACL WHOAMI"), &["invalid name"]);
+    assert_says(&entrance.ask_as_proxy(&proxy, "", "GET k"), &["NOAUTH"]);
+    assert_says(&entrance.connect(&proxy).ask("GET k"), &["NOAUTH"]);
+}
+
+#[test]
+fn the_uri_of_a_certificate_can_name_the_user() {
+    let (certificates, authority) = (Certificates::create(), Authority::new());
+    let (_cluster, _server, entrance) = start_server(&certificates, &authority, "uri");
+    let uri = "spiffe://example.org/shop";
+    let shop = authority
+        .issue("default", |params| params.subject_alt_names.push(SanType::URI(uri.try_into().unwrap())));
+    eventually("the cluster", || {
+        entrance.connect(&shop).ask("GET k").contains(&format!("names the user {uri},"))
+    });
+    assert_says(
+        &entrance.connect(&authority.named("default")).ask("GET k"),
+        &["in its URI, but it has none"],
+    );
+    let (_directory, plan) = Plan::temporary();
+    assert_says(&plan.with_flags(&["--client-cert-user", "cn"]).refused().1, &["needs --client-ca"]);
+}
+
+#[test]
+fn the_proxy_of_a_machine_names_the_user_of_a_certificate() {
+    let (mut fleet, authority) = (Fleet::plan(2), Authority::new());
+    let clients = fleet.path("clients.crt");
+    fs::write(&clients, authority.0.pem()).unwrap();
+    fleet.settings = format!("client-ca = {clients:?}\nclient-cert-user = \"cn\"\n");
+    let fleet = fleet.founded();
+    let of_servers = fs::read(fleet.path("etc/ca.crt")).unwrap();
+    logs_in_only_the_named_user(
+        &Entrance { address: (host(1), fleet.ports[0]), authority: of_servers },
+        &authority,
+    );
+}
+
+#[test]
+fn the_commands_of_the_guide_to_several_applications_work() {
+    let certificates = Certificates::create();
+    let (cluster, server, entrance) = start_server(&certificates, &Authority::new(), "cn");
+    let (key, admin) = (certificates.path("cluster.key"), certificates.path("admin"));
+    succeeds(&["certs", "client", "default", "--cluster-key", &key, "--out", &admin]);
+    let [certificate, key] =
+        ["tls.crt", "tls.key"].map(|file| fs::read_to_string(format!("{admin}/{file}")).unwrap());
+    eventually("the cluster", || entrance.connect(&(certificate.clone(), key.clone())).ask("DBSIZE") == ":0");
+    // The commands find the cluster as those of an administrator do. Later flags replace earlier ones.
+    let mut script = format!(
+        "quorate() {{ {:?} \"$@\"; }}\n\
+         redis-cli() {{ command redis-cli -e -p {} --tls --cacert ca.crt --cert admin/tls.crt --key admin/tls.key \"$@\"; }}\n",
+        binary(),
+        server.port
+    );
+    let page = include_str!("../../../../../docs/guides/databases.md");
+    script.extend(page.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap()));
+    let servers = cluster.addresses();
+    let variables = [("QUORATE_SERVERS", &*servers), ("QUORATE_CA", "ca.crt"), ("QUORATE_CERT", "admin")];
+    let output = Command::new("bash")
+        .args(["-ec", &script])
+        .envs(variables)
+        .current_dir(certificates.path(""))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{said}");
+    assert_says(&said, &["database 1 has a memory limit of 4.00G", "allkeys-lfu", "\nworker\n"]);
+}
