@@ -57,6 +57,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within four days, and then writes are refused"
+      - alert: QuorateDatabaseFillsUp
+        # A database that evicts keys is normally at its limit.
+        expr: >-
+          max by (group, database) (quorate_database_memory_bytes{job="quorate"} / (quorate_database_memory_max_bytes{job="quorate"} > 0)
+          and quorate_database_evicts{job="quorate"} == 0) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Database {{ $labels.database }} uses {{ $value | humanizePercentage }} of its memory limit{{ if $labels.group }} in group {{ $labels.group }}{{ end }}, at which writes are refused"
       - alert: QuorateServerFallsBehind
         expr: max by (group) (quorate_commit_index{job="quorate"}) - on (group) group_right quorate_applied_index{job="quorate"} > 10000
         for: 1m

@@ -167,6 +167,23 @@ pub fn by_number(number: u16) -> Option<&'static Spec> {
 
 // --- what several families use ---
 
+/// Parses a size in the notation of Redis: `100mb` is 100 × 2^20 bytes, and `100m` is 100 × 10^6.
+pub fn memory_size(argument: &[u8]) -> Option<u64> {
+    let text = std::str::from_utf8(argument).ok()?;
+    let digits = text.trim_end_matches(|unit: char| unit.is_ascii_alphabetic());
+    let unit = match &*text[digits.len()..].to_lowercase() {
+        "" | "b" => 1,
+        "k" => 1_000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    digits.parse::<u64>().ok()?.checked_mul(unit)
+}
+
 /// Compares an argument with a word in lower case, ignoring the case of the argument.
 pub fn is_word(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())

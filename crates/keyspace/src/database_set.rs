@@ -43,6 +43,18 @@ impl DatabaseSet {
         Self(!self.0)
     }
 
+    /// Whether the set has the database with this number.
+    #[inline]
+    pub fn contains(self, number: u8) -> bool {
+        self.0 & Self::of(number).0 != 0
+    }
+
+    /// The databases of this set for which `keeps` holds.
+    #[must_use]
+    pub fn filter(self, keeps: impl Fn(u8) -> bool) -> Self {
+        self.numbers().filter(|number| keeps(*number)).map(Self::of).fold(Self::NONE, Self::and)
+    }
+
     /// The lowest number that is in both sets.
     pub fn first_of(self, other: Self) -> Option<u8> {
         let both = self.0 & other.0;

@@ -27,7 +27,7 @@ use crate::database::{Database, Hashed, Removed, is_expired};
 use crate::discarded::Discarded;
 use crate::error::{CommandError, ErrorText};
 use crate::history::Mark;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{DatabaseLimits, Keyspace};
 use crate::levels::{
     LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES,
 };
@@ -41,6 +41,7 @@ use crate::value::{Meta, Value};
 use crate::view::{Context, View};
 use chunks::OwnChunks;
 pub(crate) use collections::ITEM_WORK;
+use growth::used_by_database;
 pub(crate) use plain_bytes::Flips;
 
 /// The deadline that a key gets when it is set.
@@ -80,6 +81,9 @@ pub struct Edit<'a> {
     before: Mark,
     /// The accounted memory before a transaction or script; 0 for any other command.
     used_before: u64,
+    /// The accounted memory of each database before a transaction or script. Empty unless a database has a
+    /// limit.
+    used_before_by_database: Vec<u64>,
 }
 
 /// The estimated work of changing a part of a large value, which recomputes the checksum of one chunk. See
@@ -143,6 +147,7 @@ enum Undo {
     Emptied { database: u8, old: Database },
     Swapped { numbers: [u8; 2], emptied: [u64; 2] },
     Scripts(Arc<Scripts>),
+    Limits { database: u8, old: DatabaseLimits },
 }
 
 impl<'a> Edit<'a> {
@@ -152,6 +157,7 @@ impl<'a> Edit<'a> {
         let undone = state.as_ref().filter(|_| is_transaction);
         let (before, used_before) =
             undone.map(|state| (state.history().mark(), state.used_by(context))).unwrap_or_default();
+        let used_before_by_database = undone.map(|state| used_by_database(state)).unwrap_or_default();
         Self {
             state,
             context,
@@ -166,6 +172,7 @@ impl<'a> Edit<'a> {
             messages,
             before,
             used_before,
+            used_before_by_database,
         }
     }
 
@@ -268,6 +275,7 @@ impl<'a> Edit<'a> {
         if limits.memory_bytes_max != 0 && used > limits.memory_bytes_max {
             return Err(CommandError::OutOfMemory { used, limit: limits.memory_bytes_max });
         }
+        self.view().state()?.check_database(self.database, gap as u64)?;
         charged(charge_to_read(gap) && charge_bytes(gap / LONG_GAP_PART))
     }
 
@@ -394,6 +402,10 @@ impl<'a> Edit<'a> {
         if !self.view().state()?.placement().is_alone() {
             return Err(ErrorText::CrossSlot.into());
         }
+        let table = self.view().state()?.limit_table();
+        if table.of(first) != table.of(second) {
+            return Err(ErrorText::OtherLimits.into());
+        }
         self.prepare(CHANGED_KEY_NS, 0)?;
         self.own_chunks = None;
         let (numbers, state) = ([first, second], self.state()?);
@@ -401,6 +413,15 @@ impl<'a> Edit<'a> {
         if let Some(undo) = &mut self.undo {
             undo.push(Undo::Swapped { numbers, emptied });
         }
+        Ok(())
+    }
+
+    /// Replaces the memory limit and the eviction policy of a database.
+    pub(crate) fn set_limits(&mut self, database: u8, new: DatabaseLimits) -> Result<(), CommandError> {
+        let old = self.view().state()?.limit_table().of(database);
+        self.prepare(CHANGED_KEY_NS, 0)?;
+        self.undo.iter_mut().for_each(|undo| undo.push(Undo::Limits { database, old }));
+        self.state()?.limit_table_mut().set(database, new);
         Ok(())
     }
 
@@ -473,11 +494,6 @@ impl<'a> Edit<'a> {
         Err(CommandError::OutOfMemory { used: used + limits.other_bytes, limit: limits.memory_bytes_max })
     }
 
-    /// Fails if the memory limit is exceeded or a disk is full.
-    pub(crate) fn check_memory(&self) -> Result<(), CommandError> {
-        self.view().state()?.check_memory(self.context)
-    }
-
     /// Fails if a key is too long. For keys that follow an option, such as `STORE`.
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
         let (bytes, limit) = (key.len() as u64, self.context.limits.key_bytes_max);
@@ -544,6 +560,7 @@ impl<'a> Edit<'a> {
                 Undo::Key { database, key, old } => state.restore(database, &key, old),
                 Undo::Emptied { database, old } => drop(state.replace_database(database, old)),
                 Undo::Scripts(old) => *state.scripts_mut() = old,
+                Undo::Limits { database, old } => state.limit_table_mut().set(database, old),
                 Undo::Swapped { numbers, emptied } => {
                     state.swap(numbers, emptied);
                 }

@@ -119,6 +119,13 @@ pub enum CommandError {
         /// The limit in bytes.
         limit: u64,
     },
+    /// A database uses more memory than its own limit allows.
+    DatabaseFull {
+        /// The number of the database.
+        database: u8,
+        /// The part of its limit that applies in this group, in bytes.
+        limit: u64,
+    },
 }
 
 macro_rules! error_texts {
@@ -320,6 +327,9 @@ error_texts! {
     231 Imported "READONLY a move between this cluster and another server keeps this database closed: see `quorate import SOURCE --status`"
     232 CrossSlot "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. Give them the same {tag}, or keep them in one of the databases 1 to 15"
     240 ScriptSeesOneGroup "CROSSSLOT a script runs in one group, so KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB or FLUSHALL would miss the keys of the others; nothing was changed. Send that command outside of the script. Except for FLUSHALL, you can also give the script a key with the {tag} of its keys, or keep them in one of the databases 1 to 15"
+    186 OtherLimits "ERR these databases have different memory limits or eviction policies, which would not move with their keys. Give both the same settings first"
+    187 InvalidMemory "ERR the limit must be a number of bytes, with an optional unit such as mb or gb"
+    188 InvalidPolicy "ERR unknown policy: write noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl or default"
     235 ReplyTooLarge "ERR the reply would have more than 31 MiB, which a session cannot store for a retry; nothing was changed. Ask for fewer elements, or read the value with a separate command"
     230 Skipped "ERR not executed: this command has ended or blocked the servers that tried to run it, so all of them skip it"
     146 SetIdBelowDeleted "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
@@ -344,6 +354,7 @@ const NO_CENTER: u8 = 16;
 const NO_AREA: u8 = 17;
 const DUMP_VERSION: u8 = 18;
 const OTHER_GROUP: u8 = 19;
+const DATABASE_FULL: u8 = 189;
 const TOO_MANY_COMMANDS: u8 = 190;
 const TOO_MANY_ITEMS: u8 = 200;
 
@@ -369,6 +380,7 @@ impl CommandError {
             Self::DumpVersion { version } => (DUMP_VERSION, [version, 0]),
             Self::OtherGroup { group } => (OTHER_GROUP, [group.into(), 0]),
             Self::OutOfMemory { used, limit } => (OUT_OF_MEMORY, [used, limit]),
+            Self::DatabaseFull { database, limit } => (DATABASE_FULL, [database.into(), limit]),
         }
     }
 
@@ -391,7 +403,10 @@ impl CommandError {
 
     /// Whether the command has not run because memory or a disk is full.
     pub fn lacks_room(self) -> bool {
-        matches!(self, Self::OutOfMemory { .. } | Self::Plain(ErrorText::DiskFull))
+        matches!(
+            self,
+            Self::OutOfMemory { .. } | Self::DatabaseFull { .. } | Self::Plain(ErrorText::DiskFull)
+        )
     }
 
     /// The inverse of [`CommandError::encode`].
@@ -410,6 +425,7 @@ impl CommandError {
             NO_KEYS => u16::try_from(first).ok().map(|command| Self::NoKeys { command }),
             ARGUMENT_COUNT => u16::try_from(first).ok().map(|command| Self::ArgumentCount { command }),
             OUT_OF_MEMORY => Some(Self::OutOfMemory { used: first, limit }),
+            DATABASE_FULL => u8::try_from(first).ok().map(|database| Self::DatabaseFull { database, limit }),
             CHANGES_LOST => Some(Self::ChangesLost { ms: first, seq: limit }),
             INVALID_PLACE => Some(Self::InvalidPlace { longitude: first, latitude: limit }),
             NO_CENTER => u16::try_from(first).ok().map(|command| Self::NoCenter { command }),
@@ -494,12 +510,24 @@ impl fmt::Display for CommandError {
             Self::NoArea { command } => {
                 write!(f, "ERR exactly one of BYRADIUS and BYBOX can be specified for {}", name_of(*command))
             }
-            Self::OutOfMemory { used, limit } => write!(
-                f,
-                "OOM command not allowed when used memory > 'maxmemory': {used} bytes are used, the limit is {limit}"
-            ),
+            Self::OutOfMemory { used, limit } => write_full_group(f, *used, *limit),
+            Self::DatabaseFull { database, limit } => write_full_database(f, *database, *limit),
         }
     }
+}
+
+fn write_full_group(f: &mut fmt::Formatter<'_>, used: u64, limit: u64) -> fmt::Result {
+    write!(
+        f,
+        "OOM command not allowed when used memory > 'maxmemory': {used} bytes are used, the limit is {limit}"
+    )
+}
+
+fn write_full_database(f: &mut fmt::Formatter<'_>, database: u8, limit: u64) -> fmt::Result {
+    write!(
+        f,
+        "OOM command not allowed when used memory > 'maxmemory': database {database} has reached its limit of {limit} bytes. Delete keys, or raise the limit with `quorate databases set {database} --memory-max SIZE`"
+    )
 }
 
 /// The most bytes of an argument that an error text quotes.

@@ -19,16 +19,22 @@ pub enum EvictionPolicy {
     VolatileRandom,
     /// The keys that expire next.
     VolatileTtl,
+    /// The least frequently used keys.
+    AllKeysLfu,
+    /// The least frequently used among the keys with a TTL.
+    VolatileLfu,
 }
 
-/// All policies with their names in Redis.
-const POLICIES: [(EvictionPolicy, &str); 6] = [
+/// All policies with their names in Redis. Their order is part of the format of snapshots.
+const POLICIES: [(EvictionPolicy, &str); 8] = [
     (EvictionPolicy::NoEviction, "noeviction"),
     (EvictionPolicy::AllKeysLru, "allkeys-lru"),
     (EvictionPolicy::VolatileLru, "volatile-lru"),
     (EvictionPolicy::AllKeysRandom, "allkeys-random"),
     (EvictionPolicy::VolatileRandom, "volatile-random"),
     (EvictionPolicy::VolatileTtl, "volatile-ttl"),
+    (EvictionPolicy::AllKeysLfu, "allkeys-lfu"),
+    (EvictionPolicy::VolatileLfu, "volatile-lfu"),
 ];
 
 impl EvictionPolicy {
@@ -40,6 +46,30 @@ impl EvictionPolicy {
     /// Whether the policy removes the least recently used keys.
     pub fn is_lru(self) -> bool {
         matches!(self, Self::AllKeysLru | Self::VolatileLru)
+    }
+
+    /// Whether the policy removes the least frequently used keys.
+    pub fn is_lfu(self) -> bool {
+        matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
+    }
+
+    /// Whether the policy removes only keys with a TTL.
+    pub fn is_volatile(self) -> bool {
+        matches!(self, Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl)
+    }
+
+    /// Whether the policy removes any keys.
+    pub fn evicts(self) -> bool {
+        self != Self::NoEviction
+    }
+
+    /// The number of the policy in a snapshot; never 0.
+    pub(crate) fn code(self) -> u8 {
+        (1..).zip(POLICIES).find(|(_, (policy, _))| *policy == self).map_or(0, |(code, _)| code)
+    }
+
+    pub(crate) fn of_code(code: u8) -> Option<Self> {
+        POLICIES.get(usize::from(code).checked_sub(1)?).map(|(policy, _)| *policy)
     }
 }
 

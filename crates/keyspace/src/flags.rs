@@ -65,6 +65,9 @@ impl Flags {
     /// The command treats each of its keys by itself, so a proxy can split it by group. Outside of
     /// transactions, scripts and `ONCE`, a group accepts the command with keys of several of its slots.
     pub const SPLITS: Self = Self(1 << 25);
+    /// The command can add its data to another database than the current one, and checks the memory limit of
+    /// that database itself.
+    pub const NAMES_TARGET: Self = Self(1 << 26);
 
     /// The flags of both sets.
     #[must_use]

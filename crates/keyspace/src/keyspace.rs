@@ -1,5 +1,7 @@
 //! All databases, and how commands run on them.
 
+mod database_limits;
+mod eviction;
 mod expiry;
 mod import;
 mod parting;
@@ -19,7 +21,7 @@ use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::history::History;
 use crate::levels::LEVEL_OF_CHEAPER_WORK;
-use crate::news::{Changed, Events, News, Published, Wanted};
+use crate::news::{Changed, News, Published, Wanted};
 use crate::record::Record;
 use crate::reply::Reply;
 use quorate_lua::Edition;
@@ -32,6 +34,7 @@ use crate::spec::{Args, Function, Spec};
 use crate::value::{Meta, Value};
 use crate::view::{Context, FULL_DISK, View};
 use crate::{DATABASES, KEY_TABLES};
+pub use database_limits::{DatabaseLimits, LimitTable};
 pub use import::Imported;
 pub use parting::{Halves, Parting, PartingStage};
 pub use prefetch::PREFETCHED_MAX;
@@ -56,12 +59,13 @@ pub struct Keyspace {
     imported: Imported,
     placement: Placement,
     parting: Option<Parting>,
+    limit_table: LimitTable,
     /// The format level of the group, for the replies to reads that other servers must understand.
     level: u16,
     /// How many keys have expired since this server loaded its state. Not replicated.
     expired: u64,
-    /// How many keys were evicted since this server loaded its state. Not replicated.
-    evicted: u64,
+    /// How many keys of each database were evicted since this server loaded its state. Not replicated.
+    evicted: [u64; DATABASES],
     discarded: Vec<Discarded>,
     news: News,
     history: History,
@@ -81,9 +85,10 @@ impl Keyspace {
             imported: Imported::default(),
             placement: Placement::ALONE,
             parting: None,
+            limit_table: LimitTable::default(),
             level: 1,
             expired: 0,
-            evicted: 0,
+            evicted: [0; DATABASES],
             discarded: Vec::new(),
             news: News::default(),
             history: History::default(),
@@ -378,6 +383,9 @@ impl Keyspace {
         let _lit = context.data_budget().light();
         match command {
             Command::Single(call) => {
+                if let Err(error) = self.check_database_for(call.spec, call.database) {
+                    return Reply::Error(error);
+                }
                 self.version += 1;
                 context.begin_single(call.spec);
                 let is_undone = call.spec.is_undone() || bytes_max.is_some();
@@ -416,7 +424,7 @@ impl Keyspace {
         let mut replies = Vec::with_capacity(transaction.commands.len());
         let mut edit = Edit::new(Some(self), context, true);
         for call in &transaction.commands {
-            let checked = if call.spec.has(Flags::GROWS) { edit.check_memory() } else { Ok(()) };
+            let checked = edit.check_memory_for(call.spec, call.database);
             let result = checked.and_then(|()| run(&mut edit, call)).and_then(|reply| {
                 // The reply shares the bytes of the key, so a later change of the key has to copy them.
                 context.charge_bytes(reply.value_bytes())?;
@@ -452,24 +460,6 @@ impl Keyspace {
         }
         let used = self.used_by(context) + context.limits.other_bytes;
         if used > limit { Err(CommandError::OutOfMemory { used, limit }) } else { Ok(()) }
-    }
-
-    /// Removes a key if it still has this version.
-    pub fn evict(&mut self, database: u8, key: &[u8], version: u64) -> bool {
-        let is_same = self.find(database, key).is_some_and(|value| value.meta().version == version)
-            && !self.imported.contains(database);
-        let is_removed = is_same && self.remove(database, key).is_some();
-        if is_removed && !self.is_foreign(database, key) {
-            self.evicted += 1;
-            self.history.add(self.version, database, Some(key), "evicted", true);
-            self.news.happens(Events::EVICTED, "evicted", database, key);
-        }
-        is_removed
-    }
-
-    /// How many keys have expired and were evicted since this server has loaded its state.
-    pub fn removed(&self) -> (u64, u64) {
-        (self.expired, self.evicted)
     }
 
     /// The hash of a key.

@@ -111,7 +111,7 @@ pub use eviction_policy::EvictionPolicy;
 pub use flags::Flags;
 pub use followers::Followers;
 pub use glob::{beginning, matches, steps_max, steps_per_byte};
-pub use keyspace::Keyspace;
+pub use keyspace::{DatabaseLimits, Keyspace, LimitTable};
 pub use news::{Changed, Events, Message, Published, Route, Wanted};
 pub use patterns::Patterns;
 pub use prefixes::Prefixes;

@@ -12,7 +12,7 @@ use crate::database::{Account, Database, Hasher, field_deadline, key_table_of};
 use crate::deadlines::Deadlines;
 use crate::history::Chunk;
 use crate::key_table::KeyTable;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, LimitTable};
 use crate::page::{PageBuilder, Place, tag_of};
 use crate::record::{Held, Record, key_digest};
 use crate::scripts::Scripts;
@@ -71,6 +71,8 @@ pub struct KeyspaceSnapshot {
     pub heads: Vec<DatabaseHead>,
     /// The scripts that the servers know.
     pub scripts: Arc<Scripts>,
+    /// The memory limits and eviction policies of the databases.
+    pub limit_table: LimitTable,
     /// The history of the latest changes.
     pub changes: Vec<Arc<Chunk>>,
     /// The key tables of all databases.
@@ -120,6 +122,7 @@ impl Keyspace {
             data_bytes: self.data_bytes(),
             heads,
             scripts: Arc::clone(self.scripts()),
+            limit_table: *self.limit_table(),
             changes: self.history().chunks(),
             key_tables,
         }

@@ -3,6 +3,8 @@
 
 use crate::KEY_TABLES;
 use crate::database::Database;
+use crate::database_set::DatabaseSet;
+use crate::eviction_policy::EvictionPolicy;
 use crate::keyspace::Keyspace;
 use crate::record::Record;
 use crate::value::mix;
@@ -11,15 +13,24 @@ use crate::value::mix;
 const TRIES: u64 = 16;
 
 impl Keyspace {
-    /// A random key with its database.
-    pub fn random_key(&self, random: u64) -> Option<(u8, Record<'_>)> {
-        let (number, database) = self.random_database(random, |database| database.keys)?;
+    /// The number of keys in this database that the policy can evict.
+    pub fn evictable_keys(&self, database: u8, policy: EvictionPolicy) -> u64 {
+        match self.database(database) {
+            _ if !policy.evicts() || self.imported().contains(database) => 0,
+            database if policy.is_volatile() => database.deadlines.len() as u64,
+            database => database.keys,
+        }
+    }
+
+    /// A random key of these databases, with its database.
+    pub fn random_key(&self, among: DatabaseSet, random: u64) -> Option<(u8, Record<'_>)> {
+        let (number, database) = self.random_database(among, random, EvictionPolicy::AllKeysRandom)?;
         Some((number, random_value(database, random)?))
     }
 
-    /// A random key with a TTL, and its database.
-    pub fn random_expiring_key(&self, random: u64) -> Option<(u8, Record<'_>)> {
-        let (number, database) = self.random_database(random, |database| database.deadlines.len() as u64)?;
+    /// A random key of these databases that has a TTL, with its database.
+    pub fn random_expiring_key(&self, among: DatabaseSet, random: u64) -> Option<(u8, Record<'_>)> {
+        let (number, database) = self.random_database(among, random, EvictionPolicy::VolatileRandom)?;
         let is_frequent = database.deadlines.len() as u64 * TRIES >= database.keys;
         let tries = if is_frequent { TRIES } else { 0 };
         let mut values = (0..tries).filter_map(|number| random_value(database, mix(random ^ number)));
@@ -33,30 +44,35 @@ impl Keyspace {
         Some((number, database.find_deadline(self.hasher(), deadline?)?))
     }
 
-    /// The keys that expire next, with their databases; at most `count_max` of each database.
-    pub fn next_expiring_keys(&self, count_max: usize) -> Vec<(u8, Record<'_>)> {
+    /// The keys of these databases that expire next, with their databases; at most `count_max` of each.
+    pub fn next_expiring_keys(&self, among: DatabaseSet, count_max: usize) -> Vec<(u8, Record<'_>)> {
         let of_database = |(number, database)| {
             let database: &Database = database;
             let next = database.deadlines.from((0, 0)).take(count_max);
             next.filter_map(move |deadline| Some((number, database.find_deadline(self.hasher(), deadline)?)))
         };
-        let databases = (0..).zip(self.databases()).filter(|(number, _)| !self.imported().contains(*number));
+        let databases = among.numbers().filter(|number| !self.imported().contains(*number));
+        let databases = databases.map(|number| (number, self.database(number)));
         let mut keys: Vec<(u8, Record<'_>)> = databases.flat_map(of_database).collect();
         keys.sort_by_key(|(_, value)| value.meta().deadline_ms);
         keys
     }
 
-    /// A database, chosen with a probability that is proportional to its weight.
-    fn random_database(&self, random: u64, weight: impl Fn(&Database) -> u64) -> Option<(u8, &Database)> {
-        let weight = |number, database| if self.imported().contains(number) { 0 } else { weight(database) };
-        let sum: u64 = (0..).zip(self.databases()).map(|(number, database)| weight(number, database)).sum();
-        let mut place = random.checked_rem(sum)?;
-        (0..).zip(self.databases()).find(|(number, database)| {
-            let weight = weight(*number, *database);
-            let is_here = place < weight;
-            place = place.saturating_sub(weight);
+    /// One of these databases, with a probability that is proportional to its keys that the policy can evict.
+    fn random_database(
+        &self,
+        among: DatabaseSet,
+        random: u64,
+        policy: EvictionPolicy,
+    ) -> Option<(u8, &Database)> {
+        let weight = |number| self.evictable_keys(number, policy);
+        let mut place = random.checked_rem(among.numbers().map(weight).sum())?;
+        let number = among.numbers().find(|number| {
+            let is_here = place < weight(*number);
+            place = place.saturating_sub(weight(*number));
             is_here
-        })
+        })?;
+        Some((number, self.database(number)))
     }
 }
 

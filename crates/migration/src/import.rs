@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `preflight` | `--check` |
 //! | `cross_slots` | the warning of `--check` about commands with keys of several slots |
+//! | `database_limits` | whether the data fits the memory limit of each database, for `--check` |
 //! | `status` | `--status` |
 //! | `copy_once` | copies a source whose changes cannot be followed |
 //! | `files` | checks RDB files, and loads them |
@@ -15,6 +16,7 @@
 mod args;
 mod copy_once;
 mod cross_slots;
+mod database_limits;
 mod files;
 pub mod preflight;
 mod status;

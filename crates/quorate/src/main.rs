@@ -79,6 +79,8 @@ enum Command {
     Members(cli::MembersArgs),
     /// Changes a setting on all running servers
     Config(cli::ConfigArgs),
+    /// Lists the databases, and sets their memory limits and eviction policies
+    Databases(cli::DatabasesArgs),
     /// Guides a rolling upgrade of the machines, one after another
     Upgrade(cli::UpgradeArgs),
     /// Makes servers take a snapshot, and waits until it is durable
@@ -125,6 +127,7 @@ fn main() -> ExitCode {
         Command::Serve(config) => quorate_supervisor::run(*config),
         Command::Init(args) => cli::exit(cli::init(&args)),
         Command::Machines(args) => cli::exit(cli::machines(&args)),
+        Command::Databases(args) => cli::exit(cli::databases(&args)),
         Command::Config(args) => cli::exit(cli::config(&args)),
         Command::Proxy(args) => cli::exit(cli::proxy(args, &notes)),
         Command::Status(args) => cli::status(&args),

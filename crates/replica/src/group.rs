@@ -32,6 +32,7 @@ use apply_slice::ApplySlice;
 use catch_up::CatchUps;
 use eviction::Eviction;
 use founding::FoundingProposal;
+use key_uses::KeyUses;
 use log_retention::LogRetention;
 use log_room::LogRoom;
 use memory_limit::MemoryLimit;
@@ -51,6 +52,7 @@ mod checks;
 mod eviction;
 mod following;
 mod founding;
+mod key_uses;
 mod log_pieces;
 mod log_reads;
 mod log_retention;
@@ -64,6 +66,7 @@ mod replicated_clock;
 mod requests;
 pub(crate) mod slow_links;
 mod snapshots;
+mod victims;
 
 /// This server's part in one Raft group: the Raft node, the state machine, and the requests in progress.
 pub(crate) struct Group {
@@ -87,7 +90,8 @@ pub(crate) struct Group {
     followed: following::Proposed,
     index_requests: IndexRequests,
     pub(crate) memory_limit: MemoryLimit,
-    eviction: Eviction,
+    pub(crate) eviction: Eviction,
+    pub(crate) key_uses: KeyUses,
     // How the log becomes the state, and how long it is kept.
     clock: ReplicatedClock,
     apply_slice: ApplySlice,
@@ -140,6 +144,7 @@ impl Group {
             checks: Checks::new(config.check_interval_ms),
             memory_limit: MemoryLimit::new(config.memory_bytes_max),
             eviction: Eviction::new(config.eviction, config.seed),
+            key_uses: KeyUses::default(),
             retention,
             room: LogRoom::new(config),
             catch_ups: CatchUps::default(),
@@ -247,7 +252,7 @@ impl Group {
         self.trim(out);
         self.forget(out);
         self.tick_backups(out);
-        self.report_reads(out);
+        self.tick_key_uses(out);
     }
 
     pub(crate) fn ticks_missed(&mut self, out: &mut Outbox) {
@@ -296,7 +301,7 @@ impl Group {
             ServiceMessage::AskHeld { place } => self.asked_about_held(from, place, out),
             ServiceMessage::Held { place, answer } => self.told_about_held(from, place, answer, out),
             ServiceMessage::InTransit => self.note_transit(from),
-            ServiceMessage::KeysRead { hashes } => self.receive_reads(&hashes),
+            ServiceMessage::KeysRead { hashes } => self.receive_key_uses(&hashes),
             ServiceMessage::Clients { message } => out.actions.heard.push(Heard::Message(from, message)),
             // This server does not lead, so the sender of a `ReadIndex` will ask the leader. The other two
             // messages do not concern the group.

@@ -23,7 +23,7 @@
 //! | `long_read` | Large reads, which run on another thread |
 //! | `keepalive` | The messages that a second thread sends during a long write |
 //! | `write_marks` | Records which write is running, so that a crash can be traced to it |
-//! | `status` | The figures for `INFO` and metrics |
+//! | `status`, `database_status` | The figures for `INFO` and metrics |
 //! | `bytes_read` | Checked decoding of bytes |
 //! | `sabotage` | Deliberate bugs for the simulator |
 
@@ -36,6 +36,7 @@ mod bytes_read;
 pub mod cluster;
 pub mod command;
 pub mod config;
+mod database_status;
 pub mod disk_queue;
 pub mod event;
 pub mod gateway;
@@ -56,6 +57,7 @@ pub mod write_marks;
 pub use bytes_read::Malformed;
 pub use cluster::checks::{Agreement, CheckStatus};
 pub use config::Config;
+pub use database_status::DatabaseStatus;
 pub use event::{Actions, Answer, ConnectionId, Event, Request};
 pub use machine::Machine;
 pub use machine::memory::Memory;

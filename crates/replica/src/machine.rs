@@ -403,9 +403,7 @@ impl Machine {
                     observer.opened(*node, *boot_nonce, *opening, key);
                 }
                 Item::Bundle(bundle) => self.apply_bundle(&mut batch, bundle, &limits, observer),
-                Item::Evict { database, key, version } => {
-                    self.keyspace.evict(*database, key, *version);
-                }
+                Item::Evict(victim) => self.evict(victim),
                 Item::Check => {}
             }
         }
@@ -427,7 +425,7 @@ impl Machine {
         let pause_ms = stamp_ms.saturating_sub(self.now_ms()).min(EXPIRY_PAUSE_MS_MAX);
         let commands = items.iter().map(|item| match item {
             Item::Bundle(bundle) => bundle.writes.iter().flat_map(UserWrite::calls).count() as u64,
-            Item::OpenGateway { .. } | Item::Evict { .. } | Item::Check => 0,
+            Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => 0,
         });
         let count_max = pause_ms * EXPIRED_KEYS_PER_MS + commands.sum::<u64>() * EXPIRED_KEYS_PER_COMMAND;
         self.keyspace.advance(stamp_ms.saturating_sub(self.current_ms()), count_max);

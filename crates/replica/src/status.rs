@@ -8,6 +8,7 @@ use quorate_storage::{Boot, Identity, Incarnation, WritePlace};
 
 use crate::cluster::checks::{Agreement, CheckStatus};
 use crate::cluster::versions::Greeted;
+use crate::database_status::DatabaseStatus;
 use crate::group::Group;
 use crate::machine::memory::Memory;
 use crate::member::Member;
@@ -58,9 +59,8 @@ pub struct Status {
     pub members: BTreeSet<NodeId>,
     /// The number of keys.
     pub keys: u64,
-    /// For each database with keys: the database's number, the number of its keys, and how many of these keys
-    /// have a TTL.
-    pub databases: Vec<(usize, u64, u64)>,
+    /// The databases of this group that have keys or settings, or that were used since the server's start.
+    pub databases: Vec<DatabaseStatus>,
     /// How many keys have expired, and how many were evicted, since this server has loaded its state.
     pub removed_keys: (u64, u64),
     /// The accounted memory of the state.
@@ -227,7 +227,7 @@ impl Status {
             refuses_data: member.and_then(Member::refuses_data),
             members: node.map_or_else(BTreeSet::new, |node| node.voters().clone()),
             keys: machine.map_or(0, |machine| machine.keyspace().keys()),
-            databases: machine.map_or_else(Vec::new, |machine| machine.keyspace().sizes().collect()),
+            databases: group.map_or_else(Vec::new, Group::database_statuses),
             removed_keys: machine.map_or((0, 0), |machine| machine.keyspace().removed()),
             memory: machine.map_or_else(Memory::default, crate::machine::Machine::memory),
             disk: member.map(|member| member.disks.own.clone()),

@@ -33,8 +33,8 @@ const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER ar
 /// `quorate` if the command has no second word. With a word from this list, the command may be one that goes
 /// to all groups, such as `SCRIPT LOAD`. One answer cannot say that such a command has run in every group. So
 /// the router refuses the question, and the relay reports `INDOUBT`.
-const WORDS_OF_ROUNDS: [&str; 9] =
-    ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser"];
+const WORDS_OF_ROUNDS: [&str; 10] =
+    ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser", "setlimits"];
 const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
 const OWN_SPLITS: &str = "ERR GROUP EXPECT is for proxies";
 const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with sharding: use RESP3";
@@ -161,7 +161,7 @@ impl Target {
             ("script|remember", _) => Self::Refused(OWN_NUMBERS),
             ("script|exists", _) => Self::All(Merge::Known),
             ("swapdb", _) if sharding.groups() > 1 => Self::Refused(ErrorText::CrossSlot.text()),
-            ("flushdb" | "flushall", _) => Self::All(Merge::Written),
+            ("flushdb" | "flushall" | "database|setlimits", _) => Self::All(Merge::Written),
             _ if spec.is_write() && spec.group == "scripting" => Self::All(Merge::Written),
             // A write needs a sequence number in a session, and each retry must reach the same group.
             _ if spec.is_write() => own,

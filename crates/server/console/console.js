@@ -230,6 +230,7 @@ function overviewOfServers() {
   const own = cluster.servers.find(({ id }) => id === cluster.id)?.report;
   return [
     card("Servers", counted(own?.keys ?? 0, "key", "keys"), table("Servers", columns, rows)),
+    databasesCard(cluster.databases, cluster.placement && `in group ${cluster.placement.group}`),
     HAS_MACHINES
       ? commandsOfMachines()
       : card("Commands", "copy them to a terminal; with passwords, set QUORATE_USER, QUORATE_PASSWORD and QUORATE_CA there", actions()),

@@ -67,9 +67,10 @@ function latency(us) {
   return figure(us, (value) => duration(value / 1000));
 }
 
-function memory({ memory_bytes: used, memory_bytes_max: most }) {
+/** Data that may be evicted is no cause for a warning. */
+function memory({ memory_bytes: used, memory_bytes_max: most }, evicts = false) {
   if (most === 0) return figure(used, bytes);
-  const bar = h("span", { class: used >= 0.9 * most ? "bad" : used >= 0.75 * most ? "warn" : "good" });
+  const bar = h("span", { class: evicts || used < 0.75 * most ? "good" : used < 0.9 * most ? "warn" : "bad" });
   bar.style.width = `${Math.min(100, (100 * used) / most).toFixed(1)}%`;
   return [h("span", { class: "figure" }, `${bytes(used)} of ${bytes(most)}`), h("div", { class: "meter", "aria-hidden": "true" }, bar)];
 }
@@ -112,6 +113,20 @@ function groupRow({ number, state, leader, members, move, commands_per_s: comman
   ];
 }
 
+/** Nothing if no database is in use, or if the servers are too old to report them. */
+function databasesCard(databases, aside) {
+  const columns = [["Database"], ["Keys", true], ["Memory", true], ["Policy"], ["Evicted keys", true], ["Commands/s", true]];
+  const row = (database) => [
+    h("span", { class: "figure" }, `Database ${database.number}`),
+    whole.format(database.keys),
+    memory({ memory_bytes: database.memory_bytes, memory_bytes_max: database.share_bytes }, database.policy !== "noeviction"),
+    [database.policy, !database.has_own_policy && h("small", {}, "from the settings")],
+    whole.format(database.evicted_keys),
+    whole.format(database.commands_per_s),
+  ];
+  return databases?.length > 0 && card("Databases", aside, table("Databases", columns, databases.map(row)));
+}
+
 function overviewOfMachines() {
   if (!machines) return [];
   const sharded = HAS_GROUPS ? [["Proxy"], ["Groups"], ["Leads"]] : [];
@@ -122,6 +137,7 @@ function overviewOfMachines() {
     card("Machines", "the latency is the 99th percentile", move && h("p", { class: "warn" }, move),
       table("Machines", ofMachines, machines.machines.map(machineRow))),
     HAS_GROUPS && card("Groups", "the leader is bold; each link opens the details", table("Groups", ofGroups, machines.groups.map(groupRow))),
+    HAS_GROUPS && databasesCard(machines.databases, "in all groups"),
   ];
 }
 

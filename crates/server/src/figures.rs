@@ -2,6 +2,7 @@
 //! show them.
 
 pub(crate) mod counters;
+mod databases;
 pub(crate) mod disk_watch;
 pub(crate) mod failures;
 pub(crate) mod history;
@@ -12,6 +13,7 @@ pub(crate) mod slow_commands;
 use std::sync::Arc;
 
 use counters::Counters;
+use databases::DatabaseRates;
 use disk_watch::DiskWatch;
 use failures::Failures;
 use history::History;
@@ -23,6 +25,7 @@ use slow_commands::SlowCommands;
 #[derive(Default)]
 pub(crate) struct Figures {
     pub(crate) counters: Counters,
+    pub(crate) databases: DatabaseRates,
     pub(crate) slow_commands: SlowCommands,
     pub(crate) latencies: Latencies,
     pub(crate) failures: Failures,

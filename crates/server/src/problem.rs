@@ -62,6 +62,7 @@ kinds! {
     DiskSlow = "disk-slow", true;
     ProxyDown = "proxy-down", false;
     MemoryFull = "memory-full", false;
+    DatabaseFull = "database-full", false;
     LimitsDiffer = "limits-differ", false;
     ZoneIndispensable = "zone-indispensable", false;
     LearnerMissing = "learner-missing", false;

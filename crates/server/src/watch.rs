@@ -6,6 +6,7 @@ pub(crate) mod diagnosis;
 pub(crate) mod host_names;
 mod log_problems;
 pub(crate) mod memory;
+mod memory_problems;
 pub(crate) mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod own_report;

@@ -1,5 +1,8 @@
 //! `/machines`: all machines and groups of the cluster as JSON, which the console shows as its overview.
 
+use std::cmp::Reverse;
+
+use quorate_basis::database_figures::{DatabaseFigures, of_cluster, of_group};
 use std::rc::Rc;
 
 use quorate_basis::address::Address;
@@ -47,8 +50,15 @@ pub(crate) fn overview(supervisor: &Supervisor) -> String {
         "problems": problems,
         "machines": Vec::from_iter(rows.iter().map(|row| machine(row, own_http))),
         "groups": Vec::from_iter(groups),
+        "databases": of_cluster(layout.groups.keys().flat_map(|group| databases(&view, *group))),
     });
     overview.to_string()
+}
+
+fn databases(view: &View, group: u8) -> Vec<DatabaseFigures> {
+    let mut reports = Vec::from_iter(view.servers(group).map(|(_, server)| &server.report));
+    reports.sort_by_key(|report| Reverse(report.leads_in));
+    of_group(reports.into_iter().flat_map(|report| report.databases.clone()))
 }
 
 fn machine(row: &MachineRow<'_>, own_http: &str) -> Value {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_basis::address::Address;
+use quorate_basis::database_figures::{DatabaseFigures, INFO_PREFIX};
 use quorate_basis::owner_path::OwnerPath;
 use quorate_client::{Login, Tls};
 use quorate_keyspace::Sharding;
@@ -67,6 +68,11 @@ impl Info {
     /// The fields that begin with this text: the rest of their names, and their values.
     pub fn fields_after(&self, begin: &str) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().filter_map(move |(field, text)| Some((field.strip_prefix(begin)?, &**text)))
+    }
+
+    /// The databases that are in use. A server before version 0.4 names none.
+    pub fn databases(&self) -> impl Iterator<Item = DatabaseFigures> {
+        self.fields_after(INFO_PREFIX).filter_map(DatabaseFigures::of_info)
     }
 
     /// The number of keys in all databases.

@@ -469,7 +469,7 @@ fn until(payload: &Payload, place: WritePlace) -> Payload {
     let Ok(EntryPayload::Batch { items, .. }) = entry::parse(data) else { return payload.clone() };
     let writes = items.iter().map(|item| match item {
         Item::Bundle(bundle) => bundle.writes.len() as u32,
-        Item::OpenGateway { .. } | Item::Evict { .. } | Item::Check => 0,
+        Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => 0,
     });
     let skipped = (place.ordinal..=writes.sum()).map(|ordinal| WritePlace { ordinal, ..place });
     Payload::Data(entry::without(data, skipped))

@@ -1,12 +1,14 @@
 //! Commands for whole databases.
 
-use super::{integer, is_word, syntax};
+use super::{integer, is_word, memory_size, syntax};
 use crate::DATABASES;
 use crate::categories::Categories;
 use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
+use crate::keyspace::DatabaseLimits;
+use crate::levels::LEVEL_OF_DATABASE_LIMITS;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
 
@@ -34,6 +36,16 @@ pub(super) static COMMANDS: &[Spec] = &[
         .names_databases(DatabaseSet::named)
         .also(FLUSH)
         .about("index1 index2", "Exchanges two databases."),
+    Spec::write(371, "database|setlimits", -3, Keys::NONE, set_limits)
+        .group("server")
+        .since("quorate 0.4.0")
+        .level(LEVEL_OF_DATABASE_LIMITS)
+        .with(Flags::ADMIN.and(Flags::AUDITED).and(Flags::NOT_IN_SCRIPTS))
+        .names_databases(|args| DatabaseSet::named(args.get(..1).unwrap_or_default()))
+        .about(
+            "index [MAXMEMORY bytes] [POLICY policy]",
+            "Sets the memory limit and the eviction policy of a database. `MAXMEMORY 0` and `POLICY default` remove them.",
+        ),
 ];
 
 /// `SYNC` and `ASYNC` act alike: the keys are gone at once, and another thread frees their memory.
@@ -59,7 +71,6 @@ fn swapdb(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let number = |argument, error: ErrorText| integer(argument).map_err(|_| CommandError::from(error));
     let first = number(args[0], ErrorText::InvalidDatabase)?;
     let second = number(args[1], ErrorText::InvalidSecondDatabase)?;
-    let database = |number: i64| u8::try_from(number).ok().filter(|number| usize::from(*number) < DATABASES);
     let (Some(first), Some(second)) = (database(first), database(second)) else {
         return Err(ErrorText::DatabaseOutOfRange.into());
     };
@@ -67,5 +78,34 @@ fn swapdb(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     if first != second {
         edit.swap(first, second)?;
     }
+    Ok(Reply::Ok)
+}
+
+fn database(number: i64) -> Option<u8> {
+    u8::try_from(number).ok().filter(|number| usize::from(*number) < DATABASES)
+}
+
+fn set_limits(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
+    let number = database(integer(args[0])?).ok_or(ErrorText::DatabaseOutOfRange)?;
+    let (mut bytes_max, mut policy) = (None, None);
+    for option in args[1..].chunks(2) {
+        match option {
+            [name, size] if is_word(name, "maxmemory") => {
+                bytes_max = Some(memory_size(size).ok_or(ErrorText::InvalidMemory)?);
+            }
+            [name, word] if is_word(name, "policy") && is_word(word, "default") => policy = Some(None),
+            [name, word] if is_word(name, "policy") => {
+                let named = std::str::from_utf8(word).ok().and_then(|word| word.parse().ok());
+                policy = Some(Some(named.ok_or(ErrorText::InvalidPolicy)?));
+            }
+            _ => return syntax(),
+        }
+    }
+    let old = edit.view().state()?.limit_table().of(number);
+    let new = DatabaseLimits {
+        bytes_max: bytes_max.unwrap_or(old.bytes_max),
+        policy: policy.unwrap_or(old.policy),
+    };
+    edit.set_limits(number, new)?;
     Ok(Reply::Ok)
 }

@@ -228,7 +228,7 @@ fn hgetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     if new.is_some() {
         // Deadlines need memory.
-        edit.check_memory()?;
+        edit.check_memory_of(edit.database)?;
         edit.admit(args[0], Kind::Hash, fields)?;
     } else {
         edit.event = "hpersist";

@@ -57,6 +57,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("key newkey", "Renames a key if the new name does not exist."),
     Spec::write(57, "copy", -3, BOTH, copy)
         .grows()
+        .with(Flags::NAMES_TARGET)
         .since("6.2.0")
         .access(|_| [Access::READ, Access::WRITE])
         // Besides the number after `DB`, no option can be a number.
@@ -64,6 +65,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("source destination [DB destination-db] [REPLACE]", "Copies a value to another key."),
     Spec::write(58, "move", 3, Keys::FIRST, move_to)
         .grows()
+        .with(Flags::NAMES_TARGET)
         .fast()
         .names_databases(|args| DatabaseSet::named(args.get(1..).unwrap_or_default()))
         .about("key db", "Moves a key to another database."),
@@ -180,6 +182,7 @@ fn copy(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     edit.check_imported(to)?;
     let Some(value) = take(edit, source)? else { return Ok(Reply::Integer(0)) };
     edit.admit_copy(value.value.record())?;
+    edit.admit_to(to, value.value.record())?;
     edit.event = "copy_to";
     place(edit, to, destination, &value, replaces)
 }
@@ -191,6 +194,7 @@ fn move_to(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     edit.check_imported(to)?;
     let Some(value) = take(edit, args[0])? else { return Ok(Reply::Integer(0)) };
+    edit.admit_to(to, value.value.record())?;
     if edit.context.is_corrected() {
         edit.database = to;
         let is_free = edit.view().get(args[0])?.is_none();

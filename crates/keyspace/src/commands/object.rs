@@ -32,7 +32,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     Spec::read(103, "object|freq", 3, KEY, freq)
         .since("4.0.0")
         .access(TOUCHES)
-        .about("key", "Always an error, because there is no LFU policy."),
+        .about("key", "Always an error, also with an LFU policy."),
     Spec::read(104, "memory|usage", -3, KEY, usage)
         .group("server")
         .since("4.0.0")

@@ -1,4 +1,5 @@
-//! How far one command, transaction or script may take the data over the memory limit.
+//! How far one command, transaction or script may take the data over the memory limit of the group or of a
+//! database.
 //!
 //! The limit is checked before a command runs, so the command itself may exceed it. Its budget bounds what it
 //! allocates, but not what it shares: a copy of a key needs no memory until a server loads it from a
@@ -8,13 +9,55 @@ use super::Edit;
 use crate::collection::Collection;
 use crate::command::Command;
 use crate::data_budget::BYTES_MAX;
+use crate::database_set::DatabaseSet;
 use crate::error::{CommandError, ErrorText};
+use crate::flags::Flags;
+use crate::keyspace::Keyspace;
 use crate::levels::LEVEL_OF_BOUNDED_GROWTH;
 use crate::record::Record;
-use crate::spec::CommandResult;
+use crate::spec::{CommandResult, Spec};
 use crate::view::FULL_DISK;
 
+/// The accounted memory of each database. Empty unless a database has a limit.
+pub(super) fn used_by_database(state: &Keyspace) -> Vec<u64> {
+    if state.limit_table().capped() == DatabaseSet::NONE {
+        return Vec::new();
+    }
+    DatabaseSet::ALL.numbers().map(|database| state.bytes_of(database)).collect()
+}
+
 impl Edit<'_> {
+    /// Fails if the memory limit of the group is exceeded, or a disk is full.
+    pub(crate) fn check_memory(&self) -> Result<(), CommandError> {
+        self.view().state()?.check_memory(self.context)
+    }
+
+    /// Like [`Self::check_memory`], and also fails if this database exceeds its own limit.
+    pub(crate) fn check_memory_of(&self, database: u8) -> Result<(), CommandError> {
+        self.check_memory()?;
+        self.view().state()?.check_database(database, 0)
+    }
+
+    /// Fails if this command in this database can add data for which there is no room.
+    pub(crate) fn check_memory_for(&self, spec: &Spec, database: u8) -> Result<(), CommandError> {
+        if !spec.has(Flags::GROWS) {
+            return Ok(());
+        }
+        self.check_memory()?;
+        self.view().state()?.check_database_for(spec, database)
+    }
+
+    /// Fails if the database `to` has no room for a value that is moved or copied there. A value that is
+    /// larger than the budget for memory must fit below the limit.
+    pub(crate) fn admit_to(&self, to: u8, value: Record<'_>) -> Result<(), CommandError> {
+        let state = self.view().state()?;
+        if !state.limit_table().capped().contains(to) {
+            return Ok(());
+        }
+        let bytes = Some(value.used_bytes(self.context.level())).filter(|bytes| *bytes > BYTES_MAX);
+        state.check_database(to, bytes.unwrap_or(0))
+    }
+
     /// Fails if the copy of a value is larger than the budget for memory, and does not fit below the memory
     /// limit. A single `COPY` has no undo records, so it must fail before its change.
     pub(crate) fn admit_copy(&self, value: Record<'_>) -> Result<(), CommandError> {
@@ -42,10 +85,25 @@ impl Edit<'_> {
         }
     }
 
+    fn check_growth_of_databases(&self) -> Result<(), CommandError> {
+        let state = self.view().state()?;
+        for (database, before) in (0..).zip(&self.used_before_by_database) {
+            let (after, limit) = (state.bytes_of(database), state.share_of_limit(database));
+            if limit != 0 && after > limit.saturating_add(BYTES_MAX).max(*before) {
+                return Err(CommandError::DatabaseFull { database, limit });
+            }
+        }
+        Ok(())
+    }
+
     fn check_growth(&self, command: &Command) -> Result<(), CommandError> {
         let (limit, may_grow) =
             (self.context.limits.memory_bytes_max, command.grows() || command.runs_script());
-        if limit == 0 || !may_grow || !self.context.has_level(LEVEL_OF_BOUNDED_GROWTH) {
+        if !may_grow || !self.context.has_level(LEVEL_OF_BOUNDED_GROWTH) {
+            return Ok(());
+        }
+        self.check_growth_of_databases()?;
+        if limit == 0 {
             return Ok(());
         }
         let after = self.view().state()?.used_by(self.context);

@@ -144,15 +144,7 @@ impl Keyspace {
     ) -> Option<usize> {
         let mut add = |group: u8, used: u64| bytes[usize::from(group - 1)] += used;
         for number in (0..DATABASES as u8).filter(|number| tables == 0 && !sharding.spreads(*number)) {
-            let database = self.database(number);
-            add(
-                sharding.group_of(number, b""),
-                database
-                    .sizes
-                    .used_bytes(LEVEL_OF_GROUP_SPLITS, database.keys, database.deadlines.len() as u64)
-                    .iter()
-                    .sum(),
-            );
+            add(sharding.group_of(number, b""), self.bytes_of(number));
         }
         let mut work = 0;
         while work < COUNTED_PER_SLICE {
@@ -174,7 +166,7 @@ impl Keyspace {
         })
     }
 
-    fn has_foreign_keys(&self) -> bool {
+    pub(super) fn has_foreign_keys(&self) -> bool {
         self.parting.is_some_and(|parting| parting.stage != PartingStage::Counting)
     }
 

@@ -1,6 +1,7 @@
 //! Counts, sizes and digests of all databases together.
 
 use super::Keyspace;
+use crate::database::Database;
 use crate::value::mix;
 
 impl Keyspace {
@@ -31,6 +32,12 @@ impl Keyspace {
         parts.fold([0, self.scripts.bytes()], |[data, overhead], part| [data + part[0], overhead + part[1]])
     }
 
+    /// The accounted memory of the keys of one database.
+    pub fn bytes_of(&self, database: u8) -> u64 {
+        let Database { sizes, keys, deadlines, .. } = self.database(database);
+        sizes.used_bytes(self.level, *keys, deadlines.len() as u64).into_iter().sum()
+    }
+
     /// A digest of the state, equal on all servers that have applied the same entries.
     pub fn digest(&self) -> u64 {
         mix(self.data_digest() ^ mix(self.version ^ mix(self.now_ms)))
@@ -38,7 +45,7 @@ impl Keyspace {
 
     /// A digest of the data without the time, so it stays equal until the next write.
     pub fn data_digest(&self) -> u64 {
-        let seed = mix(self.seed).wrapping_add(self.scripts.digest());
+        let seed = mix(self.seed).wrapping_add(self.scripts.digest()) ^ self.limit_table.digest();
         self.databases.iter().fold(seed, |sum, database| mix(sum ^ database.whole_digest()))
     }
 }

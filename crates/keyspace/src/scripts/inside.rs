@@ -244,8 +244,8 @@ impl Inside<'_, '_> {
         trace::note(self.database, spec, arguments);
         let result = match (&mut self.data, spec.run) {
             (Data::Edit(edit), Function::Write(run)) => {
-                if spec.has(Flags::GROWS) && !self.may_grow {
-                    edit.check_memory()?;
+                if !self.may_grow {
+                    edit.check_memory_for(spec, self.database)?;
                 }
                 self.may_grow = true;
                 edit.check_import(spec, self.database)?;

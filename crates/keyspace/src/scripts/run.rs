@@ -132,7 +132,7 @@ pub(crate) fn run<'a>(start: Start<'_>, data: Data<'a, '_>, given: Given<'a>) ->
         Data::View(view) => (view.database, true),
     };
     if let (Data::Edit(edit), Some(Flags { no_writes: false, allow_oom: false })) = (&data, flags) {
-        edit.check_memory()?;
+        edit.check_memory_of(database)?;
     }
     let may_grow = flags.is_some_and(|flags| flags.allow_oom);
     let left = left_of(context);

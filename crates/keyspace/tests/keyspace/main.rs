@@ -9,6 +9,7 @@ mod checked;
 mod common;
 mod corrections;
 mod data_budget;
+mod database_limits;
 mod extensions;
 mod feeds;
 mod fields;

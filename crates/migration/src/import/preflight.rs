@@ -16,7 +16,7 @@ use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::users::RuleError;
 use quorate_resp::Frame;
 
-use super::cross_slots;
+use super::{cross_slots, database_limits};
 use crate::cluster::file_summary::Found;
 use crate::cluster::writer::Writer;
 use crate::databases::{bit, databases_in, sizes};
@@ -164,6 +164,15 @@ pub(super) fn examine(live: &LiveMigration<'_>, known: &KnownCommands) -> Result
         {
             let server = if is_uniform { String::new() } else { format!("{}: ", server.address) };
             print(format!("{name:14} {word}: {server}{text}\n"))?;
+        }
+    }
+    if cluster.is_some() {
+        let mut asked = Vec::from_iter(servers.iter_mut().take(shards).map(|it| (&mut it.old, &it.info)));
+        if let Err(problem) =
+            live.current_infos().and_then(|groups| database_limits::check(&mut asked, &groups))
+        {
+            print(format!("{:14} FAILED: {problem:#}\n", "limits"))?;
+            failed += 1;
         }
     }
     if let Some(warning) =

@@ -20,6 +20,7 @@ use quorate_supervisor::diagnosis::Diagnosis;
 use quorate_tool::groups::expected::WRONG_GROUP;
 use serde_json::{Value, json};
 
+use super::databases;
 use super::members::{Leader, Member, Report};
 use super::{
     DEMO_SERVERS, EXIT_NOT_EXECUTED, Failed, Info, STATUS_WAIT_MAX, Target, ask, exit, machines, pause,
@@ -205,13 +206,19 @@ fn look(args: &StatusArgs, wait: Duration, direct: impl FnOnce() -> Option<Diagn
     };
     let notes = diagnosis.as_ref().map(|it| supervisors::notes(it, &answers)).unwrap_or_default();
     let is_contradicted = of_group.starts_with("Healthy") && verdict != of_group;
+    let databases = databases::figures([answers].into_iter());
     let text = match args.json {
         true => {
             let mut status = group.to_json(&verdict);
+            status["databases"] = json!(databases);
             status["notes"] = notes.into();
             format!("{status}\n")
         }
-        false => lines([verdict].into_iter().chain(notes)) + &group.describe(diagnosis.as_ref()),
+        false => {
+            lines([verdict].into_iter().chain(notes))
+                + &group.describe(diagnosis.as_ref())
+                + &databases::describe_in_status(&databases)
+        }
     };
     Outcome { text, is_serving: group.serving.is_ok(), is_contradicted }
 }

@@ -29,7 +29,7 @@ const WAIT = { timeout: 60000 };
     await open(`Group ${group}`);
     await headline(new RegExp(`This is group ${group} of 2`));
     await open("Keys");
-    await page.getByLabel("Database").selectOption(String(3 - group));
+    await page.getByRole("combobox", { name: "Database" }).selectOption(String(3 - group));
     await page.getByRole("button", { name: "Show" }).click();
     await page.getByText(key).waitFor(WAIT);
     assert.strictEqual(await page.evaluate(() => document.querySelectorAll("main img").length), 0);

@@ -2,6 +2,7 @@
 
 pub(crate) mod bad_input;
 pub(crate) mod capacity;
+mod databases;
 pub(crate) mod large_collections;
 pub(crate) mod large_writes;
 pub(crate) mod linux;

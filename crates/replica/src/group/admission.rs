@@ -52,7 +52,7 @@ impl Group {
         for item in items {
             admitted.push(match item {
                 Item::Bundle(bundle) => Item::Bundle(self.admit_bundle(bundle, shortage, &mut has_refused)),
-                other @ (Item::OpenGateway { .. } | Item::Evict { .. } | Item::Check) => other,
+                other @ (Item::OpenGateway { .. } | Item::Evict(_) | Item::Check) => other,
             });
         }
         if !has_refused {
@@ -83,7 +83,7 @@ pub(crate) fn lay_out(item: &Item) -> Bytes {
     sabotage!(lay_out(item));
     match item {
         Item::Check => entry::check(),
-        Item::Evict { database, key, version } => entry::evict(*database, key, *version),
+        Item::Evict(victim) => victim.encode(),
         Item::OpenGateway { node, boot_nonce, opening } => entry::open_gateway(*node, *boot_nonce, *opening),
         Item::Bundle(Bundle { session, attempt, acknowledged, first, writes }) => {
             let (session, attempt, acknowledged, first) = (*session, *attempt, *acknowledged, *first);

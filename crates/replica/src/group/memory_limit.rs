@@ -87,7 +87,7 @@ impl Group {
     pub(crate) fn memory_shortage(&self) -> Option<String> {
         let limit = self.memory_limit.in_log.filter(|limit| *limit > 0)?;
         let used = self.machine.memory().total();
-        let is_full = used > limit && self.eviction.policy == EvictionPolicy::NoEviction;
+        let is_full = used > limit && !self.eviction.has_candidates(self.machine.keyspace());
         is_full.then(|| match self.lowest_ceiling().filter(|(_, ceiling)| *ceiling < used) {
             Some((node, _)) => format!(
                 "server {} has nearly no memory left, and the data needs {used} bytes: delete data, or give it more memory",

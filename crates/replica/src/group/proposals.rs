@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_keyspace::Command;
 use quorate_raft::{Input, NodeId, Refusal};
 
+use super::eviction::items_of;
 use super::{Group, admission};
 use crate::command::Seq;
 use crate::config::{BUNDLE_BYTES_MAX, ITEMS_BYTES_MAX};
@@ -114,7 +115,7 @@ impl Group {
             Item::Bundle(bundle) => {
                 self.machine.sessions().gateway_node(bundle.session).is_none_or(|node| node == from)
             }
-            Item::Evict { .. } | Item::Check => false,
+            Item::Evict(_) | Item::Check => false,
         })
     }
 
@@ -167,7 +168,7 @@ impl Group {
         sabotage!(stage_parts(&mut self.proposals, &items));
         let long_writes = parsed.iter().map(|item| match item {
             Item::Bundle(bundle) => bundle.writes.iter().map(|write| self.long_writes(write)).sum::<usize>(),
-            Item::OpenGateway { .. } | Item::Evict { .. } | Item::Check => 0,
+            Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => 0,
         });
         let long_writes = long_writes.sum::<usize>();
         if long_writes <= LONG_WRITES_MAX {
@@ -176,7 +177,7 @@ impl Group {
         for item in parsed {
             match item {
                 Item::Bundle(bundle) => self.stage_bundle(bundle),
-                Item::OpenGateway { .. } | Item::Evict { .. } | Item::Check => {
+                Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => {
                     self.proposals.stage(admission::lay_out(&item), 0);
                 }
             }
@@ -216,19 +217,20 @@ impl Group {
                 // Raft would refuse the entry as busy.
                 return;
             }
-            let victims = self.evictions(batch_bytes);
-            if victims.is_full && extra_entries > 0 {
+            let mut plan = self.plan_evictions(&items);
+            if let Some(mut plan) = plan.take_if(|plan| plan.victims.is_full && extra_entries > 0) {
                 // To make room for these writes, more keys must be evicted than fit into one entry.
                 extra_entries -= 1;
-                let payload = entry::batch(stamp_ms, self.memory_limit.current, &victims.items);
+                plan.added_bytes.fill(0);
+                let payload = entry::batch(stamp_ms, self.memory_limit.current, &plan.victims.items);
                 let Some(Ok(position)) = self.step(Input::Propose { payload }, out) else { return };
-                self.note_evictions(position.index, victims);
+                self.note_evictions(position.index, Some(plan));
                 continue;
             }
-            let items = [&victims.items[..], &self.admitted(items, shortage)].concat();
+            let items = [items_of(plan.as_deref()), &self.admitted(items, shortage)].concat();
             let payload = entry::batch(stamp_ms, self.limit_for_scripts(shortage), &items);
             match self.step(Input::Propose { payload }, out) {
-                Some(Ok(position)) => self.note_evictions(position.index, victims),
+                Some(Ok(position)) => self.note_evictions(position.index, plan),
                 // The next step tries again.
                 Some(Err(Refusal::Busy | Refusal::NotLeader { .. })) | None => return,
                 Some(Err(Refusal::TooLarge | Refusal::ChangePending | Refusal::NotReady)) => {
@@ -260,7 +262,7 @@ impl Group {
         let is_parting = keyspace.has_slices_left();
         // If the memory limit was lowered, keys must be evicted even without writes.
         let is_idle = self.node.commit() == self.node.last().index;
-        let must_evict = is_idle && !self.evictions(0).items.is_empty();
+        let must_evict = is_idle && !items_of(self.plan_evictions(&[]).as_deref()).is_empty();
         if (is_due || self.has_memory_again()) && is_quiet
             || has_expired_keys
             || is_read
@@ -277,10 +279,10 @@ impl Group {
             return;
         }
         let Some(stamp_ms) = self.next_stamp() else { return };
-        let victims = self.evictions(0);
-        let payload = entry::batch(stamp_ms, self.memory_limit.current, &victims.items);
+        let plan = self.plan_evictions(&[]);
+        let payload = entry::batch(stamp_ms, self.memory_limit.current, items_of(plan.as_deref()));
         if let Some(Ok(position)) = self.step(Input::Propose { payload }, out) {
-            self.note_evictions(position.index, victims);
+            self.note_evictions(position.index, plan);
             self.proposals.latest_ms = self.uptime_ms;
             self.proposals.has_read = false;
         }

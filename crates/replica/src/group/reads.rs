@@ -83,6 +83,7 @@ impl Group {
         command: Command,
         retry: Retry,
     ) {
+        self.key_uses.note_command(self.machine.keyspace(), &command);
         let ((connection, tag), arrived_ms) = (to, self.gateway.request_clock_ms());
         let mut read = WaitingRead { connection, tag, caller, command, retry, arrived_ms, after: None };
         let order = self.connections.entry(connection).or_default();
@@ -257,8 +258,7 @@ impl Group {
                 return false;
             }
             let commands = ready.iter().map(|read| &read.command);
-            self.machine.keyspace().prefetch(commands.clone().flat_map(Command::calls));
-            self.eviction.note_reads(&self.machine, commands);
+            self.machine.keyspace().prefetch(commands.flat_map(Command::calls));
             let answered = self.gateway.answers.len();
             ready.into_iter().for_each(|read| self.answer_read(read));
             bytes += self.gateway.answers[answered..]

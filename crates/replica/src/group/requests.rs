@@ -25,6 +25,9 @@ impl Group {
 
     pub(crate) fn queue_write(&mut self, to: (ConnectionId, u64), caller: &Caller, write: &mut LoggedWrite) {
         self.proposals.expect(write);
+        if let Some(command) = write.command() {
+            self.key_uses.note_command(self.machine.keyspace(), command);
+        }
         let order = self.connections.entry(to.0).or_default();
         let distance = order.follow(write);
         if let LoggedWrite::Once { follows, .. } | LoggedWrite::DiscardOnce { follows, .. } = write

@@ -17,6 +17,7 @@
 //! | 2, open gateway | node id (8), nonce of the process start (8), number of the opening (8) |
 //! | 3, check | |
 //! | 4, evict | number of the database (1), version (8), length (4), key |
+//! | 5 | as 4, by the database's own eviction policy; since format level 13 |
 //!
 //! The writes of a bundle have ascending sequences without gaps. Each is one of
 //!
@@ -48,7 +49,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_keyspace::Placement;
-use quorate_keyspace::{Call, Command, DATABASES};
+use quorate_keyspace::{Call, Command};
 use quorate_raft::NodeId;
 
 use crate::bytes_read::{Malformed, Reader};
@@ -61,6 +62,7 @@ use crate::machine::users::{Caller, UserChange};
 mod followed;
 mod limits;
 mod skipped;
+mod victim;
 mod writes;
 
 pub use followed::Followed;
@@ -68,6 +70,7 @@ pub(crate) use followed::{follow, is_follow};
 pub use limits::StateLimits;
 pub(crate) use skipped::{amended, describe_write};
 pub use skipped::{without, write_at, writes_of};
+pub use victim::Victim;
 pub(crate) use writes::encode_write_in;
 pub use writes::{encode_write, encode_write_of};
 
@@ -84,6 +87,7 @@ const ITEM_RUN: u8 = 1;
 const ITEM_OPEN_GATEWAY: u8 = 2;
 const ITEM_CHECK: u8 = 3;
 const ITEM_EVICT: u8 = 4;
+const ITEM_EVICT_BY_OWN_POLICY: u8 = 5;
 /// Bytes of a bundle between its length field and its first write.
 const BUNDLE_HEAD_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 4;
 /// Bytes of a bundle besides its writes.
@@ -145,15 +149,8 @@ pub enum Item {
         /// The number of sessions that the gateway has asked for since that start.
         opening: u64,
     },
-    /// Removes a key to free memory, if it still has this version.
-    Evict {
-        /// The number of the database.
-        database: u8,
-        /// The key.
-        key: Bytes,
-        /// The version that the leader has seen.
-        version: u64,
-    },
+    /// Removes a key to free memory.
+    Evict(Victim),
     /// Changes nothing. All servers compare their digests after this entry ([`crate::cluster::checks`]).
     Check,
 }
@@ -472,17 +469,6 @@ pub fn check() -> Bytes {
     Bytes::from_static(&[ITEM_CHECK])
 }
 
-/// Encodes the item that removes a key to free memory.
-pub fn evict(database: u8, key: &[u8], version: u64) -> Bytes {
-    let mut out = BytesMut::with_capacity(1 + 1 + 8 + 4 + key.len());
-    out.put_u8(ITEM_EVICT);
-    out.put_u8(database);
-    out.put_u64_le(version);
-    out.put_u32_le(u32::try_from(key.len()).expect("a key is bounded far below 4 GiB"));
-    out.put_slice(key);
-    out.freeze()
-}
-
 /// The replicated time and the memory limit in the payload of a batch, or of a followed entry.
 pub fn batch_head(payload: &[u8]) -> Option<(u64, u64)> {
     let (kind, rest) = payload.split_first()?;
@@ -549,14 +535,8 @@ fn parse_items_from(mut reader: Reader) -> Result<Vec<Item>, Malformed> {
                 opening: reader.u64()?,
             },
             ITEM_CHECK => Item::Check,
-            ITEM_EVICT => {
-                let database = reader.u8()?;
-                if usize::from(database) >= DATABASES {
-                    return Err(Malformed("a key of an unknown database"));
-                }
-                let version = reader.u64()?;
-                Item::Evict { database, key: reader.bytes()?, version }
-            }
+            ITEM_EVICT => Item::Evict(Victim::parse(&mut reader, false)?),
+            ITEM_EVICT_BY_OWN_POLICY => Item::Evict(Victim::parse(&mut reader, true)?),
             _ => return Err(Malformed("an unknown kind of item")),
         });
     }

@@ -6,6 +6,7 @@ use quorate_keyspace::{CommandError, Reply};
 
 use crate::command::{Seq, SessionKey};
 use crate::machine::Machine;
+use crate::machine::entry::Victim;
 use crate::machine::replies::REPLY_OVERHEAD_BYTES;
 
 /// Memory of a client's session besides its stored replies.
@@ -76,6 +77,15 @@ impl Machine {
         let room = self.sessions().acknowledged_bytes(session, acknowledged) + small;
         let refused = CommandError::OutOfMemory { used, limit: memory_bytes_max };
         room.checked_sub(REPLY_OVERHEAD_BYTES).map(Some).ok_or(Reply::Error(refused))
+    }
+
+    /// Applies an eviction. A change of the policy may lie between the leader's choice and this entry.
+    pub(super) fn evict(&mut self, victim: &Victim) {
+        sabotage!(evict(self, victim));
+        let Victim { database, key, version, is_by_own_policy } = victim;
+        if self.keyspace.allows_eviction(*database, key, *is_by_own_policy) {
+            self.keyspace.evict(*database, key, *version);
+        }
     }
 
     pub(crate) fn session_bytes(&self) -> u64 {

@@ -30,7 +30,9 @@
 //! | n length, bytes | below level 11 the open import (`import.rs`), from level 11 on all migrations (`migrations/encoding.rs`); missing if there is none |
 //! | 1, 1 | the number of this group, and of all groups; missing without sharding. Since level 13, 0 and 0 say that the next field has both |
 //! | n length, bytes | the group's part in splits (`splits/encoding.rs`); missing if it has none |
-//! | n, n, 1 | the archive, in the order of [`ArchiveMark`]; missing below level 12 |
+//! | n, n | the times of the archive, in the order of [`ArchiveMark`]; missing below level 12 |
+//! | 1 | sum of: 1 = the archive is inherited, 2 = the limits of the databases follow; missing below level 12 |
+//! | 144 | the limits of the databases ([`quorate_keyspace::LimitTable::to_bytes`]); missing if none has any |
 //! | n | number of parts of the last changes; missing below level 9 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
 //!
@@ -96,6 +98,9 @@ const HAS_SCRIPTS: u8 = 16;
 const HAS_CHANGES: u8 = 32;
 const HAS_IMPORT: u8 = 64;
 const HAS_GROUP: u8 = 128;
+/// The bits of the second flag byte.
+const IS_ARCHIVE_INHERITED: u8 = 1;
+const HAS_DATABASE_LIMITS: u8 = 2;
 /// Takes the place of the encoded placement if the group has a part in splits.
 const LINEAGE_FOLLOWS: [u8; 2] = [0, 0];
 /// The most bytes of an encoded membership.

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use quorate_cutover::{Migration, Phase};
 use quorate_keyspace::view::WORK_MAX;
 use quorate_keyspace::{
-    Changed, Command, CommandError, Context, ErrorText, Keyspace, Published, Reply, Value, WatchedKey,
+    Changed, Command, CommandError, Context, DatabaseLimits, DatabaseSet, ErrorText, Keyspace, Published,
+    Reply, Value, WatchedKey,
 };
 use quorate_raft::sabotage::{correctly, is_on};
 
 use super::{CLOCK_MS, ENTRIES, FOUNDING_LIMITS, MEMORY_BYTES_MAX, SCRIPTS, SERVER};
 use crate::command::{Seq, SessionKey};
-use crate::machine::entry::{Bundle, Item, LoggedWrite, StateLimits, UserWrite};
+use crate::machine::entry::{Bundle, Item, LoggedWrite, StateLimits, UserWrite, Victim};
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::{Admission, GatewayAdmission, Sessions};
@@ -120,8 +121,8 @@ pub(crate) fn apply_batch(
         });
         return None;
     }
-    if is_on("own-victims") && items.iter().any(|item| matches!(item, Item::Evict { .. })) {
-        let is_victim = |item: &Item| matches!(item, Item::Evict { .. });
+    if is_on("own-victims") && items.iter().any(|item| matches!(item, Item::Evict(_))) {
+        let is_victim = |item: &Item| matches!(item, Item::Evict(_));
         let own = |item: &Item| if is_victim(item) { own_victim(machine) } else { Some(item.clone()) };
         let items: Vec<Item> = items.iter().filter_map(own).collect();
         correctly(|| machine.apply_batch(batch, stamp_ms, &items, observer));
@@ -141,8 +142,34 @@ pub(crate) fn apply_batch(
 
 /// A key that this server would evict.
 fn own_victim(machine: &Machine) -> Option<Item> {
-    let (database, value) = machine.keyspace.random_expiring_key(SERVER.get())?;
-    Some(Item::Evict { database, key: Bytes::copy_from_slice(value.key()), version: value.meta().version })
+    let (database, value) = machine.keyspace.random_expiring_key(DatabaseSet::ALL, SERVER.get())?;
+    let (key, version) = (Bytes::copy_from_slice(value.key()), value.meta().version);
+    Some(Item::Evict(Victim { database, key, version, is_by_own_policy: false }))
+}
+
+/// An eviction counts although the policy of its database has changed since it was proposed.
+pub(crate) fn evict(machine: &mut Machine, victim: &Victim) -> Option<()> {
+    is_on("eviction-overtakes-policy")
+        .then(|| _ = machine.keyspace.evict(victim.database, &victim.key, victim.version))
+}
+
+/// A database at its limit takes the memory from any database that allows eviction.
+pub(crate) fn victims_among() -> Option<DatabaseSet> {
+    is_on("other-database-evicted").then_some(DatabaseSet::ALL)
+}
+
+/// Each server adds something of its own to the limit of a database.
+fn run_with_own_limit(
+    machine: &mut Machine,
+    database: u8,
+    run: impl FnOnce(&mut Machine) -> Reply,
+) -> Option<Reply> {
+    let limits = Some(machine.keyspace.limit_table().of(database)).filter(|it| it.bytes_max > 0)?;
+    let own = DatabaseLimits { bytes_max: limits.bytes_max + SERVER.get() % 8 * 100, ..limits };
+    machine.keyspace.limit_table_mut().set(database, own);
+    let reply = correctly(|| run(machine));
+    machine.keyspace.limit_table_mut().set(database, limits);
+    Some(reply)
 }
 
 /// Each server has its own seed for the hashes of the keys.
@@ -218,6 +245,9 @@ pub(crate) fn run(
             correctly(|| machine.run(batch, caller, &first, limits));
         }
         return Some(reply);
+    }
+    if let (true, Command::Single(call)) = (is_on("own-database-limit") && command.grows(), command) {
+        return run_with_own_limit(machine, call.database, |it| it.run(batch, caller, command, limits));
     }
     if is_on("producers-forgotten") {
         return forget_producers(machine, batch, caller, command, limits);

@@ -126,7 +126,7 @@ pub enum ServiceMessage {
     InTransit,
     /// The free space on the sender's disk, repeated every second while there is too little.
     DiskRoom(DiskRoom),
-    /// The sender's clients have read keys with these hashes: a sample for the choice of keys to evict.
+    /// The sender's clients have used keys with these hashes, which guides the choice of keys to evict.
     KeysRead {
         /// The hashes of at most `READS_REPORTED_MAX` keys.
         hashes: Vec<u64>,
@@ -177,7 +177,7 @@ pub struct DiskRoom {
     pub directory: Box<str>,
 }
 
-/// The most reads that a follower reports in one message.
+/// The most uses of keys that a server reports in one message.
 pub(crate) const READS_REPORTED_MAX: usize = 256;
 /// The size limit of [`ServiceMessage::ServerReport`].
 pub const SERVER_REPORT_BYTES_MAX: usize = 16 << 10;

@@ -293,11 +293,8 @@ fn a_batch_in_the_log() {
         acknowledged: Seq(10),
         first: Seq(11),
     };
-    let items = [
-        entry::evict(2, b"old", 7),
-        entry::open_gateway(id(3), 0x1111, 2),
-        entry::bundle(head, writes.iter()),
-    ];
+    let items =
+        [victim().encode(), entry::open_gateway(id(3), 0x1111, 2), entry::bundle(head, writes.iter())];
     let payload = entry::batch(1_700_000_000_000, 0x2000, &items);
     expect![[r#"
         0000  01 00 68 e5 cf 8b 01 00 00 00 20 00 00 00 00 00  ..h.............
@@ -345,7 +342,7 @@ fn a_batch_in_the_log() {
         panic!("no batch")
     };
     assert_eq!((stamp_ms, memory_bytes_max), (1_700_000_000_000, 0x2000));
-    assert_eq!(items[0], Item::Evict { database: 2, key: bytes("old"), version: 7 });
+    assert_eq!(items[0], Item::Evict(victim()));
     assert_eq!(items[1], Item::OpenGateway { node: id(3), boot_nonce: 0x1111, opening: 2 });
     let Item::Bundle(bundle) = &items[2] else { panic!("no bundle") };
     assert_eq!((bundle.attempt, bundle.acknowledged, bundle.first), (1, Seq(10), Seq(11)));
@@ -545,4 +542,8 @@ proptest! {
         payload.truncate(1 + usize::from(cut) % payload.len());
         let _ = entry::parse(&Bytes::from(payload));
     }
+}
+
+fn victim() -> entry::Victim {
+    entry::Victim { database: 2, key: bytes("old"), version: 7, is_by_own_policy: false }
 }

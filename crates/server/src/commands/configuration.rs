@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use quorate_frontend::Input;
+use quorate_keyspace::commands::memory_size;
 use quorate_keyspace::{Events, matches};
 use quorate_replica::{Event, EvictionPolicy};
 
@@ -134,7 +135,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             return Err(failed("duplicate parameter"));
         }
         changes.push(match &*name {
-            "maxmemory" => parse_memory(&value)
+            "maxmemory" => memory_size(value.as_bytes())
                 .map(Change::MemoryMax)
                 .ok_or_else(|| failed("argument must be a memory value"))?,
             "maxmemory-policy" => Change::Policy(value.parse().map_err(|why: String| failed(&why))?),
@@ -189,22 +190,6 @@ pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// The highest value of `slowlog-max-len`.
 const SLOW_COMMANDS_MAX: usize = 10_000;
 
-/// Parses a size in the notation of Redis: `100mb` is 100 × 2^20 bytes, and `100m` is 100 × 10^6.
-fn parse_memory(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|unit: char| unit.is_ascii_alphabetic());
-    let unit = match &*text[digits.len()..].to_lowercase() {
-        "" | "b" => 1,
-        "k" => 1_000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(unit)
-}
-
 /// `CONFIG RESETSTAT`.
 pub(super) fn resetstat(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.server.figures.counters.reset();
@@ -221,9 +206,12 @@ mod tests {
     #[test]
     fn memory_has_the_units_of_redis() {
         assert_eq!(
-            ["0", "5", "1k", "2KB", "3mb", "1gb"].map(parse_memory),
+            ["0", "5", "1k", "2KB", "3mb", "1gb"].map(|text| memory_size(text.as_bytes())),
             [0, 5, 1_000, 2_048, 3 << 20, 1 << 30].map(Some)
         );
-        assert_eq!(["", "mb", "1x", "-1", "99999999999gb"].map(parse_memory), [None; 5]);
+        assert_eq!(
+            ["", "mb", "1x", "-1", "99999999999gb"].map(|text| memory_size(text.as_bytes())),
+            [None; 5]
+        );
     }
 }

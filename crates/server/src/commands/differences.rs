@@ -77,7 +77,10 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("`GEOPOS`, `GEOSEARCH`, `GEORADIUS`", "Coordinates are returned without insignificant digits."),
     ("`HEXPIRE` and relatives", "`HLEN` never counts expired fields."),
     ("`LATENCY`", "The only event is `command`, which covers the commands in `SLOWLOG`."),
-    ("`OBJECT FREQ`", "Always returns an error, because Quorate has no LFU eviction policy."),
+    (
+        "`OBJECT FREQ`",
+        "Always returns an error, also with an LFU policy, because each server has only an estimate.",
+    ),
     (
         "`RESTORE`",
         "Ignores `IDLETIME` and `FREQ`. The option `MERGE` is for tools that restore a large stream in pieces.",

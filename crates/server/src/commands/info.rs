@@ -8,7 +8,7 @@ use quorate_basis::address::Address;
 use quorate_basis::wording::Bytes;
 use quorate_keyspace::levels::LEVEL_MIN;
 use quorate_raft::{NodeId, Role};
-use quorate_replica::{Standing, Status};
+use quorate_replica::{DatabaseStatus, Standing, Status};
 use quorate_storage::WritePlace;
 
 use super::server::last_save_seconds;
@@ -24,7 +24,7 @@ use crate::watch::reach::Reach;
 
 type Section = fn(&Server, &Status, &mut String);
 
-const SECTIONS: [(&str, Section); 14] = [
+const SECTIONS: [(&str, Section); 15] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -36,6 +36,7 @@ const SECTIONS: [(&str, Section); 14] = [
     ("Errorstats", error_stats),
     ("Cluster", cluster),
     ("Keyspace", keyspace),
+    ("Databases", databases),
     ("Raft", raft),
     ("Quorate", quorate),
     (MACHINES, machines),
@@ -310,8 +311,15 @@ fn cluster(_: &Server, _: &Status, text: &mut String) {
 }
 
 fn keyspace(_: &Server, status: &Status, text: &mut String) {
-    for (number, keys, expiring) in &status.databases {
-        line(text, &format!("db{number}"), format_args!("keys={keys},expires={expiring},avg_ttl=0"));
+    for DatabaseStatus { number, keys, expiring_keys, .. } in status.databases.iter().filter(|it| it.keys > 0)
+    {
+        line(text, &format!("db{number}"), format_args!("keys={keys},expires={expiring_keys},avg_ttl=0"));
+    }
+}
+
+fn databases(server: &Server, status: &Status, text: &mut String) {
+    for figures in server.figures.databases.figures(status) {
+        line(text, &format!("database{}", figures.number), figures.to_info());
     }
 }
 

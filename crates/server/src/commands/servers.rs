@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate_basis::clock::now_ms;
+use quorate_basis::database_figures::{DatabaseFigures, of_group};
 use quorate_basis::groups::GROUP_PORT_STEP;
 use quorate_basis::log_output;
 use quorate_keyspace::slots::GROUPS_MAX;
@@ -34,6 +35,8 @@ struct View {
     sentence: String,
     is_serving: bool,
     servers: Vec<ServerView>,
+    /// The databases of the group. Their commands are those of all servers that have just reported.
+    databases: Vec<DatabaseFigures>,
 }
 
 #[derive(Serialize)]
@@ -164,7 +167,9 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }
     };
     let placement = server.config.is_sharded().then(|| server.placement());
+    let servers: Vec<ServerView> = all.into_iter().map(describe).collect();
     let view = View {
+        databases: databases(&servers),
         id: status.id.get(),
         time_ms: now_ms(),
         cluster: status.cluster.clone(),
@@ -176,7 +181,7 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }),
         sentence,
         is_serving,
-        servers: all.into_iter().map(describe).collect(),
+        servers,
     };
     answer(call, &view)
 }
@@ -211,4 +216,11 @@ pub(super) fn answer(call: &mut Call<'_>, value: &impl Serialize) -> Result<Outc
     let json = serde_json::to_vec(value).expect("these types are valid JSON");
     call.reply().bulk(&json);
     Ok(Outcome::Answered)
+}
+
+fn databases(servers: &[ServerView]) -> Vec<DatabaseFigures> {
+    let current = servers.iter().filter(|server| server.is_connected && !server.is_silent);
+    let mut reports: Vec<&Report> = current.filter_map(|server| server.report.as_ref()).collect();
+    reports.sort_by_key(|report| std::cmp::Reverse(report.applied));
+    of_group(reports.into_iter().flat_map(|report| report.databases.clone()))
 }

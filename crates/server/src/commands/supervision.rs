@@ -4,6 +4,7 @@
 
 use std::time::Instant;
 
+use quorate_basis::database_figures::DatabaseFigures;
 use quorate_layout::map::{GroupMap, Place};
 use quorate_layout::service::Progress;
 use quorate_layout::splitting::SplitState;
@@ -62,6 +63,8 @@ pub struct ServerReport {
     pub unsupervised: Vec<u64>,
     /// The members of the group, if their latest change is committed.
     pub map: Option<GroupMap>,
+    /// The databases of the group that are in use.
+    pub databases: Vec<DatabaseFigures>,
     /// The format level of the log.
     pub level: u16,
     /// The code of the sharding in the server's state; 0 if it is unknown.
@@ -168,6 +171,7 @@ fn report(server: &Server) -> ServerReport {
     let has_archive = status.archive.is_some_and(|archive| !matches!(archive, ArchiveStatus::Inherited));
     let machine = replica.as_ref().and_then(Replica::machine);
     ServerReport {
+        databases: server.figures.databases.figures(&status),
         level: machine.map_or(0, Machine::level),
         sharding: machine.map_or(0, |it| it.keyspace().placement().sharding().code()),
         is_importing: machine.is_some_and(Machine::is_importing),

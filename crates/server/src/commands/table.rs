@@ -24,11 +24,12 @@ const fn first_word(name: &'static str, group: &'static str, summary: &'static s
 }
 
 /// The *containers*: commands that have subcommands, such as `CLIENT` in `CLIENT LIST`.
-pub(crate) static CONTAINERS: [Spec; 18] = [
+pub(crate) static CONTAINERS: [Spec; 19] = [
     first_word("acl", "server", "Contains the commands about users."),
     first_word("backup", "server", "Contains the commands about backups."),
     first_word("client", "connection", "Contains the commands about connections."),
     first_word("config", "server", "Contains the commands about settings."),
+    first_word("database", "server", "Contains the commands about the settings of databases."),
     first_word("import", "server", "Contains the commands for migrations."),
     first_word("latency", "server", "Contains the commands about slow commands."),
     first_word("members", "server", "Contains the commands about the servers of the cluster."),
@@ -148,7 +149,8 @@ mod tests {
             );
             let command = quorate_keyspace::Command::of(&[b"eval", script.as_bytes(), b"0"]).unwrap();
             let reply = keyspace.write(&command, &quorate_keyspace::Context::new(limits, 0, 1));
-            let is_container = ["function", "memory", "object", "script", "xgroup", "xinfo"].contains(name);
+            let is_container =
+                ["database", "function", "memory", "object", "script", "xgroup", "xinfo"].contains(name);
             assert_eq!(reply, quorate_keyspace::Reply::Integer(is_container.into()), "{name}");
         }
     }

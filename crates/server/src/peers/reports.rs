@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_basis::address::Address;
 use quorate_basis::clock::now_ms;
+use quorate_basis::database_figures::DatabaseFigures;
 use quorate_raft::NodeId;
 use quorate_replica::Status;
 use quorate_replica::replica::PeerReport;
@@ -47,6 +48,8 @@ pub(crate) struct Report {
     pub(crate) commit: u64,
     pub(crate) applied: u64,
     pub(crate) keys: u64,
+    /// Versions before 0.4.0 do not report that.
+    pub(crate) databases: Vec<DatabaseFigures>,
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_bytes_max: u64,

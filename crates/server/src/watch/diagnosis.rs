@@ -13,8 +13,9 @@ use quorate_replica::cluster::members::quorum;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 use quorate_replica::replica::Replica;
-use quorate_replica::{Agreement, EvictionPolicy, Standing, Status};
+use quorate_replica::{Agreement, Standing, Status};
 
+use super::memory_problems::{database_full, memory_full};
 use crate::clients::session_shares::SESSIONS_PART;
 use crate::config::machine::Assignment;
 use crate::peers::OneWay;
@@ -26,9 +27,6 @@ use crate::watch::host_names::{self, with_host_names};
 use crate::watch::log_problems::{cannot_catch_up, log_damaged};
 use crate::watch::reach::Reach;
 use crate::watch::zones::{learner_missing, zone_indispensable};
-
-/// The server warns when this fraction of the memory limit is used.
-const MEMORY_PART: (u64, u64) = (9, 10);
 
 /// The memory limits of two servers may differ by at most this fraction (1/n) of the larger limit.
 const LIMITS_DIFFERENCE_PART: u64 = 10;
@@ -131,6 +129,7 @@ fn find(server: &Server, status: &Status) -> Vec<Problem> {
                 disk_slow(server),
                 proxy_down(server),
                 memory_full(server, status),
+                database_full(status).filter(|_| is_current),
                 limits_differ(server, status),
                 zone_indispensable(server, status).filter(|_| knows_members),
                 learner_missing(server),
@@ -360,26 +359,6 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
         Bytes(needed_bytes)
     );
     (disk.free_bytes < needed_bytes).then_some(Problem { kind: Kind::DiskLow, text })
-}
-
-/// Reports that memory is nearly full. With an eviction policy, it is normal that the data reaches
-/// `--memory-max`, so only a shortage of the machine or control group is reported.
-fn memory_full(server: &Server, status: &Status) -> Option<Problem> {
-    if let Some(shortage) = &*server.process.memory_shortage.borrow() {
-        return Some(Problem { kind: Kind::MemoryFull, text: shortage.to_string() });
-    }
-    if server.settings.policy.get() != EvictionPolicy::NoEviction {
-        return None;
-    }
-    let (used, most) = (status.memory.total(), status.memory_bytes_max);
-    let text = format!(
-        "memory nearly full: {} of --memory-max {} are used. Delete data, or raise the limit on all servers",
-        Bytes(used),
-        Bytes(most)
-    );
-    let (part, whole) = MEMORY_PART;
-    (server.replica.has_caught_up() && most > 0 && used / part >= most / whole)
-        .then_some(Problem { kind: Kind::MemoryFull, text })
 }
 
 fn disk_slow(server: &Server) -> Option<Problem> {

@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use quorate_cutover::Migration;
 use quorate_raft::Role;
-use quorate_replica::Status;
+use quorate_replica::{DatabaseStatus, Status};
 
 use crate::figures::latencies::{LIMITS_US, Latency};
 use crate::problem::Kind;
@@ -88,6 +88,7 @@ fn metrics(server: &Server) -> Vec<Metric> {
     let status = server.replica.status();
     let mut metrics = state(server, &status);
     metrics.extend(memory_and_disk(server, &status));
+    metrics.extend(databases(&status));
     metrics.extend(counters(server, &status));
     metrics
 }
@@ -224,6 +225,35 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
         ));
     }
     metrics
+}
+
+fn databases(status: &Status) -> Vec<Metric> {
+    let each = |name, help, value: fn(&DatabaseStatus) -> u64| {
+        let sample =
+            |database: &DatabaseStatus| of("database", &database.number.to_string(), value(database));
+        gauge(name, help, status.databases.iter().map(sample).collect())
+    };
+    let counter = |metric| Metric { kind: MetricType::Counter, ..metric };
+    vec![
+        each("database_keys", "Keys of the database in this group", |it| it.keys),
+        each("database_memory_bytes", "Accounted memory of the database in this group", |it| it.used_bytes),
+        each(
+            "database_memory_max_bytes",
+            "The part of the database's limit that applies in this group; 0 means no limit",
+            |it| it.share_bytes,
+        ),
+        each("database_evicts", "1 if the policy of the database evicts keys, otherwise 0", |it| {
+            it.policy.evicts().into()
+        }),
+        counter(each("database_evicted_keys", "Keys of the database that were evicted", |it| {
+            it.evicted_keys
+        })),
+        counter(each(
+            "database_commands",
+            "Commands with keys that the clients of this server have sent to the database",
+            |it| it.commands,
+        )),
+    ]
 }
 
 fn counters(server: &Server, status: &Status) -> Vec<Metric> {

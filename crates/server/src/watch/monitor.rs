@@ -74,6 +74,7 @@ impl Monitor {
             server.clients.connections.make_room(&server.figures.counters);
         }
         self.note_leader(server, &status);
+        server.figures.databases.tick(&status);
         server.peers.report(&own_report::of(server, &status, &problems), &status);
         if self.looks.is_multiple_of(SAMPLE_EVERY_S) {
             self.sample(server, &status);

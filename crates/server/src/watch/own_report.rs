@@ -34,6 +34,7 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         commit: status.commit,
         applied: status.applied,
         keys: status.keys,
+        databases: server.figures.databases.figures(status),
         clients: server.clients.connections.count() as u64,
         memory_bytes: status.memory.total(),
         memory_bytes_max: status.memory_bytes_max,

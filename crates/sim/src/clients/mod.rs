@@ -9,6 +9,7 @@
 //! | `mirrors` | transactions that keep four collections equal |
 //! | `followers` | a copy of all keys, built from the change feed |
 //! | `guests` | a user whose permissions are granted and revoked |
+//! | `tenants` | applications whose databases have their own limits and eviction policies |
 //! | `visitors` | a Redis client without a session: blocking reads, subscriptions, caching and streams |
 //! | `regulars` | a Redis client with a session, which retries on other servers |
 //! | `extensions` | JSON, a Bloom filter and the other commands of Redis 8, in the sessions of `regulars` |
@@ -35,6 +36,7 @@ pub mod probes;
 pub mod regulars;
 pub mod relayed;
 mod relayed_connection;
+pub mod tenants;
 pub mod transactions;
 pub mod visitors;
 pub mod workload;
@@ -51,6 +53,7 @@ use crate::clients::pipelines::PipelinedClient;
 use crate::clients::probes::ProbeClient;
 use crate::clients::regulars::Regular;
 use crate::clients::relayed::Relayed;
+use crate::clients::tenants::Tenants;
 use crate::clients::transactions::TransactionClient;
 use crate::clients::visitors::Visitor;
 use crate::invariants::Violation;
@@ -75,6 +78,7 @@ pub enum Client {
     KnownReplies(Box<KnownReplies>),
     Mover(Mover),
     Archiver(Archiver),
+    Tenants(Box<Tenants>),
     Probe(ProbeClient),
     /// A placeholder while the client acts on the world.
     Acting,
@@ -116,6 +120,9 @@ impl Client {
         if options.workload.archives {
             clients.push(Self::Archiver(Archiver::new(clients.len(), prng.fork())));
         }
+        if options.workload.tenants {
+            clients.push(Self::Tenants(Box::new(Tenants::new(clients.len(), prng.fork()))));
+        }
         if options.faults.ailment.is_some() {
             clients.push(Self::Probe(ProbeClient::new(clients.len())));
         }
@@ -135,6 +142,7 @@ impl Client {
             Self::KnownReplies(client) => client.wake(world),
             Self::Mover(client) => client.wake(world),
             Self::Archiver(client) => client.wake(world),
+            Self::Tenants(client) => client.wake(world),
             Self::Probe(client) => client.wake(world),
             Self::Acting => {}
         }
@@ -155,6 +163,7 @@ impl Client {
             | Self::KnownReplies(_)
             | Self::Mover(_)
             | Self::Archiver(_)
+            | Self::Tenants(_)
             | Self::Probe(_)
             | Self::Acting => {}
         }
@@ -178,6 +187,7 @@ impl Client {
             Self::Guests(client) => client.answered(world, connection, tag, reply),
             Self::Mover(client) => client.answered(connection, tag, reply),
             Self::Archiver(client) => client.answered(world, connection, tag, reply),
+            Self::Tenants(client) => client.answered(world, connection, tag, reply),
             Self::Probe(client) => {
                 client.answered(world, connection, reply);
                 Ok(())
@@ -203,6 +213,7 @@ impl Client {
             | Self::Guests(_)
             | Self::Mover(_)
             | Self::Archiver(_)
+            | Self::Tenants(_)
             | Self::Probe(_)
             | Self::Acting => Ok(()),
         }
@@ -222,6 +233,7 @@ impl Client {
             Self::KnownReplies(client) => client.lost(connection),
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
+            Self::Tenants(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
         }
@@ -240,6 +252,7 @@ impl Client {
             Self::KnownReplies(client) => client.lost(connection),
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
+            Self::Tenants(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
         }
@@ -257,6 +270,7 @@ impl Client {
             | Self::Visitor(_)
             | Self::Mover(_)
             | Self::Archiver(_)
+            | Self::Tenants(_)
             | Self::Probe(_) => true,
             Self::Regular(client) => client.is_idle(),
             Self::Relayed(client) => client.is_idle(),

@@ -233,6 +233,8 @@ pub struct WorkloadOptions {
     /// An archiver fetches the log.
     #[serde(default)]
     pub archives: bool,
+    /// Three databases have their own memory limits and eviction policies.
+    pub tenants: bool,
     /// The most commands that a pipelined client has in flight.
     pub pipeline_depth: u32,
     /// The most operations in the fault phase. Afterwards, clients continue until one operation is served.

@@ -377,6 +377,14 @@ pub(super) fn evictions(options: &mut Options, prng: &mut Prng) {
     options.faults.flags.evicts = true;
 }
 
+/// Databases with their own limits, whose policies change while their clients write quickly.
+pub(super) fn tenants(options: &mut Options, prng: &mut Prng) {
+    light(options, prng);
+    (options.workload.tenants, options.workload.think_max) = (true, 5 * MS);
+    (options.faults.flags.memory_bytes_max, options.faults.ailment) = (None, None);
+    options.faults_last = 8 * SECOND;
+}
+
 /// Full disks, on one or several servers at a time, and leaders that die.
 pub(super) fn full_disks(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);

@@ -465,3 +465,12 @@ fn a_transaction_is_stopped_together_with_its_watch() {
 fn a_relay_finds_the_only_member_among_removed_servers() {
     passes([1_237_000_303]);
 }
+
+#[test]
+fn databases_keep_their_own_limits_and_policies() {
+    for seed in numbered(1..=20) {
+        passed(seed, |options| {
+            (options.workload.tenants, options.faults_last) = (true, 8 * SECOND);
+        });
+    }
+}

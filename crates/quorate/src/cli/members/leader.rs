@@ -75,6 +75,7 @@ impl Leader {
                         // After "max number of clients", another server may have a free connection.
                         ["TRYAGAIN" | "LOADING" | "CLUSTERDOWN", ..]
                         | ["ERR", "max", "number", "of", "clients", ..] => {}
+                        ["INDOUBT", ..] => may_be_executed = true,
                         _ if may_be_executed => {
                             let text = format!("{server}: {text}; an earlier try may have been executed");
                             return Err(Failed::unknown(text));

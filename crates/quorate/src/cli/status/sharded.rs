@@ -11,6 +11,7 @@ use serde_json::json;
 use super::overview::{self, Figures, Overview};
 use super::users::{self, Users};
 use super::{GroupStatus, Outcome, ask_infos, lines, supervisors};
+use crate::cli::databases;
 use crate::cli::{Info, Target};
 
 /// The status of one group, as this client sees it.
@@ -83,10 +84,11 @@ pub(super) fn look(
     // Supervisors spread the leaders by themselves.
     let busy = busy_machine(&looks).filter(|_| map.machines.is_empty() && diagnosis.is_none());
     notes.extend(problems.into_iter().chain(users.notes()).chain(busy));
+    let databases = databases::figures(looks.iter().map(|look| look.status.answers().collect()));
     if is_json {
         let objects: Vec<_> = looks.iter().zip(&verdicts).map(|(look, it)| look.status.to_json(it)).collect();
         let machines = overview.machines_in_json();
-        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "machines": machines, "groups": objects });
+        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "machines": machines, "groups": objects, "databases": databases });
         return Outcome { text: format!("{status}\n"), is_serving, is_contradicted };
     }
     let tables = overview.tables(verdicts.iter().map(|verdict| state(verdict)));
@@ -94,7 +96,10 @@ pub(super) fn look(
         looks.iter().zip(&verdicts).map(|(look, it)| describe(&look.status, it, diagnosis.as_ref(), &notes));
     let groups: String = groups.collect();
     Outcome {
-        text: lines([verdict].into_iter().chain(notes)) + &tables + &groups,
+        text: lines([verdict].into_iter().chain(notes))
+            + &tables
+            + &databases::describe_in_status(&databases)
+            + &groups,
         is_serving,
         is_contradicted,
     }

@@ -52,6 +52,7 @@ const BY_HANGS_AND_LIMITS: Caused = Caused {
         "no-majority",
         "data-refused",
         "memory-full",
+        "database-full",
         "limits-differ",
         "import-open",
         "connections-full",
@@ -353,6 +354,21 @@ fn undoes_the_causes_in_servers(operator: &mut Operator) {
     operator.fleet.succeeds(1, "config set maxmemory 1");
     operator.reads("memory-full", "(groups 1, 2)");
     operator.fleet.succeeds(1, "config set maxmemory 64mb");
+    assert_eq!(
+        operator.server(1, 2).call(&[
+            "EVAL",
+            "redis.call('select', 3) return redis.call('set', 'k', 'v')",
+            "0"
+        ]),
+        ok()
+    );
+    operator.fleet.succeeds(1, "databases set 3 --memory-max 1B");
+    operator.reads("database-full", "(group 2)");
+    operator.fleet.succeeds(1, "databases set 3 --memory-max 0");
+    assert_eq!(
+        operator.server(1, 2).call(&["EVAL", "redis.call('select', 3) return redis.call('del', 'k')", "0"]),
+        Frame::Integer(1)
+    );
     operator.sees_health();
 
     let mut client = operator.server(1, 2);

@@ -48,6 +48,7 @@ fn one_group_gets_proxies_and_is_split_while_a_shop_pays() {
         fleet.says(machine, "status", "Healthy");
         shop.goes_on();
     }
+    fleet.succeeds(1, "databases set 1 --memory-max 1mb --memory-policy allkeys-lfu");
     fleet.succeeds(1, "backup --out early.snap");
 
     let mut client = fleet.client(2);
@@ -77,12 +78,21 @@ fn one_group_gets_proxies_and_is_split_while_a_shop_pays() {
     refuses(&fleet, "machines split --to 2", &["cannot be merged"]);
     refuses(&fleet, "machines split --to 4 --database-0 whole", &["database 0 is spread, and that is final"]);
 
+    // Database 1 has moved to group 2 with its settings. The command through the proxy reaches all groups.
+    answers(&mut fleet.client(1), &[("database setlimits 0 maxmemory 4mb", "+OK")]);
+    let limits = |fleet: &Fleet| {
+        let listed: serde_json::Value =
+            serde_json::from_str(&fleet.succeeds(1, "databases list --json")).unwrap();
+        [0, 1].map(|at| listed[at]["share_bytes"].as_u64())
+    };
+    assert_eq!(limits(&fleet), [Some(4 << 20), Some(1 << 20)]);
     fill(&mut fleet.client(1), "late");
     fleet.succeeds(1, "backup --out late.snap");
     assert_says(&fleet.succeeds(1, "verify late.snap"), &["state of group 2 of 2", "state of group 3 of 3"]);
     assert_says(&fleet.succeeds(1, "export --from late.snap --out late.rdb"), &["202 keys"]);
     assert_says(&fleet.succeeds(1, "machines restore --from early.snap --yes"), &["group 3 ends"]);
     has_all_keys(&fleet, "early");
+    assert_eq!(limits(&fleet), [Some(0), Some(1 << 20)]);
     fleet.succeeds(1, "machines split --to 2 --database-0 whole --yes");
     answers(&mut fleet.client(1), &[("sunion a b", "*0")]);
     fleet.succeeds(1, "machines restore --undo --yes");

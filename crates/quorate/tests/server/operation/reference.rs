@@ -61,6 +61,7 @@ fn metrics_of_a_server() -> String {
     let leader = cluster.server(cluster.leader());
     leader.serving_at_newest_level();
     let mut client = leader.client();
+    assert_eq!(client.call(&["DATABASE", "SETLIMITS", "9", "MAXMEMORY", "1mb"]), ok());
     let session = text(&client.call(&["SESSION", "OPEN"]));
     assert_eq!(client.call(&["SESSION", "USE", &session, "1", "0"]), ok());
     let begun = client.call(&["IMPORT", "MOVE", "BEGIN", "7", "test", "source", "2"]);

@@ -6,7 +6,7 @@ use quorate_raft::{Entry, Payload};
 use quorate_storage::WritePlace;
 
 use super::{BundleHead, EntryPayload, Item, LoggedWrite, UserWrite, batch, bundle, parse};
-use super::{check, encode_write_of, evict, open_gateway};
+use super::{check, encode_write_of, open_gateway};
 
 /// The most bytes of a key in a text for the operator.
 const KEY_BYTES_MAX: usize = 64;
@@ -15,7 +15,7 @@ const KEY_BYTES_MAX: usize = 64;
 fn writes(items: &mut [Item]) -> impl Iterator<Item = &mut UserWrite> {
     let bundles = items.iter_mut().filter_map(|item| match item {
         Item::Bundle(bundle) => Some(bundle),
-        Item::OpenGateway { .. } | Item::Evict { .. } | Item::Check => None,
+        Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => None,
     });
     bundles.flat_map(|bundle| &mut bundle.writes)
 }
@@ -83,7 +83,7 @@ fn encode(item: &Item) -> Bytes {
             bundle(BundleHead { session, attempt, acknowledged, first }, encoded.iter())
         }
         Item::OpenGateway { node, boot_nonce, opening } => open_gateway(*node, *boot_nonce, *opening),
-        Item::Evict { database, key, version } => evict(*database, key, *version),
+        Item::Evict(victim) => victim.encode(),
         Item::Check => check(),
     }
 }

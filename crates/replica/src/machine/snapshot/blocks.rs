@@ -24,24 +24,27 @@
 //! | user of each client session | the users have ever changed | `HAS_USERS` |
 //! | last final refusal of each client session | level ≥ `LEVEL_OF_EXTENDED_SESSIONS` | only the level |
 //! | mark of the archive | level ≥ `LEVEL_OF_ARCHIVES` | only the level |
+//! | limits of the databases | a database has a limit or a policy | `HAS_DATABASE_LIMITS` |
 //! | last changes | level ≥ `LEVEL_OF_RELEASE` | `HAS_CHANGES` |
 //!
-//! The format level is also passed to the encoding of the scripts. All eight bits of the flag byte are taken,
-//! so a further field must depend on a new format level.
+//! The format level is also passed to the encoding of the scripts. All eight bits of the first flag byte are
+//! taken, so a further field needs a bit of the byte after the mark of the archive.
 
 use std::sync::Arc;
 use std::vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use quorate_keyspace::LimitTable;
 use quorate_keyspace::history::Chunk;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_RELEASE};
 use quorate_keyspace::load::DatabaseHead;
 
 use super::key_walk::KeyWalk;
 use super::{
-    HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
-    LINEAGE_FOLLOWS, MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
+    HAS_CHANGES, HAS_DATABASE_LIMITS, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP,
+    HAS_SCRIPTS, HAS_USERS, IS_ARCHIVE_INHERITED, LINEAGE_FOLLOWS, MACHINE_SNAPSHOT_FORMAT, MachineSnapshot,
+    have_refusals,
 };
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
@@ -242,7 +245,7 @@ fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
         put_placement(out, snapshot);
     }
     if snapshot.level >= LEVEL_OF_ARCHIVES {
-        put_archive(out, snapshot.archive);
+        put_archive_and_limits(out, snapshot.archive, &snapshot.keyspace.limit_table);
     }
     let MachineSnapshot { gateways, clients, keyspace, .. } = snapshot;
     if has_changes != 0 {
@@ -261,10 +264,15 @@ fn put_placement(out: &mut BytesMut, snapshot: &MachineSnapshot) {
     out.put_slice(&bytes);
 }
 
-fn put_archive(out: &mut BytesMut, ArchiveMark { stored_ms, forgotten_ms, is_inherited }: ArchiveMark) {
-    put_number(out, stored_ms);
-    put_number(out, forgotten_ms);
-    out.put_u8(u8::from(is_inherited));
+fn put_archive_and_limits(out: &mut BytesMut, archive: ArchiveMark, limits: &LimitTable) {
+    put_number(out, archive.stored_ms);
+    put_number(out, archive.forgotten_ms);
+    let is_inherited = if archive.is_inherited { IS_ARCHIVE_INHERITED } else { 0 };
+    if limits.is_empty() {
+        return out.put_u8(is_inherited);
+    }
+    out.put_u8(is_inherited | HAS_DATABASE_LIMITS);
+    out.put_slice(&limits.to_bytes());
 }
 
 fn put_key(out: &mut BytesMut, key: SessionKey) {

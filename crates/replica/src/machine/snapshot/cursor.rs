@@ -6,10 +6,10 @@ use bytes::Bytes;
 use quorate_keyspace::Placement;
 use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::long_strings::string_bytes_max;
-use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, Meta, Reply};
+use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, LimitTable, Meta, Reply};
 use quorate_raft::NodeId;
 
-use super::{HAS_DEADLINE, KIND_SHIFT, LINEAGE_FOLLOWS};
+use super::{HAS_DATABASE_LIMITS, HAS_DEADLINE, IS_ARCHIVE_INHERITED, KIND_SHIFT, LINEAGE_FOLLOWS};
 use crate::command::{Seq, SessionKey};
 use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, Owner};
@@ -236,12 +236,17 @@ impl<'a> Cursor<'a> {
         Ok((lineage.placement(), Some(lineage)))
     }
 
-    pub(super) fn archive(&mut self) -> Result<ArchiveMark, Stop> {
-        let (stored_ms, forgotten_ms) = (self.number()?, self.number()?);
-        match self.byte()? {
-            flag @ (0 | 1) => Ok(ArchiveMark { stored_ms, forgotten_ms, is_inherited: flag == 1 }),
-            _ => Err(Stop::Wrong("the archive has an unknown flag")),
+    pub(super) fn archive_and_limits(&mut self) -> Result<(ArchiveMark, LimitTable), Stop> {
+        let (stored_ms, forgotten_ms, flags) = (self.number()?, self.number()?, self.byte()?);
+        if flags & !(IS_ARCHIVE_INHERITED | HAS_DATABASE_LIMITS) != 0 {
+            return Err(Stop::Wrong("the archive has an unknown flag"));
         }
+        let mut limits = LimitTable::default();
+        if flags & HAS_DATABASE_LIMITS != 0 {
+            limits =
+                LimitTable::parse(&self.array()?).ok_or(Stop::Wrong("a database has an unknown policy"))?;
+        }
+        Ok((ArchiveMark { stored_ms, forgotten_ms, is_inherited: flags & IS_ARCHIVE_INHERITED != 0 }, limits))
     }
 
     pub(super) fn import(&mut self) -> Result<Import, Stop> {

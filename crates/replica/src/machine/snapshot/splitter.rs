@@ -30,6 +30,7 @@ use crate::machine::migrations::Migrations;
 use crate::machine::session::Sessions;
 use crate::machine::splits::LineageRecord;
 use crate::machine::users::Users;
+use quorate_keyspace::LimitTable;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MIGRATIONS};
 
 /// The most bytes of one chunk of the change feed. A chunk ends as soon as it is full, so a larger chunk is
@@ -91,6 +92,7 @@ struct Head {
     placement: Placement,
     lineage: Option<LineageRecord>,
     archive: ArchiveMark,
+    limit_table: LimitTable,
 }
 
 impl Splitter {
@@ -299,6 +301,7 @@ impl Splitter {
         machine.set_import(head.import);
         machine.set_migrations(head.moves);
         machine.archive = head.archive;
+        *machine.keyspace.limit_table_mut() = head.limit_table;
         machine.remember(self.history);
         let (recorded, computed) = (head.digest, machine.digest());
         if recorded == computed { Ok(machine) } else { Err(LoadError::OtherDigest { recorded, computed }) }
@@ -414,7 +417,8 @@ impl Splitter {
         };
         let (placement, lineage) =
             if contents & HAS_GROUP == 0 { (Placement::ALONE, None) } else { cursor.placement()? };
-        let archive = if level < LEVEL_OF_ARCHIVES { ArchiveMark::default() } else { cursor.archive()? };
+        let (archive, limit_table) =
+            if level < LEVEL_OF_ARCHIVES { Default::default() } else { cursor.archive_and_limits()? };
         self.changes = if contents & HAS_CHANGES == 0 { 0 } else { cursor.number()? };
         let (gateways, clients) = (cursor.number()?, cursor.number()?);
         let (databases, keys) = (cursor.number()?, cursor.number()?);
@@ -440,6 +444,7 @@ impl Splitter {
             placement,
             lineage,
             archive,
+            limit_table,
         };
         self.head = Some(head);
         Ok(())

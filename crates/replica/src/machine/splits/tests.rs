@@ -339,3 +339,20 @@ fn preparing(child: u8) -> SplitStep {
     let after = placements()[0].sharding().grown_to(child).unwrap();
     SplitStep::Prepare { after, founders: [7, 8, 9, 0, 0, 0, 0] }
 }
+
+#[test]
+fn the_share_of_a_limit_is_halved_only_when_the_foreign_keys_are_gone() {
+    let (attempt, mut parent, mut child) = split(|parent| {
+        assert_eq!(parent.run("database setlimits 0 maxmemory 16384000 policy allkeys-lfu"), Reply::OK);
+    });
+    let shares = |groups: [&Group; 2]| groups.map(|group| group.machine.keyspace.share_of_limit(0));
+    assert_eq!(shares([&parent, &child]), [8_193_000; 2]);
+    parent.step(SplitStep::Release { attempt });
+    for group in [&mut parent, &mut child] {
+        group.restart();
+        group.finish_slices();
+    }
+    assert_eq!(shares([&parent, &child]), [4_096_000; 2]);
+    let restored = child.machine.into_new_cluster(cluster(9));
+    assert_eq!(restored.keyspace.limit_table(), parent.machine.keyspace.limit_table());
+}

@@ -119,6 +119,12 @@ bugs! {
     "memory-limit-at-apply": Clusters(conditions::short_memory);
     /// each server chooses the keys that it evicts (Redis replicas with `replica-ignore-maxmemory no`)
     "own-victims": Clusters(conditions::evictions);
+    /// a database at its limit evicts the keys of other databases
+    "other-database-evicted": Clusters(conditions::tenants), seed 1;
+    /// an eviction is applied although the policy of its database has changed since it was proposed
+    "eviction-overtakes-policy": Clusters(conditions::tenants), seed 1;
+    /// the servers have different limits for a database, so they disagree about OOM
+    "own-database-limit": Clusters(conditions::tenants), seed 1;
     /// each server has its own seed for the hashes of the keys
     "own-hash-seed": Clusters(conditions::light);
     /// each server chooses the members that SPOP removes

@@ -1,0 +1,162 @@
+//! `quorate databases`: lists the databases, and sets their memory limits and eviction policies.
+
+use clap::{ArgGroup, Args, Subcommand};
+use quorate_basis::database_figures::{DatabaseFigures, of_cluster, of_group};
+use quorate_basis::units::parse_bytes;
+use quorate_basis::wording::Bytes;
+use quorate_keyspace::{DATABASES, EvictionPolicy};
+use quorate_tool::groups::of_group as in_group;
+
+use super::members::{Leader, Member, Report};
+use super::{Failed, Info, STATUS_WAIT_MAX, Target, ask_info, print, table};
+
+/// The policy that removes a database's own policy.
+const DEFAULT: &str = "default";
+
+/// The arguments of `quorate databases`.
+#[derive(Args, Debug)]
+pub(crate) struct DatabasesArgs {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: DatabasesCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum DatabasesCommand {
+    /// Shows the keys, memory, limit, policy, evictions and commands of each database that is in use
+    List {
+        /// Prints one JSON list instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Sets the memory limit or the eviction policy of a database. The cluster stores them with its data
+    #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
+    Set {
+        /// The number of the database
+        #[arg(value_parser = clap::value_parser!(u8).range(..DATABASES as i64))]
+        database: u8,
+        /// Maximum memory for the keys of this database, in all groups together. 0: no limit
+        #[arg(long, value_name = "BYTES", value_parser = parse_bytes, group = "settings")]
+        memory_max: Option<u64>,
+        /// What happens to this database at its own limit, and at that of the servers: noeviction,
+        /// allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or
+        /// volatile-ttl. With default, it follows the servers' setting of this name
+        #[arg(long, value_name = "POLICY", value_parser = parse_policy, group = "settings")]
+        memory_policy: Option<&'static str>,
+    },
+}
+
+fn parse_policy(text: &str) -> Result<&'static str, String> {
+    if text.eq_ignore_ascii_case(DEFAULT) {
+        return Ok(DEFAULT);
+    }
+    text.parse().map(EvictionPolicy::name).map_err(|why| format!("{why}, or {DEFAULT}"))
+}
+
+pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
+    args.target.read_secrets()?;
+    let mut groups = args.target.each_group()?;
+    match args.command {
+        DatabasesCommand::List { json } => list(&groups, json),
+        DatabasesCommand::Set { database, memory_max, memory_policy } => {
+            let mut words = vec!["DATABASE".to_owned(), "SETLIMITS".to_owned(), database.to_string()];
+            words
+                .extend(memory_max.into_iter().flat_map(|bytes| ["MAXMEMORY".to_owned(), bytes.to_string()]));
+            words.extend(memory_policy.into_iter().flat_map(|policy| ["POLICY", policy].map(str::to_owned)));
+            let mut done = 0;
+            // A split may add a group meanwhile, which has copied its parent before the change.
+            while done < groups.len() {
+                set(&groups, &words)?;
+                (done, groups) = (groups.len(), args.target.each_group()?);
+            }
+            let limit = memory_max.map(|bytes| match bytes {
+                0 => "no memory limit".to_owned(),
+                bytes => format!("a memory limit of {}", Bytes(bytes)),
+            });
+            let policy = memory_policy.map(|policy| match policy {
+                DEFAULT => "the policy of the servers' settings".to_owned(),
+                policy => format!("the policy {policy}"),
+            });
+            let settings = Vec::from_iter(limit.into_iter().chain(policy)).join(" and ");
+            Ok(print(format!("database {database} has {settings}\n"))?)
+        }
+    }
+}
+
+/// Sends this command to all groups, so that each of them has the settings of every database.
+fn set(groups: &[Target], words: &[String]) -> Result<(), Failed> {
+    let mut leaders = Vec::from_iter(leaders(groups)?.into_iter().map(|(leader, _)| leader));
+    for (at, leader) in leaders.iter_mut().enumerate() {
+        leader.ask(words).map_err(|failed| match at {
+            0 => failed,
+            _ => Failed::unknown(format!(
+                "group {}: {}\nOnly some groups have the settings: run this again",
+                at + 1,
+                failed.text
+            )),
+        })?;
+    }
+    Ok(())
+}
+
+/// The leader of each group, with its report on the members. Fails unless all groups serve.
+fn leaders(groups: &[Target]) -> Result<Vec<(Leader, Report)>, Failed> {
+    let find = |(number, group): (u8, &Target)| {
+        let mut leader = Leader::new(group.access.servers.clone(), group.timeout);
+        let report = leader
+            .report()
+            .map_err(|failed| if groups.len() > 1 { in_group(number, failed) } else { failed })?;
+        Ok((leader, report))
+    };
+    (1..).zip(groups).map(find).collect()
+}
+
+fn list(groups: &[Target], is_json: bool) -> Result<(), Failed> {
+    let mut infos = Vec::new();
+    for (number, (_, report)) in (1..).zip(leaders(groups)?) {
+        let up = report.members.iter().filter(|member| member.health == "up");
+        let asked = up.filter_map(Member::client).map(|server| ask_info(&server, STATUS_WAIT_MAX));
+        let (answers, errors): (Vec<_>, Vec<_>) = asked.partition(Result::is_ok);
+        if let (true, Some(Err(error))) = (answers.is_empty(), errors.first()) {
+            return Err(Failed::not_executed(format!("no server of group {number} answers INFO: {error}")));
+        }
+        infos.push(Vec::from_iter(answers.into_iter().flatten()));
+    }
+    let databases = figures(infos.iter().map(|group| group.iter().collect()));
+    Ok(print(match (is_json, databases.is_empty()) {
+        (true, _) => format!("{}\n", serde_json::json!(databases)),
+        (false, true) => "no database is in use\n".to_owned(),
+        (false, false) => describe(&databases),
+    })?)
+}
+
+/// The databases of a cluster, from the `INFO` of the servers of each group.
+pub(super) fn figures<'a>(groups: impl Iterator<Item = Vec<&'a Info>>) -> Vec<DatabaseFigures> {
+    of_cluster(groups.flat_map(|mut servers| {
+        servers.sort_by_key(|info| info.text("raft_role") != "leader");
+        of_group(servers.into_iter().flat_map(Info::databases))
+    }))
+}
+
+/// The part of `quorate status` about these databases. Empty unless there are several, or one has settings.
+pub(super) fn describe_in_status(databases: &[DatabaseFigures]) -> String {
+    let is_shown = databases.len() > 1 || databases.iter().any(DatabaseFigures::has_settings);
+    if is_shown { format!("\n{}", describe(databases)) } else { String::new() }
+}
+
+fn describe(databases: &[DatabaseFigures]) -> String {
+    let titles = ["DATABASE", "KEYS", "MEMORY", "LIMIT", "POLICY", "EVICTED", "COMMANDS/S"];
+    let rows = databases.iter().map(|it| {
+        vec![
+            it.number.to_string(),
+            it.keys.to_string(),
+            Bytes(it.memory_bytes).to_string(),
+            if it.memory_bytes_max == 0 { "none".to_owned() } else { Bytes(it.memory_bytes_max).to_string() },
+            if it.has_own_policy { it.policy.clone() } else { format!("{} ({DEFAULT})", it.policy) },
+            it.evicted_keys.to_string(),
+            it.commands_per_s.to_string(),
+        ]
+    });
+    table(&Vec::from_iter([titles.map(str::to_owned).to_vec()].into_iter().chain(rows)))
+}

@@ -1,0 +1,117 @@
+//! Databases with their own memory limits and eviction policies. `scripts/databases` has the tests with a job
+//! queue and many faults, and compares the hit rates with those of Redis.
+
+use std::ops::Range;
+
+use quorate_harness::{Client, Cluster, Redis, assert_says, eventually, ok, run_merged, text};
+use quorate_resp::Frame;
+use serde_json::Value;
+
+use crate::sharding::answers;
+
+fn tool(cluster: &Cluster, line: &str) -> (i32, String) {
+    let servers = cluster.addresses();
+    run_merged(&Vec::from_iter(line.split(' ').chain(["--servers", &servers])), b"")
+}
+
+#[track_caller]
+fn succeeds(cluster: &Cluster, line: &str) -> String {
+    let (code, said) = tool(cluster, line);
+    assert_eq!(code, 0, "{said}");
+    said
+}
+
+fn figure(cluster: &Cluster, database: u64, name: &str) -> u64 {
+    let listed: Vec<Value> = serde_json::from_str(&succeeds(cluster, "databases list --json")).unwrap();
+    listed.iter().find(|it| it["number"] == database).unwrap()[name].as_u64().unwrap()
+}
+
+fn client_in(cluster: &Cluster, server: usize, database: u8) -> Client {
+    let mut client = cluster.server(server).client();
+    assert_eq!(client.call(&["SELECT", &database.to_string()]), ok());
+    client
+}
+
+/// Sets these keys to values of 1,000 bytes. No write may be refused.
+fn fill(client: &mut Client, keys: Range<usize>) {
+    client.set_in_pipelines(20, keys.map(|key| (key.to_string(), "v".repeat(1_000))));
+}
+
+fn count_existing(client: &mut Client, keys: Range<usize>) -> i64 {
+    let words = Vec::from_iter(["EXISTS".to_owned()].into_iter().chain(keys.map(|key| key.to_string())));
+    let Frame::Integer(count) = client.call(&words) else { panic!("no count") };
+    count
+}
+
+#[test]
+fn a_cache_evicts_only_its_own_keys_and_a_queue_keeps_all_of_its_keys() {
+    let mut cluster = Cluster::start_with(3, &["--memory-max", "4MiB", "--memory-policy", "allkeys-random"]);
+    cluster.server(0).serving_at_newest_level();
+    succeeds(&cluster, "databases set 1 --memory-max 1mb --memory-policy allkeys-lru");
+    succeeds(&cluster, "databases set 5 --memory-policy noeviction");
+    fill(&mut client_in(&cluster, 0, 2), 0..500);
+    fill(&mut client_in(&cluster, 1, 5), 0..500);
+    fill(&mut client_in(&cluster, 2, 1), 0..5_000);
+    assert!((900_000..=1 << 20).contains(&figure(&cluster, 1, "memory_bytes")));
+    assert_eq!([2, 5].map(|database| figure(&cluster, database, "keys")), [500; 2]);
+
+    // At the limit of the group, the queue takes the memory of the two other databases.
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.serving();
+    let mut queue = client_in(&cluster, 0, 5);
+    fill(&mut queue, 500..3_200);
+    assert_eq!(count_existing(&mut queue, 0..3_200), 3_200);
+    assert!(figure(&cluster, 1, "keys") < 700 && figure(&cluster, 2, "keys") < 400);
+
+    succeeds(&cluster, "databases set 5 --memory-max 1mb");
+    let refusal = text(&queue.call(&["SET", "k", "v"]));
+    assert_says(&refusal, &["OOM", "database 5 has reached its limit of 1048576 bytes"]);
+    answers(&mut queue, &[("swapdb 1 5", "-ERR these databases have different"), ("dbsize", ":3200")]);
+    let (_, status) = tool(&cluster, "status");
+    assert_says(&status, &["database 5 uses 3.", "allkeys-random (default)", "COMMANDS/S"]);
+    assert_says(&tool(&cluster, "databases set 1").1, &["--memory-max", "--memory-policy"]);
+}
+
+/// The hot keys are read only at a follower, and before all other keys are written.
+#[test]
+fn frequently_read_keys_stay_also_after_a_failover() {
+    let mut cluster = Cluster::start(3);
+    cluster.server(0).serving_at_newest_level();
+    succeeds(&cluster, "databases set 1 --memory-max 1mb --memory-policy allkeys-lfu");
+    let leader = cluster.leader();
+    let reader = cluster.other(leader);
+    let mut client = client_in(&cluster, reader, 1);
+    fill(&mut client, 0..100);
+    let mut reads = 0;
+    // Two samples of the rate are more than a second apart, so the reports of earlier reads have left by
+    // then.
+    eventually("the rate of the reads", || {
+        reads += 1;
+        count_existing(&mut client, 0..100) == 100 && figure(&cluster, 1, "commands_per_s") > 0 && reads > 20
+    });
+    eventually("the end of the reads", || figure(&cluster, 1, "commands_per_s") == 0);
+    cluster.kill_and_restart(reader);
+    let third = 3 - leader - reader;
+    succeeds(&cluster, &format!("members transfer {}", third + 1));
+    let mut client = client_in(&cluster, third, 1);
+    fill(&mut client, 100..4_000);
+    // A random choice, or LRU, would leave about 3 of them.
+    assert!(count_existing(&mut client, 0..100) > 90);
+}
+
+#[test]
+fn the_check_of_an_import_knows_the_limits() {
+    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    cluster.server(0).serving_at_newest_level();
+    let mut source = redis.client();
+    source.set_keys(3_000, "small");
+    assert_eq!(source.call(&["SELECT", "1"]), ok());
+    fill(&mut source, 0..500);
+    let check = || tool(&cluster, &format!("import --check redis://127.0.0.1:{}", redis.port)).1;
+    succeeds(&cluster, "databases set 0 --memory-max 400kb");
+    succeeds(&cluster, "databases set 1 --memory-max 400kb --memory-policy allkeys-lru");
+    assert_says(&check(), &["FAILED: database 1 has about", "quorate databases set 1 --memory-max"]);
+    succeeds(&cluster, "databases set 1 --memory-max 1mb");
+    assert!(!check().contains("limit in the cluster"));
+}

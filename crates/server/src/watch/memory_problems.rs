@@ -1,0 +1,51 @@
+//! Warns before a memory limit refuses writes. It is normal that keys which may be evicted fill a limit.
+
+use quorate_basis::wording::{Bytes, list};
+use quorate_replica::{DatabaseStatus, Status};
+
+use crate::problem::{Kind, Problem};
+use crate::server::Server;
+
+/// The fraction of a limit from which it counts as nearly full.
+const MEMORY_PART: (u64, u64) = (9, 10);
+
+fn is_nearly_full(used: u64, most: u64) -> bool {
+    let (part, whole) = MEMORY_PART;
+    most > 0 && used / part >= most / whole
+}
+
+/// Reports a shortage of the machine or control group, or that the databases without eviction nearly fill
+/// `--memory-max`.
+pub(super) fn memory_full(server: &Server, status: &Status) -> Option<Problem> {
+    if let Some(shortage) = &*server.process.memory_shortage.borrow() {
+        return Some(Problem { kind: Kind::MemoryFull, text: shortage.to_string() });
+    }
+    let evictable: u64 =
+        status.databases.iter().filter(|it| it.policy.evicts()).map(|it| it.used_bytes).sum();
+    let (used, most) = (status.memory.total(), status.memory_bytes_max);
+    let text = format!(
+        "memory nearly full: {} of --memory-max {} are used. Delete data, or raise the limit on all servers",
+        Bytes(used),
+        Bytes(most)
+    );
+    (server.replica.has_caught_up() && is_nearly_full(used.saturating_sub(evictable), most))
+        .then_some(Problem { kind: Kind::MemoryFull, text })
+}
+
+/// Reports the databases that are near their own limits, and have no keys that their policies may evict.
+pub(super) fn database_full(status: &Status) -> Option<Problem> {
+    let is_full = |it: &&DatabaseStatus| {
+        let can_evict = it.policy.evicts() && (!it.policy.is_volatile() || it.expiring_keys > 0);
+        !can_evict && is_nearly_full(it.used_bytes, it.share_bytes)
+    };
+    let full: Vec<&DatabaseStatus> = status.databases.iter().filter(is_full).collect();
+    let describe = |it: &&DatabaseStatus| {
+        format!("database {} uses {} of {}", it.number, Bytes(it.used_bytes), Bytes(it.share_bytes))
+    };
+    let text = format!(
+        "{}. Delete keys, or raise the limit with `quorate databases set {} --memory-max SIZE`",
+        list(full.iter().map(describe)),
+        full.first()?.number
+    );
+    Some(Problem { kind: Kind::DatabaseFull, text })
+}
