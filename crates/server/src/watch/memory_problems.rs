@@ -42,10 +42,10 @@ pub(super) fn database_full(status: &Status) -> Option<Problem> {
     let describe = |it: &&DatabaseStatus| {
         format!("database {} uses {} of {}", it.number, Bytes(it.used_bytes), Bytes(it.share_bytes))
     };
+    let database = full.first()?.number;
     let text = format!(
-        "{}. Delete keys, or raise the limit with `quorate databases set {} --memory-max SIZE`",
-        list(full.iter().map(describe)),
-        full.first()?.number
+        "{}. Delete keys, or raise the limit with `quorate databases set {database} --memory-max SIZE`",
+        list(full.iter().map(describe))
     );
     Some(Problem { kind: Kind::DatabaseFull, text })
 }
