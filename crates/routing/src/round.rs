@@ -75,6 +75,11 @@ impl Merge {
         )
     }
 
+    /// Whether the command reads the replicated state.
+    pub(crate) fn is_read(self) -> bool {
+        matches!(self, Self::Sum | Self::List | Self::Random | Self::Known)
+    }
+
     /// Whether the answer stays valid without a group that fails during the round.
     pub(crate) fn may_skip(self) -> bool {
         sabotage!(may_skip());

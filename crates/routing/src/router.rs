@@ -436,6 +436,9 @@ impl Router {
             }
             Target::Channel(group) | Target::Script(group) => self.pass_numbered(group, plain, out),
             Target::Cluster if self.node.is_some() && self.next_words().len() == 1 => self.answer(OK, out),
+            Target::Any if ["function", "script"].iter().any(|name| is_word(&self.next_words()[0], name)) => {
+                self.prepare_next_read(self.any(), out) && self.pass_to_any(self.any(), Vec::new(), out)
+            }
             Target::Any | Target::Invalid | Target::Exec | Target::Discard | Target::Cluster => {
                 self.pass_to_any(self.any(), Vec::new(), out)
             }
@@ -447,7 +450,8 @@ impl Router {
                 self.pass_to_any(self.any_for(database.unwrap_or(self.settings.database())), changes, out)
             }
             Target::Scan { group, cursor } => {
-                self.pass_with(group, (1, cursor.to_string().into()), Expected::Scan, out)
+                self.prepare_next_read(group, out)
+                    && self.pass_with(group, (1, cursor.to_string().into()), Expected::Scan, out)
             }
             Target::LaterScan(group) => self.ask_about_split(group, out),
             Target::Once { group } => self.pass_once(group, out),

@@ -103,6 +103,7 @@ impl Router {
             (round.command_for(group, self.sharding), is_numbered.then_some(round.number));
         let is_ready = match number {
             Some(number) => self.prepare_numbered(group, number, out),
+            None if round.merge.is_read() => self.prepare_read(group, round.number, out),
             None => self.prepare(group, out),
         };
         if is_ready {

@@ -103,6 +103,23 @@ impl Router {
         true
     }
 
+    /// Whether a read without keys, which has this sequence number, can be sent to this group.
+    ///
+    /// Until a split, the group's own count will do. Afterwards, that count can stay behind a reply that the
+    /// group has stored for a key of the other half, and the group would take the read for an overtaken
+    /// retry.
+    pub(super) fn prepare_read(&mut self, group: u8, number: u64, out: &mut Output) -> bool {
+        match self.splits() > 0 && self.has_session() && !self.lacks_part(group) {
+            true => self.prepare_numbered(group, number, out),
+            false => self.prepare(group, out),
+        }
+    }
+
+    /// Like [`Self::prepare_read`], for the client's next command.
+    pub(super) fn prepare_next_read(&mut self, group: u8, out: &mut Output) -> bool {
+        self.prepare_read(group, self.session.as_ref().map_or(0, |session| session.next), out)
+    }
+
     /// The `SESSION USE` that this group needs, if the next command need not wait for its reply. Waiting
     /// would cost one round trip for each group.
     pub(super) fn renewal(&self, group: u8) -> Option<Bytes> {

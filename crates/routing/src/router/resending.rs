@@ -322,6 +322,24 @@ mod tests {
     }
 
     #[test]
+    fn after_a_split_a_read_without_keys_has_its_own_number() {
+        let three = Sharding::new(2, false).unwrap().grown_to(3).unwrap();
+        for (read, groups) in [("KEYS *", 3), ("SCAN 0", 1), ("FUNCTION LIST", 1)] {
+            let (mut router, mut out) = (Router::new(three, (1..=3).collect(), "", None), Output::default());
+            for words in ["SESSION USE a,b 25 34", "PING", "PING", read] {
+                router.command(Ok(words.split(' ').map(|word| word.to_owned().into()).collect()), &mut out);
+            }
+            let mut numbered = 0;
+            while !out.to_groups.is_empty() {
+                let ToGroups::Send(group, sent) = out.to_groups.remove(0) else { continue };
+                numbered += usize::from(sent == command(&["SESSION", "AT", "27"]));
+                router.received(group, "*0\r\n".into(), &mut out);
+            }
+            assert_eq!(numbered, groups, "{read}");
+        }
+    }
+
+    #[test]
     fn an_earlier_unwatch_does_not_make_an_overtaken_watch_count() {
         let two = Sharding::new(2, false).unwrap();
         let (mut router, mut out) = (Router::new(two, (1..=3).collect(), "", None), Output::default());

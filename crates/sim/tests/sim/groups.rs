@@ -49,6 +49,11 @@ fn a_subscriber_gets_no_refusal_of_a_split_that_its_proxy_does_not_know_yet() {
     run(1_405_002_700, Setup::Splits).unwrap();
 }
 
+#[test]
+fn a_read_of_all_groups_is_not_taken_for_an_overtaken_retry() {
+    run(1_407_000_142, Setup::Splits).unwrap();
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {
