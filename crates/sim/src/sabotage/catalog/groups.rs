@@ -56,7 +56,7 @@ bugs! {
     /// a late step gives half of the keys to a child that was discarded
     "late-step-counts": Groups(outages::run_splits), seed 12;
     /// the child of a split is discarded although it owns keys
-    "cancel-after-commit": Groups(outages::run_splits), seed 1;
+    "cancel-after-commit": Groups(outages::run_splits), seed 14;
     /// the child of a split can never take over
     "log-dropped-before-release": Groups(outages::run_splits), seed 1;
     /// a session has another key in the child than in its parent
@@ -70,7 +70,7 @@ bugs! {
     /// a write runs in the parent, and again in the child
     "fence-before-stored-reply": Groups(outages::run_splits), seed 170;
     /// a proxy that has not heard of a split writes only to the parent
-    "fence-only-for-moved-keys": Groups(outages::run_splits), seed 18;
+    "fence-only-for-moved-keys": Groups(outages::run_splits), seed 69;
     /// a new session does not exist in the child of a split
     "session-opened-behind-fence": Groups(outages::run_splits), seed 36;
     /// a proxy that has not heard of a split misses keys
@@ -88,7 +88,7 @@ bugs! {
     /// a write that is sent again runs in the next database
     "setting-overtakes-refused": Groups(outages::run_splits), seed 20;
     /// the commands of a transaction run one by one after a split
-    "resent-without-multi": Groups(outages::run_splits), seed 5;
+    "resent-without-multi": Groups(outages::run_splits), seed 44;
     /// a transaction runs after a split although a watched key has changed
     "watch-forgotten-in-split": Groups(outages::run_splits), seed 4;
     /// a transaction runs although its key has changed since a WATCH that was retried
