@@ -70,6 +70,9 @@ def cache_writer(proxy: Server, counts: Counter[str]) -> Writer:
 def work(scope: Scope, case: str, jobs: int, limit: int) -> None:
     fleet, counts = Fleet(scope, 1), Counter[str]()
     is_group_full = case == "limit of the group"
+    if is_group_full:
+        # A rolling restart waits for a healthy cluster, whose servers have equal limits.
+        fleet.tool("config", "set", "maxmemory", limit)
     fleet.restart("sharded = true", *([f'memory-max = "{limit}B"'] if is_group_full else []))
     fleet.tool("databases", "set", CACHE, "--memory-max", 0 if is_group_full else f"{limit}B", "--memory-policy", "allkeys-lru")
     fleet.tool("databases", "set", QUEUE, "--memory-policy", "noeviction")
