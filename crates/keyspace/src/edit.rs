@@ -41,7 +41,7 @@ use crate::value::{Meta, Value};
 use crate::view::{Context, View};
 use chunks::OwnChunks;
 pub(crate) use collections::ITEM_WORK;
-use growth::used_by_database;
+use growth::excess_of_databases;
 pub(crate) use plain_bytes::Flips;
 
 /// The deadline that a key gets when it is set.
@@ -81,9 +81,8 @@ pub struct Edit<'a> {
     before: Mark,
     /// The accounted memory before a transaction or script; 0 for any other command.
     used_before: u64,
-    /// The accounted memory of each database before a transaction or script. Empty unless a database has a
-    /// limit.
-    used_before_by_database: Vec<u64>,
+    /// The result of [`excess_of_databases`] before a transaction or script; 0 for any other command.
+    excess_before: u64,
 }
 
 /// The estimated work of changing a part of a large value, which recomputes the checksum of one chunk. See
@@ -155,9 +154,9 @@ impl<'a> Edit<'a> {
         let messages = state.as_ref().map_or(0, |state| state.messages());
         let undo = is_transaction.then(Vec::new);
         let undone = state.as_ref().filter(|_| is_transaction);
-        let (before, used_before) =
-            undone.map(|state| (state.history().mark(), state.used_by(context))).unwrap_or_default();
-        let used_before_by_database = undone.map(|state| used_by_database(state)).unwrap_or_default();
+        let (before, used_before, excess_before) = undone
+            .map(|state| (state.history().mark(), state.used_by(context), excess_of_databases(state)))
+            .unwrap_or_default();
         Self {
             state,
             context,
@@ -172,7 +171,7 @@ impl<'a> Edit<'a> {
             messages,
             before,
             used_before,
-            used_before_by_database,
+            excess_before,
         }
     }
 
@@ -550,6 +549,7 @@ impl<'a> Edit<'a> {
         }
     }
 
+    #[cold]
     fn reverse(&mut self) {
         // The budget must not interrupt the undoing.
         seal();
@@ -578,6 +578,7 @@ impl<'a> Edit<'a> {
     }
 
     /// Frees what only [`Edit::reverse`] would have needed.
+    #[inline(never)]
     fn finish(&mut self) {
         for change in self.undo.take().unwrap_or_default() {
             if let (Undo::Emptied { old, .. }, Some(state)) = (change, self.state.as_deref_mut()) {

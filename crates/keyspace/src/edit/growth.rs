@@ -9,7 +9,6 @@ use super::Edit;
 use crate::collection::Collection;
 use crate::command::Command;
 use crate::data_budget::BYTES_MAX;
-use crate::database_set::DatabaseSet;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::keyspace::Keyspace;
@@ -18,12 +17,15 @@ use crate::record::Record;
 use crate::spec::{CommandResult, Spec};
 use crate::view::FULL_DISK;
 
-/// The accounted memory of each database. Empty unless a database has a limit.
-pub(super) fn used_by_database(state: &Keyspace) -> Vec<u64> {
-    if state.limit_table().capped() == DatabaseSet::NONE {
-        return Vec::new();
-    }
-    DatabaseSet::ALL.numbers().map(|database| state.bytes_of(database)).collect()
+/// The bytes by which a database with a limit is further above that limit than one command may take it.
+fn excess_of(state: &Keyspace, database: u8) -> u64 {
+    state.bytes_of(database).saturating_sub(state.share_of_limit(database).saturating_add(BYTES_MAX))
+}
+
+/// The sum of [`excess_of`] for all databases with a limit.
+#[inline(never)]
+pub(super) fn excess_of_databases(state: &Keyspace) -> u64 {
+    state.limit_table().capped().numbers().map(|database| excess_of(state, database)).sum()
 }
 
 impl Edit<'_> {
@@ -87,15 +89,16 @@ impl Edit<'_> {
 
     fn check_growth_of_databases(&self) -> Result<(), CommandError> {
         let state = self.view().state()?;
-        for (database, before) in (0..).zip(&self.used_before_by_database) {
-            let (after, limit) = (state.bytes_of(database), state.share_of_limit(database));
-            if limit != 0 && after > limit.saturating_add(BYTES_MAX).max(*before) {
-                return Err(CommandError::DatabaseFull { database, limit });
-            }
+        if excess_of_databases(state) <= self.excess_before {
+            return Ok(());
         }
-        Ok(())
+        let fullest = state.limit_table().capped().numbers().max_by_key(|it| excess_of(state, *it));
+        let database = fullest.unwrap_or(self.database);
+        Err(CommandError::DatabaseFull { database, limit: state.share_of_limit(database) })
     }
 
+    /// Not inlined, so that [`Self::bounded`] stays small enough to be inlined into each write.
+    #[inline(never)]
     fn check_growth(&self, command: &Command) -> Result<(), CommandError> {
         let (limit, may_grow) =
             (self.context.limits.memory_bytes_max, command.grows() || command.runs_script());

@@ -322,6 +322,7 @@ impl Caller {
     }
 
     /// The user and password of this caller.
+    #[inline]
     pub fn login(&self) -> &Login {
         self.login.as_ref().unwrap_or(&FIRST)
     }
