@@ -31,7 +31,8 @@ def check(scope: Scope, old: str) -> None:
     wait_until("the login of admin", lambda: attempt(BINARY, "put", "k", "v", *access, scope.directory / "admin").returncode == 0)
 
     command = [old, "proxy", "--listen", f"{HOST}:{proxy_port}", *access, scope.directory / "proxy"]
-    proxy = Server(scope, "proxy", command, proxy_port).start().await_reply("AUTH admin a-long-password")
+    proxy = Server(scope, "proxy", command, proxy_port).start()
+    wait_until("the proxy accepts a password", lambda: proxy.call("AUTH", "admin", "a-long-password"))
     for claim in (b"", GREETING + FRAMES, encode(GREETING + FRAMES), encode("\x0bGROUP", "SHARE", 1) + FRAMES):
         answers: list[str] = []
         with proxy.connect() as client, contextlib.suppress(OSError):

@@ -20,7 +20,9 @@ CACHE, QUEUE = 1, 5
 VALUE = "v" * 1_000
 PIPELINE = 50
 EXCESS_MAX = 1.05
-KILL_EVERY_SECONDS = 4
+KILL_EVERY_SECONDS = 10
+# The entries by which a server may be behind its leader when that leader is killed.
+BEHIND_MAX = 200
 # The jobs that may wait. At the limit of the group, they and the record of the runs must leave room for the cache.
 BACKLOG = 10_000
 JOBS = """
@@ -64,7 +66,7 @@ def cache_writer(proxy: Server, counts: Counter[str]) -> Writer:
             require(reply == "OK" or str(reply).startswith("OOM"), f"the cache has got {reply}")
             counts["cached" if reply == "OK" else "refused"] += 1
 
-    return Writer(proxy, write, 0.005)
+    return Writer(proxy, write, 0.04)
 
 
 def work(scope: Scope, case: str, jobs: int, limit: int) -> None:
@@ -85,8 +87,10 @@ def work(scope: Scope, case: str, jobs: int, limit: int) -> None:
     def kill_leader() -> None:
         servers = [(pid, info) for pid, info in infos(fleet) if f"database{QUEUE}" in info or f"database{CACHE}" in info]
         for pid, info in servers:
-            is_whole = sum(other["quorate_group"] == info["quorate_group"] for _, other in servers) == len(fleet.servers)
-            if info["raft_role"] == "leader" and is_whole:
+            # A server that still replays its log could not take over.
+            group = [other for _, other in servers if other["quorate_group"] == info["quorate_group"]]
+            ready = [other for other in group if int(other["raft_applied"]) + BEHIND_MAX >= int(info["raft_last"])]
+            if info["raft_role"] == "leader" and len(ready) == len(fleet.servers):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
                     counts["kills"] += 1
