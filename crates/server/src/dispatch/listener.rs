@@ -112,10 +112,15 @@ async fn welcome(server: Rc<Server>, stream: TcpStream, addresses: (SocketAddr, 
 /// Answers a client whose certificate names no user.
 async fn refuse(server: &Server, stream: ClientStream, address: SocketAddr, refusal: &str) {
     server.clients.log.warn(format_args!("refused client {address}: {refusal}"));
-    // If these fail, the client is gone already.
-    let _ = stream.try_write(format!("-{refusal}\r\n").as_bytes(), &[]);
-    stream.say_goodbye();
-    let _ = tokio::time::timeout(REFUSED_WAIT, stream.linger()).await;
+    let answer = async {
+        // After the handshake on another thread, this runtime may not know yet that the socket has room.
+        stream.socket().writable().await?;
+        stream.try_write(format!("-{refusal}\r\n").as_bytes(), &[])?;
+        stream.say_goodbye();
+        stream.linger().await
+    };
+    // If this fails, the client is gone already.
+    let _ = tokio::time::timeout(REFUSED_WAIT, answer).await;
 }
 
 fn warn_of_failure(server: &Server, address: SocketAddr, error: &io::Error) {
