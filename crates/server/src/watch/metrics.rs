@@ -228,27 +228,27 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
 }
 
 fn databases(status: &Status) -> Vec<Metric> {
-    let each = |name, help, value: fn(&DatabaseStatus) -> u64| {
+    let gauge = |name, help, value: fn(&DatabaseStatus) -> u64| {
         let sample =
             |database: &DatabaseStatus| of("database", &database.number.to_string(), value(database));
         gauge(name, help, status.databases.iter().map(sample).collect())
     };
     let counter = |metric| Metric { kind: MetricType::Counter, ..metric };
     vec![
-        each("database_keys", "Keys of the database in this group", |it| it.keys),
-        each("database_memory_bytes", "Accounted memory of the database in this group", |it| it.used_bytes),
-        each(
+        gauge("database_keys", "Keys of the database in this group", |it| it.keys),
+        gauge("database_memory_bytes", "Accounted memory of the database in this group", |it| it.used_bytes),
+        gauge(
             "database_memory_max_bytes",
             "The part of the database's limit that applies in this group; 0 means no limit",
             |it| it.share_bytes,
         ),
-        each("database_evicts", "1 if the policy of the database evicts keys, otherwise 0", |it| {
+        gauge("database_evicts", "1 if the policy of the database evicts keys, otherwise 0", |it| {
             it.policy.evicts().into()
         }),
-        counter(each("database_evicted_keys", "Keys of the database that were evicted", |it| {
+        counter(gauge("database_evicted_keys", "Keys of the database that were evicted", |it| {
             it.evicted_keys
         })),
-        counter(each(
+        counter(gauge(
             "database_commands",
             "Commands with keys that the clients of this server have sent to the database",
             |it| it.commands,
