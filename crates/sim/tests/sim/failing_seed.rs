@@ -14,8 +14,8 @@ use quorate_sim::world::prng::Prng;
 /// A short run that reads without a confirmed round.
 fn stale_read() -> Case {
     let set = ["nodes=3", "faults.pause=off", "faults_last=4s", "workload.transactions=0"];
-    // The first 45 seeds do not find the bug, and would take half a minute.
-    (46..300)
+    // The search begins at a seed that finds the bug, because each further seed takes a second.
+    (70..300)
         .map(|seed| case("read-without-round", seed, &set))
         .find(|case| ran(case).violation.is_some_and(|violation| violation.invariant == "linearizability"))
         .expect("a seed that finds it")
