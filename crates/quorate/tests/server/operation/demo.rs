@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::{ChildStdout, Stdio};
 
 use quorate_harness::{
-    Client, Process, assert_says, binary, bulk, eventually, free_port, free_ports, quorate, quorate_at, run,
-    wait_for,
+    Client, Process, assert_says, binary, bulk, eventually, free_ports, quorate, quorate_at, run, wait_for,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -26,7 +25,7 @@ impl Demo {
         let mut command = quorate();
         command.args(["demo", "--port", &port.to_string()]).args(flags).current_dir(directory);
         let mut process =
-            Process::spawn_as(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()));
+            Process::spawn_as(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()));
         let out = BufReader::new(process.child.stdout.take().unwrap());
         Self { process, out, port }
     }
@@ -37,7 +36,10 @@ impl Demo {
         let mut line = String::new();
         while !line.contains("Ctrl-C") {
             line.clear();
-            assert!(self.out.read_line(&mut line).unwrap() > 0, "it has ended");
+            if self.out.read_line(&mut line).unwrap() == 0 {
+                self.process.has_logged("quorate: ");
+                panic!("it has ended:\n{}", self.process.log());
+            }
             if let Some(command) = line.strip_prefix("  ") {
                 commands.push(command.trim_end().to_owned());
             }
@@ -52,15 +54,9 @@ impl Demo {
     }
 }
 
-/// The first of three consecutive free ports whose peer ports are free too.
+/// The first of three consecutive ports, which no other test uses, like their ports for peers and consoles.
 fn free_row() -> u16 {
-    let is_free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        let port = free_port();
-        if (port..port + 3).all(|port| [0, 10_000, 11_000].into_iter().all(|more| is_free(port + more))) {
-            return port;
-        }
-    }
+    free_ports((0..3).flat_map(|at| [at, at + 10_000, at + 11_000]))
 }
 
 fn shell(command: &str) -> String {
