@@ -526,7 +526,7 @@ fn write_full_group(f: &mut fmt::Formatter<'_>, used: u64, limit: u64) -> fmt::R
 fn write_full_database(f: &mut fmt::Formatter<'_>, database: u8, limit: u64) -> fmt::Result {
     write!(
         f,
-        "OOM command not allowed when used memory > 'maxmemory': database {database} has reached its limit of {limit} bytes. Delete keys, or raise the limit with `quorate databases set {database} --memory-max SIZE`"
+        "OOM command not allowed when used memory > 'maxmemory': database {database} has reached its limit of {limit} bytes. Delete keys, or raise the limit: see `quorate databases set --help`"
     )
 }
 

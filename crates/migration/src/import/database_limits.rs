@@ -24,8 +24,8 @@ pub(super) fn check(shards: &mut [(&mut Questions, &Info)], groups: &[Info]) -> 
         let needed = shards.iter_mut().map(of_shard).sum::<anyhow::Result<u64>>()?;
         if needed > limit {
             bail!(
-                "database {database} has about {} of data, and its limit in the cluster is {}: raise it with \
-                 `quorate databases set {database} --memory-max SIZE`",
+                "database {database} has about {} of data, and its limit in the cluster is {}. Raise the \
+                 limit: see `quorate databases set --help`",
                 Bytes(needed),
                 Bytes(limit)
             );

@@ -9,7 +9,7 @@ use clap::CommandFactory as _;
 /// A sample value for each placeholder of a format string.
 fn sample(placeholder: &str) -> &'static str {
     match placeholder {
-        "id" | "group" | "groups" | "database" | "old" | "new" | "node" => "3",
+        "id" | "group" | "groups" | "old" | "new" | "node" => "3",
         "address" | "client" | "join" => "h3:7",
         "host" | "former" | "name" => "h3",
         "data" => "folder",
@@ -75,8 +75,7 @@ fn suggested(code: &str) -> Vec<String> {
         while let (Some(placeholder), Some(text)) = (parts.next(), parts.next()) {
             command.extend([sample(placeholder), text]);
         }
-        // Only the operator can choose a size.
-        commands.push(command.replace(" SIZE", " 4gb"));
+        commands.push(command);
     }
     commands
 }

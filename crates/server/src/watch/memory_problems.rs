@@ -42,9 +42,11 @@ pub(super) fn database_full(status: &Status) -> Option<Problem> {
     let describe = |it: &&DatabaseStatus| {
         format!("database {} uses {} of {}", it.number, Bytes(it.used_bytes), Bytes(it.share_bytes))
     };
-    let database = full.first()?.number;
+    if full.is_empty() {
+        return None;
+    }
     let text = format!(
-        "{}. Delete keys, or raise the limit with `quorate databases set {database} --memory-max SIZE`",
+        "{}. Delete keys, or raise the limit: see `quorate databases set --help`",
         list(full.iter().map(describe))
     );
     Some(Problem { kind: Kind::DatabaseFull, text })

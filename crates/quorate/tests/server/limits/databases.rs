@@ -111,7 +111,7 @@ fn the_check_of_an_import_knows_the_limits() {
     let check = || tool(&cluster, &format!("import --check redis://127.0.0.1:{}", redis.port)).1;
     succeeds(&cluster, "databases set 0 --memory-max 400kb");
     succeeds(&cluster, "databases set 1 --memory-max 400kb --memory-policy allkeys-lru");
-    assert_says(&check(), &["FAILED: database 1 has about", "quorate databases set 1 --memory-max"]);
+    assert_says(&check(), &["FAILED: database 1 has about", "quorate databases set --help"]);
     succeeds(&cluster, "databases set 1 --memory-max 1mb");
     assert!(!check().contains("limit in the cluster"));
 }
