@@ -88,7 +88,7 @@ pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
 fn set(groups: &[Target], words: &[String]) -> Result<(), Failed> {
     let mut leaders = Vec::from_iter(leaders(groups)?.into_iter().map(|(leader, _)| leader));
     for (at, leader) in leaders.iter_mut().enumerate() {
-        leader.ask(words).map_err(|failed| match at {
+        leader.write_once(words).map_err(|failed| match at {
             0 => failed,
             _ => Failed::unknown(format!(
                 "group {}: {}\nOnly some groups have the settings: run this again",

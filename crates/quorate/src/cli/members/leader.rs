@@ -111,6 +111,20 @@ impl Leader {
         }
     }
 
+    /// Runs a write exactly once. Without a session, a copy that a stalled server has received could take
+    /// effect much later, and undo a newer write.
+    pub(crate) fn write_once(&mut self, write: &[String]) -> Result<Frame, Failed> {
+        let opened = self.ask(&["SESSION", "OPEN"]).map_err(|failed| Failed::not_executed(failed.text))?;
+        let Frame::Bulk(session) = opened else {
+            return Err(Failed::not_executed("the reply to SESSION OPEN is not a session id"));
+        };
+        let once = [&b"ONCE"[..], &session, b"1", b"0"];
+        let reply = self.ask(&Vec::from_iter(once.into_iter().chain(write.iter().map(String::as_bytes))))?;
+        // A session that stays open expires by itself.
+        let _ = self.ask(&[&b"SESSION"[..], b"CLOSE", &session]);
+        Ok(reply)
+    }
+
     /// Sends the request to one server. An error also says whether the request may have been sent.
     fn call<A: AsRef<[u8]>>(
         &mut self,

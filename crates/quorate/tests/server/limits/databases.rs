@@ -1,7 +1,11 @@
 //! Databases with their own memory limits and eviction policies. `scripts/databases` has the tests with a job
 //! queue and many faults, and compares the hit rates with those of Redis.
 
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
 
 use quorate_harness::{Client, Cluster, Redis, assert_says, eventually, ok, run_merged, text};
 use quorate_resp::Frame;
@@ -98,6 +102,57 @@ fn frequently_read_keys_stay_also_after_a_failover() {
     fill(&mut client, 100..4_000);
     // A random choice, or LRU, would leave about 3 of them.
     assert!(count_existing(&mut client, 0..100) > 90);
+}
+
+/// Starts a relay in front of this port, and returns its address. It keeps the first request that contains
+/// `SETLIMITS`, and ends that connection, like a server that stalls before it reads the request.
+fn keep_first_change(port: u16) -> (String, Receiver<Vec<u8>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, (keep, kept)) = (listener.local_addr().unwrap().to_string(), channel());
+    thread::spawn(move || {
+        let mut keep = Some(keep);
+        for mut client in listener.incoming().map_while(Result::ok) {
+            let mut server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            thread::spawn(move || drop(io::copy(&mut from, &mut to)));
+            let mut buffer = [0; 4_096];
+            while let Ok(count @ 1..) = client.read(&mut buffer) {
+                let request = &buffer[..count];
+                if let Some(keep) = keep.take_if(|_| request.windows(9).any(|word| word == b"SETLIMITS")) {
+                    keep.send(request.to_vec()).unwrap();
+                    break;
+                }
+                server.write_all(request).unwrap();
+            }
+            drop([client, server].map(|socket| socket.shutdown(Shutdown::Both)));
+        }
+    });
+    (address, kept)
+}
+
+#[test]
+fn a_late_copy_of_a_change_does_not_undo_a_newer_change() {
+    let cluster = Cluster::start(1);
+    cluster.server(0).serving_at_newest_level();
+    let (relay, kept) = keep_first_change(cluster.server(0).port);
+    let first = ["databases", "set", "5", "--memory-max", "1mb", "--servers", &relay];
+    assert_eq!(run_merged(&first, b"").0, 0);
+    succeeds(&cluster, "databases set 5 --memory-max 2mb");
+    let mut late = cluster.server(0).client();
+    late.send_raw(&kept.try_recv().unwrap());
+    late.receive().unwrap();
+    assert_eq!(figure(&cluster, 5, "memory_bytes_max"), 2 << 20);
+}
+
+#[test]
+fn a_policy_can_be_set_while_the_memory_is_full() {
+    let cluster = Cluster::start_with(1, &["--memory-max", "1MiB"]);
+    cluster.server(0).serving_at_newest_level();
+    let (mut client, value) = (client_in(&cluster, 0, 1), "v".repeat(10_000));
+    let mut replies = (0..1_000).map(|key| client.call(&["SET", &key.to_string(), &value]));
+    assert_says(&text(&replies.find(|reply| *reply != ok()).unwrap()), &["OOM"]);
+    succeeds(&cluster, "databases set 1 --memory-policy allkeys-lru");
+    eventually("room for a write", || client.call(&["SET", "new", &value]) == ok());
 }
 
 #[test]
