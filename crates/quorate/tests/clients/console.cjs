@@ -21,6 +21,7 @@ const WAIT = { timeout: 30000 };
   await page.goto(address);
   await headline("Healthy: 3 of 3 servers are up, 1 may fail.");
   await page.getByText("1 key", { exact: true }).waitFor(WAIT);
+  await page.getByRole("table", { name: "Databases" }).getByRole("row", { name: /Database 5.*allkeys-lfu/ }).waitFor(WAIT);
   const advised = await page.evaluate(() => h("div", {}, advice("Run `quorate status`.")).textContent);
   assert.ok(advised.startsWith("Run quorate status.quorate status"), advised);
   const visit = async (moment) => {

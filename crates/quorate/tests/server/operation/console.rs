@@ -37,6 +37,8 @@ fn the_console_shows_a_cluster_that_falls_apart() {
     cluster.serving();
     let leader = cluster.leader();
     assert_eq!(cluster.server(leader).client().call(&["SET", "test:key", "v"]), ok());
+    cluster.server(leader).serving_at_newest_level();
+    cluster.server(leader).client().call_all(&["DATABASE SETLIMITS 5 MAXMEMORY 1mb POLICY allkeys-lfu"]);
     let servers = [leader, (leader + 1) % 3, (leader + 2) % 3];
     let arguments = servers.map(|at| format!("{},{}", ports[at], cluster.server(at).pid().as_raw_pid()));
     assert_eq!(browse("console.cjs", &arguments), "console ok\n");

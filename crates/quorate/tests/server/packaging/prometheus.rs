@@ -80,33 +80,61 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
     }
 }
 
-#[test]
-fn an_alert_comes_days_before_the_disk_is_full() {
+/// Runs one of Prometheus's tests for rules on our alerts.
+fn test_alerts(test: &str) {
     let alerts =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/alerts.yml").canonicalize().unwrap();
-    // The disk loses 10 GB of free space a day. On the first day, it has room for ten days.
-    let tests = format!(
-        r#"
-rule_files: ["{}"]
-evaluation_interval: 10m
-tests:
-  - interval: 10m
-    input_series:
-      - {{ series: 'quorate_disk_free_bytes{{job="quorate",instance="a"}}', values: "100000000000-69444444x1440" }}
-      - {{ series: 'quorate_disk_reserve_bytes{{job="quorate",instance="a"}}', values: "268435456x1440" }}
-    alert_rule_test:
-      - {{ eval_time: 5d, alertname: QuorateDiskFillsUp, exp_alerts: [] }}
-      - eval_time: 7d
-        alertname: QuorateDiskFillsUp
-        exp_alerts:
-          - exp_labels: {{ job: quorate, instance: a, severity: warning }}
-            exp_annotations:
-              summary: "The disk of a will be full within four days, and then writes are refused"
-"#,
-        alerts.display()
-    );
+    let tests = format!("rule_files: [\"{}\"]\nevaluation_interval: 10m\ntests:{test}", alerts.display());
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("tests.yml");
     std::fs::write(&file, tests).unwrap();
     run(Command::new("promtool").args(["test", "rules"]).arg(&file));
+}
+
+#[test]
+fn an_alert_comes_days_before_the_disk_is_full() {
+    // The disk loses 10 GB of free space a day. On the first day, it has room for ten days.
+    test_alerts(
+        r#"
+  - interval: 10m
+    input_series:
+      - { series: 'quorate_disk_free_bytes{job="quorate",instance="a"}', values: "100000000000-69444444x1440" }
+      - { series: 'quorate_disk_reserve_bytes{job="quorate",instance="a"}', values: "268435456x1440" }
+    alert_rule_test:
+      - { eval_time: 5d, alertname: QuorateDiskFillsUp, exp_alerts: [] }
+      - eval_time: 7d
+        alertname: QuorateDiskFillsUp
+        exp_alerts:
+          - exp_labels: { job: quorate, instance: a, severity: warning }
+            exp_annotations:
+              summary: "The disk of a will be full within four days, and then writes are refused"
+"#,
+    );
+}
+
+#[test]
+fn an_alert_names_a_full_database_unless_it_evicts_keys() {
+    // Database 1 is a cache, database 2 has no limit, and database 5 is a queue.
+    test_alerts(
+        r#"
+  - interval: 10m
+    input_series:
+      - { series: 'quorate_database_memory_bytes{job="quorate",database="1"}', values: "100x3" }
+      - { series: 'quorate_database_memory_max_bytes{job="quorate",database="1"}', values: "100x3" }
+      - { series: 'quorate_database_evicts{job="quorate",database="1"}', values: "1x3" }
+      - { series: 'quorate_database_memory_bytes{job="quorate",database="2"}', values: "100x3" }
+      - { series: 'quorate_database_memory_max_bytes{job="quorate",database="2"}', values: "0x3" }
+      - { series: 'quorate_database_evicts{job="quorate",database="2"}', values: "0x3" }
+      - { series: 'quorate_database_memory_bytes{job="quorate",database="5"}', values: "90x3" }
+      - { series: 'quorate_database_memory_max_bytes{job="quorate",database="5"}', values: "100x3" }
+      - { series: 'quorate_database_evicts{job="quorate",database="5"}', values: "0x3" }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateDatabaseFillsUp
+        exp_alerts:
+          - exp_labels: { database: "5", severity: warning }
+            exp_annotations:
+              summary: "Database 5 uses 90% of its memory limit, at which writes are refused"
+"#,
+    );
 }
