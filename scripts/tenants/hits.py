@@ -14,7 +14,7 @@ from harness.steps import require
 
 SKEW = 0.99
 VALUE = "v" * 500
-PIPELINE = 200
+PIPELINE = 1_000
 POINTS_MAX = 3
 # The requests of each phase, for each key.
 PHASES = {"warming up": 3, "steady": 2, "after a failover": 0.3}
@@ -51,8 +51,8 @@ def of_redis(scope: Scope, policy: str, trace: list[list[int]], keys: int) -> tu
     """The limit of Redis includes its own overhead, so it is adjusted while the cache warms up."""
     with Redis(scope, f"maxmemory-policy {policy}").start().leader().connect() as client:
         limit = 0
-        for at in range(0, len(trace[0]), 10 * PIPELINE):
-            ask(client, trace[0][at : at + 10 * PIPELINE])
+        for at in range(0, len(trace[0]), 2 * PIPELINE):
+            ask(client, trace[0][at : at + 2 * PIPELINE])
             if (surplus := client.call("DBSIZE") - keys) > 0 or limit:
                 limit = (limit or int(client.info("memory")["used_memory"])) - surplus * len(VALUE) // 2
                 client.call("CONFIG", "SET", "maxmemory", limit)

@@ -21,6 +21,7 @@ VALUE = "v" * 1_000
 PIPELINE = 50
 EXCESS_MAX = 1.05
 KILL_EVERY_SECONDS = 10
+FROZEN_SECONDS = 3
 # The entries by which a server may be behind its leader when that leader is killed.
 BEHIND_MAX = 200
 # The jobs that may wait. At the limit of the group, they and the record of the runs must leave room for the cache.
@@ -69,7 +70,7 @@ def cache_writer(proxy: Server, counts: Counter[str]) -> Writer:
     return Writer(proxy, write, 0.04)
 
 
-def work(scope: Scope, case: str, jobs: int, limit: int) -> None:
+def work(scope: Scope, case: str, jobs: int, limit: int, *, freezes: bool) -> None:
     fleet, counts = Fleet(scope, 1), Counter[str]()
     is_group_full = case == "limit of the group"
     if is_group_full:
@@ -92,7 +93,10 @@ def work(scope: Scope, case: str, jobs: int, limit: int) -> None:
             ready = [other for other in group if int(other["raft_applied"]) + BEHIND_MAX >= int(info["raft_last"])]
             if info["raft_role"] == "leader" and len(ready) == len(fleet.servers):
                 with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+                    os.kill(pid, signal.SIGSTOP if freezes else signal.SIGKILL)
+                    if freezes:
+                        time.sleep(FROZEN_SECONDS)
+                        os.kill(pid, signal.SIGCONT)
                     counts["kills"] += 1
 
     (scope.directory / "jobs.rb").write_text(JOBS)
@@ -122,7 +126,8 @@ def work(scope: Scope, case: str, jobs: int, limit: int) -> None:
 def run(options: argparse.Namespace) -> None:
     script.needs_programs("sidekiq")
     print(run_program("sidekiq", "--version").strip())
-    script.row("case", "jobs, each run once", "killed leaders", "written to the cache, in limits", "refused writes of the cache", "most memory, in limits")
+    leaders = "frozen leaders" if options.freeze else "killed leaders"
+    script.row("case", "jobs, each run once", leaders, "written to the cache, in limits", "refused writes of the cache", "most memory, in limits")
     for case in ("own limit", "limit of the group", "splits"):
         with Scope() as scope:
-            work(scope, case, options.jobs, options.megabytes << 20)
+            work(scope, case, options.jobs, options.megabytes << 20, freezes=options.freeze)
