@@ -210,8 +210,9 @@ fn choose<'a>(reports: &'a [Report], to: &str) -> Option<&'a Member> {
 /// Waits until this server is back with another binary, and returns the version of that binary.
 fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<String, Failed> {
     let begun = Instant::now();
-    let mut was_down = false;
+    let (mut was_down, mut installed_at) = (false, None::<Instant>);
     loop {
+        let installed_for = installed_at.map(|at| at.elapsed()).unwrap_or_default();
         // While the server restarts, there may briefly be no leader.
         if let Ok(report) = leader.report()
             && let Some(now) = report.member(before.id)
@@ -219,10 +220,12 @@ fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<
             let is_up = now.health == "up";
             let has_other_level =
                 now.level_max.zip(before.level_max).is_some_and(|(now, before)| now != before);
-            if is_up && (now.version != before.version || has_other_level) {
-                return Ok(now.version.clone());
-            }
-            if is_up && was_down {
+            if now.version != before.version || has_other_level {
+                if has_caught_up(now, installed_for) {
+                    return Ok(now.version.clone());
+                }
+                installed_at.get_or_insert_with(Instant::now);
+            } else if is_up && was_down {
                 let (id, version) = (now.id, &now.version);
                 complain(&format!(
                     "server {id} is back, but still runs quorate {version}: install the new version"
@@ -236,6 +239,12 @@ fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<
         }
         pause();
     }
+}
+
+/// Whether the new process of this member has caught up. The leader learns the version when that process
+/// connects. After a quick restart, the member is then still `up` because of the old process's last answer.
+fn has_caught_up(member: &Member, installed_for: Duration) -> bool {
+    member.health == "up" && Duration::from_millis(member.seen_ms) < installed_for
 }
 
 /// Raises the format level of all groups. In a sharded cluster, no group begins unless all servers are up and
@@ -311,6 +320,16 @@ mod tests {
         );
         assert_eq!(next(env!("CARGO_PKG_VERSION"), [Some(1); 3]), Some(2), "this program has a newer level");
         assert_eq!(next(env!("CARGO_PKG_VERSION"), [Some(LEVEL_MAX.into()); 3]), None);
+    }
+
+    #[test]
+    fn an_answer_of_the_old_process_does_not_show_that_the_new_process_has_caught_up() {
+        let member =
+            |health: &str, seen_ms| Member { health: health.to_owned(), seen_ms, ..Member::default() };
+        let installed_for = Duration::from_millis(100);
+        assert!(!has_caught_up(&member("up", 900), installed_for));
+        assert!(!has_caught_up(&member("behind", 10), installed_for));
+        assert!(has_caught_up(&member("up", 10), installed_for));
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub(crate) struct Member {
     pub(crate) health: String,
     /// The last log index that is durable on the member.
     pub(crate) match_index: u64,
+    /// How long ago the leader has last heard from the member.
+    pub(crate) seen_ms: u64,
     pub(crate) snapshot_sent: u64,
     pub(crate) snapshot_bytes: u64,
     pub(crate) address: String,
@@ -205,6 +207,7 @@ impl Member {
             vote: fields.text("standing"),
             health: fields.text("health"),
             match_index: fields.number("match"),
+            seen_ms: fields.number("seen-ms"),
             snapshot_sent: fields.number("snapshot-sent"),
             snapshot_bytes: fields.number("snapshot-bytes"),
             address: fields.text("address"),
