@@ -260,8 +260,12 @@ impl Router {
     }
 
     /// Tells the router that the connection to this group has ended, which also ends the client's connection.
-    /// Either the client has missed messages, or a server has closed the connection on purpose.
+    /// Either the client has missed messages, or a server has closed the connection on purpose. The exception
+    /// is a former subscriber that expects nothing from that group.
     pub fn lost(&mut self, group: u8) {
+        if self.has_only_listened_in(group) {
+            return self.forget_connection(group);
+        }
         if group == self.current && !self.sent.is_empty() {
             self.sent.clear();
             self.parallel.abandon_all();

@@ -78,9 +78,14 @@ impl Router {
         self.asides.remove(self.asides.iter().position(|aside| aside.group == group)?)
     }
 
-    /// Closes the connection to this group. The next connection to the group gets all settings again.
+    /// Closes the connection to this group.
     pub(super) fn close_connection(&mut self, group: u8, out: &mut Output) {
         out.to_groups.push(ToGroups::Close(group));
+        self.forget_connection(group);
+    }
+
+    /// Records that the connection to this group is closed. The next connection gets all settings again.
+    pub(super) fn forget_connection(&mut self, group: u8) {
         self.settings.forget(group);
         self.session.iter_mut().for_each(|session| session.forget_connection(group));
         while let Some(Aside { script, .. }) = self.take_aside(group) {

@@ -78,6 +78,13 @@ fn an_error_from_an_earlier_outage_answers_no_later_command() {
     run(912_002_391, Setup::Default).unwrap();
 }
 
+/// The group freezes before it answers the relay's `PING` after the last subscription. When the proxy gives
+/// up that group, the client waits in a `BLPOP` for another group.
+#[test]
+fn a_former_subscriber_keeps_its_connection_if_a_group_fails() {
+    run(1_411_000_154, Setup::Default).unwrap();
+}
+
 /// A client library waits at a frozen proxy, and its health check of the other proxy fails because an
 /// unrelated group has just frozen. The second round of checks began too late for the time limit.
 #[test]
