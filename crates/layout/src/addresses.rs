@@ -42,6 +42,11 @@ impl Addresses {
         (0..self.given).chain(self.members.iter().copied().filter(|at| *at >= self.given)).collect()
     }
 
+    /// The indexes of the group's members in the latest map.
+    pub fn members(&self) -> &[usize] {
+        &self.members
+    }
+
     /// Whether the server at this address must show the known cluster id before it gets a password. An
     /// address that a member once had may belong to a stranger now.
     pub fn needs_proof(&self, at: usize) -> bool {

@@ -172,7 +172,13 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
         for (group, state) in (1..).zip(groups.all()) {
             let (health, choice) = (&state.health, *state.health.choice().borrow());
             let is_located = groups.discovery.map().groups.contains_key(&group);
-            if !choice.is_well {
+            if groups.awaited_children().contains(group) {
+                // All proxies learn of a split at once. If each asked all others, their TLS handshakes would
+                // delay the clients. A supervisor names the child without a question.
+                if !is_located && !is_supervised {
+                    addresses.extend(fastrand::choice(proxies(&groups)));
+                }
+            } else if !choice.is_well {
                 addresses.extend(health.addresses());
                 addresses.extend(proxies(&groups));
             } else if is_due && !(is_supervised && is_located) {
@@ -195,7 +201,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
         if !heard.is_empty() {
             learn(&groups, &heard);
         }
-        if groups.awaits_child() {
+        if !groups.awaited_children().is_empty() {
             sleep(CHILD_SEARCH_EVERY).await;
         } else {
             // Either reason to search again is as good as the other.

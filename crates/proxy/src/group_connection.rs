@@ -130,7 +130,8 @@ impl GroupConnection {
         self.inbox.is_empty() && self.relay.is_idle()
     }
 
-    /// Whether the group connection has ended, which also ends the connection of the client.
+    /// Whether the group connection has ended. That also ends the connection of the client, unless the
+    /// client has only used it for subscriptions that have ended.
     pub(crate) fn is_over(&self) -> bool {
         let is_done = self.is_ending && (self.relay.is_idle() || self.link.is_none());
         self.relay.is_over() || self.has_missed || is_done

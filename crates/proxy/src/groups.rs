@@ -178,9 +178,9 @@ impl Groups {
         }
     }
 
-    /// Whether the child of a split has not answered yet.
-    pub(crate) fn awaits_child(&self) -> bool {
-        !self.news.borrow().young.is_empty()
+    /// The children of splits that have not answered yet.
+    pub(crate) fn awaited_children(&self) -> GroupSet {
+        self.news.borrow().young
     }
 
     /// Wakes the clients, so that each checks whether it must be disconnected.
@@ -303,7 +303,9 @@ impl Groups {
             let (groups, state) = (self.clone(), state.clone());
             tokio::spawn(async move {
                 // If the child does not serve in time, it is checked like any group that is down.
-                let _ = timeout(YOUNG_FOR, state.health.await_child()).await;
+                if timeout(YOUNG_FOR, state.health.await_child()).await.is_err() {
+                    state.health.hurry();
+                }
                 groups.watch_group(state);
                 groups.tell_serving(|news| news.young.set(child, false));
             });
