@@ -157,8 +157,8 @@ impl Health {
     /// Checks a group that has just come from a split, until it serves.
     pub(crate) async fn await_child(&self) {
         while !self.chosen().is_well {
-            // The child may be on other machines than the given ones. Checking all addresses takes much longer
-            // than checking one member, and all proxies would do it at the same time.
+            // The child may be on other machines than the given ones. Checking all addresses takes much
+            // longer than checking one member, and all proxies would do it at the same time.
             let member = fastrand::choice(self.servers().members()).copied();
             *self.wish.lock().unwrap_or_else(PoisonError::into_inner) = member;
             self.ask().await;

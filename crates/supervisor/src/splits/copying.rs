@@ -90,7 +90,13 @@ async fn try_copy(supervisor: &Supervisor, split: &Split, turn: usize) -> anyhow
         };
         incarnations.insert(id, incarnation);
     }
-    let members = founded_by(&peers, &incarnations, Some(split.child));
+    let mut members = founded_by(&peers, &incarnations, Some(split.child));
+    // The proxies need these addresses at the takeover. The reports of the servers would reach them later.
+    for (id, place) in &mut members.members {
+        let client =
+            view.machine(*id).and_then(|it| in_group(&it.client.parse().ok()?, split.child, view.founding));
+        place.client = client.map(|address| address.to_string()).unwrap_or_default();
+    }
     supervisor.promise(|state| {
         if let Some(child) = state.child.as_mut().filter(|child| child.split == *split) {
             child.members.get_or_insert(members);

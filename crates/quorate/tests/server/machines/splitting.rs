@@ -121,6 +121,9 @@ fn a_split_is_cancelled_or_ends_without_its_command_and_survives_a_recovery() {
     };
     begin();
     fleet.says(1, "status", "Healthy: all 2 groups.\nGroup 1: it is being split for group 3 on ");
+    // The first map of the child has its addresses for clients, or the proxies would wait for a later map.
+    let state = fs::read_to_string(fleet.data(2).join("machine/state.json")).unwrap();
+    assert_says(&state, &[&format!("{}:{}", host(3), fleet.ports[0] + 30)]);
     refuses(&fleet, "machines restore --from early.snap --yes", &["group 1 is being split"]);
     fleet.succeeds(1, "machines split --cancel");
     eventually("the copy to be deleted", || !fleet.data(2).join("group-3").exists());
