@@ -34,7 +34,8 @@ const NAMES = {
     "type xlen xpending xrange xrevrange zcard zcount zdiff zinter zintercard zlexcount zmscore " +
     "zrandmember zrange zrangebylex zrangebyscore zrank zrevrange zrevrangebylex zrevrangebyscore " +
     "zrevrank zscan zscore zunion",
-  UNSTORABLE_READ: "dbsize eval_ro evalsha_ro fcall_ro json.debug keys memory object randomkey scan xinfo xread",
+  UNSTORABLE_READ:
+    "dbsize eval_ro evalsha_ro fcall_ro ft._list ft.info ft.search json.debug keys memory object randomkey scan xinfo xread",
   BLOCKING_WRITE: "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin xreadgroup",
   NEITHER: "acl bgsave client command config echo group info lastsave latency lolwut module ping pubsub role slowlog time",
 };

@@ -70,6 +70,7 @@ impl Categories {
     pub const SCRIPTING: Self = Self(1 << 20);
     pub const JSON: Self = Self(1 << 21);
     pub const BLOOM: Self = Self(1 << 22);
+    pub const SEARCH: Self = Self(1 << 24);
     pub const FOR_ADMINS: Self = Self::ADMIN.and(Self::DANGEROUS);
 }
 
@@ -140,6 +141,7 @@ mod tests {
             (Categories::SCRIPTING, "scripting"),
             (Categories::JSON, "json"),
             (Categories::BLOOM, "bloom"),
+            (Categories::SEARCH, "search"),
         ];
         for (category, name) in all {
             assert_eq!(category.names().collect::<Vec<_>>(), [name]);

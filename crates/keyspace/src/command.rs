@@ -102,10 +102,13 @@ impl Command {
     }
 
     /// Whether this read can pass through the log, so that a session stores its reply. The read must have
-    /// keys, and must neither wait nor run a script.
+    /// keys, and must neither wait, search nor run a script.
     pub fn is_storable_read(&self) -> bool {
         let is_special = |spec: &Spec| {
-            spec.is_write() || spec.is_blocking() || spec.runs_script() || spec.has(Flags::WATCHES)
+            spec.is_write()
+                || spec.is_blocking()
+                || spec.runs_script()
+                || spec.has(Flags::WATCHES.and(Flags::USES_INDEXES))
         };
         let mut specs = self.calls().iter().map(|call| call.spec);
         !specs.clone().any(is_special) && specs.any(|spec| spec.keys != Keys::NONE)
@@ -117,10 +120,11 @@ impl Command {
         self.calls().iter().any(|call| call.spec.runs_script())
     }
 
-    /// Whether the command can take much longer than other commands of its size.
+    /// Whether the command uses keys that it does not name, and so needs its user's permissions while it
+    /// runs.
     #[inline]
-    pub fn can_be_long(&self) -> bool {
-        self.calls().iter().any(|call| call.spec.can_be_long())
+    pub fn checks_permissions(&self) -> bool {
+        self.calls().iter().any(|call| call.spec.has(Flags::RUNS_SCRIPT.and(Flags::USES_INDEXES)))
     }
 
     /// Whether the command can make the data larger.

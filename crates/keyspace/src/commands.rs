@@ -37,6 +37,7 @@ mod redelivery;
 mod references;
 mod scans;
 mod scripting;
+mod search;
 mod sets;
 mod sorted_sets;
 mod sorting;
@@ -77,6 +78,7 @@ const FAMILIES: &[&[Spec]] = &[
     bloom_filters::COMMANDS,
     object::COMMANDS,
     json::COMMANDS,
+    search::COMMANDS,
     hashes::COMMANDS,
     field_expiry::COMMANDS,
     field_ttls::COMMANDS,

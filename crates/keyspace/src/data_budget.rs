@@ -125,6 +125,15 @@ impl Count {
         self.bytes_max.set(bytes);
     }
 
+    fn swap(&self, other: &Self) {
+        self.work_ns_left.swap(&other.work_ns_left);
+        self.work_ns_max.swap(&other.work_ns_max);
+        self.bytes_left.swap(&other.bytes_left);
+        self.bytes_max.swap(&other.bytes_max);
+        #[cfg(test)]
+        self.charges.iter().zip(&other.charges).for_each(|(own, other)| own.swap(other));
+    }
+
     /// Lifts the limits, but keeps the sums of the charges.
     #[inline]
     fn seal(&self) {
@@ -171,6 +180,20 @@ pub(crate) fn is_exceeded() -> bool {
 #[inline]
 pub(crate) fn seal() {
     CHARGED.with(Count::seal);
+}
+
+/// Runs `work` under a budget of its own, in nanoseconds and bytes, whatever the running command has left.
+/// Afterwards the command is charged for the time. Returns the result if that budget has sufficed, and the
+/// charged bytes.
+pub(crate) fn apart<R>(budget: [u64; 2], work: impl FnOnce() -> R) -> (Option<R>, u64) {
+    let other = Count::endless();
+    other.set(budget.map(u64::cast_signed));
+    CHARGED.with(|charged| charged.swap(&other));
+    let result = work();
+    CHARGED.with(|charged| charged.swap(&other));
+    let [work_ns, bytes] = other.charged();
+    charge_ns(work_ns);
+    ((!other.is_exceeded()).then_some(result), bytes)
 }
 
 /// The limits for the work and memory of a command, and what the last command was charged.

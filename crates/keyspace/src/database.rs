@@ -12,6 +12,7 @@ use crate::KEY_TABLES;
 use crate::collection::Collection;
 use crate::deadlines::{Deadlines, Due};
 use crate::discarded::Discarded;
+use crate::indexes::Indexes;
 use crate::key_table::KeyTable;
 use crate::keyspace::Halves;
 use crate::record::Record;
@@ -73,14 +74,15 @@ pub(crate) struct Database {
     pub(crate) emptied: u64,
     /// Set in a spread database 0 while its group is being split.
     pub(crate) halves: Option<Halves>,
+    pub(crate) indexes: Option<Arc<Indexes>>,
 }
 
 impl Database {
     /// A copy for reading, which shares all key tables.
     pub(crate) fn frozen(&self) -> Self {
         let Self { keys, sizes, digest, emptied, halves, .. } = *self;
-        let key_tables = self.key_tables.clone();
-        Self { key_tables, keys, sizes, digest, emptied, halves, ..Self::default() }
+        let (key_tables, indexes) = (self.key_tables.clone(), self.indexes.clone());
+        Self { key_tables, keys, sizes, digest, emptied, halves, indexes, ..Self::default() }
     }
 
     /// Finds a key, even if it has expired.
@@ -137,6 +139,9 @@ impl Database {
         {
             halves.count(hash, key, 1);
         }
+        if let Some(indexes) = &mut self.indexes {
+            indexes.note(key);
+        }
         self.count(hash, old, Some(new));
         Some(has_expired)
     }
@@ -166,6 +171,9 @@ impl Database {
         self.digest = self.digest.wrapping_add(removed_digest(number, after));
         if let Some(halves) = &mut self.halves {
             halves.count(hash, key, -1);
+        }
+        if let Some(indexes) = &mut self.indexes {
+            indexes.note(key);
         }
         self.count(hash, Some(account), None);
         Some(removed)
@@ -232,7 +240,7 @@ impl Database {
 
     /// The digest of the whole database.
     pub(crate) fn whole_digest(&self) -> u64 {
-        self.digest.wrapping_add(mix(self.emptied))
+        self.digest.wrapping_add(mix(self.emptied)) ^ self.index_digest()
     }
 }
 

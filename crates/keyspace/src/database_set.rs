@@ -75,7 +75,7 @@ impl Spec {
             DatabaseSet::ALL
         } else if self.has(Flags::READS_FEEDS) {
             self.keys_in(arguments).map(of_key).fold(DatabaseSet::NONE, DatabaseSet::and)
-        } else if self.keys != Keys::NONE || self.has(Flags::WHOLE_DATABASE) {
+        } else if self.keys != Keys::NONE || self.has(Flags::WHOLE_DATABASE.and(Flags::USES_INDEXES)) {
             DatabaseSet::of(current)
         } else {
             DatabaseSet::NONE

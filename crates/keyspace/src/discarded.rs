@@ -4,9 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::database::Database;
+use crate::indexes::Indexes;
 use crate::value::Value;
 
-/// An emptied database or a large collection. Dropping it frees its memory.
+/// An emptied database, a large collection or a replaced list of indexes. Dropping it frees its memory.
 #[derive(Clone)]
 pub struct Discarded(Content);
 
@@ -14,11 +15,16 @@ pub struct Discarded(Content);
 enum Content {
     Database(Arc<Database>),
     Collection(Value),
+    Indexes(Arc<Indexes>),
 }
 
 impl Discarded {
     pub(crate) fn database(database: Database) -> Self {
         Self(Content::Database(Arc::new(database)))
+    }
+
+    pub(crate) fn indexes(indexes: Arc<Indexes>) -> Self {
+        Self(Content::Indexes(indexes))
     }
 
     pub(crate) fn collection(value: Value) -> Self {
@@ -30,6 +36,7 @@ impl fmt::Debug for Discarded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Content::Database(database) => write!(f, "{} discarded keys", database.keys),
+            Content::Indexes(indexes) => write!(f, "discarded indexes of {} bytes", indexes.bytes),
             Content::Collection(value) => write!(f, "a discarded collection of {} bytes", value.len()),
         }
     }

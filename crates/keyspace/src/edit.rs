@@ -10,6 +10,7 @@
 mod chunks;
 mod collections;
 mod growth;
+mod indexes;
 mod plain_bytes;
 mod scripts;
 
@@ -27,6 +28,7 @@ use crate::database::{Database, Hashed, Removed, is_expired};
 use crate::discarded::Discarded;
 use crate::error::{CommandError, ErrorText};
 use crate::history::Mark;
+use crate::indexes::Indexes;
 use crate::keyspace::{DatabaseLimits, Keyspace};
 use crate::levels::{
     LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES,
@@ -147,6 +149,7 @@ enum Undo {
     Swapped { numbers: [u8; 2], emptied: [u64; 2] },
     Scripts(Arc<Scripts>),
     Limits { database: u8, old: DatabaseLimits },
+    Indexes { database: u8, old: Option<Arc<Indexes>> },
 }
 
 impl<'a> Edit<'a> {
@@ -356,9 +359,9 @@ impl<'a> Edit<'a> {
         Ok(existed)
     }
 
-    /// Removes all keys of a database.
+    /// Removes all keys and indexes of a database.
     pub fn empty(&mut self, database: u8) -> Result<(), CommandError> {
-        if self.state()?.database(database).keys == 0 {
+        if matches!(self.state()?.database(database), Database { keys: 0, indexes: None, .. }) {
             // Emptying an empty database must change nothing, or the transactions of clients that watch a
             // missing key would fail.
             return Ok(());
@@ -561,11 +564,13 @@ impl<'a> Edit<'a> {
                 Undo::Emptied { database, old } => drop(state.replace_database(database, old)),
                 Undo::Scripts(old) => *state.scripts_mut() = old,
                 Undo::Limits { database, old } => state.limit_table_mut().set(database, old),
+                Undo::Indexes { database, old } => drop(state.replace_indexes(database, old)),
                 Undo::Swapped { numbers, emptied } => {
                     state.swap(numbers, emptied);
                 }
             }
         }
+        state.forget_indexed_changes();
         state.history_mut().reverse_to(&self.before);
         self.forget_messages();
     }

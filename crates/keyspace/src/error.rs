@@ -119,6 +119,11 @@ pub enum CommandError {
         /// The limit in bytes.
         limit: u64,
     },
+    /// A search would have to read too many keys that its index does not have yet.
+    IndexNotBuilt {
+        /// How far the build has come.
+        percent: u64,
+    },
     /// A database uses more memory than its own limit allows.
     DatabaseFull {
         /// The number of the database.
@@ -327,6 +332,11 @@ error_texts! {
     231 Imported "READONLY a move between this cluster and another server keeps this database closed: see `quorate import SOURCE --status`"
     232 CrossSlot "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. Give them the same {tag}, or keep them in one of the databases 1 to 15"
     240 ScriptSeesOneGroup "CROSSSLOT a script runs in one group, so KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB or FLUSHALL would miss the keys of the others; nothing was changed. Send that command outside of the script. Except for FLUSHALL, you can also give the script a key with the {tag} of its keys, or keep them in one of the databases 1 to 15"
+    160 SearchInLog "ERR indexes cannot be read in a transaction or script that may write, or with ONCE: send this command separately, or use EVAL_RO"
+    161 IndexInSpreadDatabase "ERR database 0 is spread over the groups, so it cannot have search indexes. Use one of the databases 1 to 15, which are whole"
+    162 IndexNotPermitted "NOPERM this user lacks the permission for some keys of this index: a rule such as ~prefix* must cover each of its prefixes"
+    163 SearchTooLong "ERR this search would need too much time or memory, and Quorate returns no partial results. Add a condition on a TAG or NUMERIC field that fewer documents match, or lower the LIMIT"
+    164 TooManyDocuments "ERR deleting all documents of this index would keep the servers busy for too long; nothing was changed. Drop the index without DD, and delete its keys in parts"
     186 OtherLimits "ERR these databases have different memory limits or eviction policies, which would not move with their keys. Give both the same settings first"
     187 InvalidMemory "ERR the limit must be a number of bytes, with an optional unit such as mb or gb"
     188 InvalidPolicy "ERR unknown policy: write noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl or default"
@@ -354,6 +364,7 @@ const NO_CENTER: u8 = 16;
 const NO_AREA: u8 = 17;
 const DUMP_VERSION: u8 = 18;
 const OTHER_GROUP: u8 = 19;
+const INDEX_NOT_BUILT: u8 = 165;
 const DATABASE_FULL: u8 = 189;
 const TOO_MANY_COMMANDS: u8 = 190;
 const TOO_MANY_ITEMS: u8 = 200;
@@ -378,6 +389,7 @@ impl CommandError {
             Self::NoCenter { command } => (NO_CENTER, [command.into(), 0]),
             Self::NoArea { command } => (NO_AREA, [command.into(), 0]),
             Self::DumpVersion { version } => (DUMP_VERSION, [version, 0]),
+            Self::IndexNotBuilt { percent } => (INDEX_NOT_BUILT, [percent, 0]),
             Self::OtherGroup { group } => (OTHER_GROUP, [group.into(), 0]),
             Self::OutOfMemory { used, limit } => (OUT_OF_MEMORY, [used, limit]),
             Self::DatabaseFull { database, limit } => (DATABASE_FULL, [database.into(), limit]),
@@ -397,8 +409,13 @@ impl CommandError {
 
     /// Whether this error says that a command has exceeded the budget, and what that command can do instead.
     pub(crate) fn is_for_one_command(self) -> bool {
-        use ErrorText::{TooManyPending, TooMuchWork, TrimTooLong};
-        matches!(self, Self::Plain(TooMuchWork | TooManyPending | TrimTooLong) | Self::TooManyItems { .. })
+        use ErrorText::{SearchTooLong, TooManyDocuments, TooManyPending, TooMuchWork, TrimTooLong};
+        matches!(
+            self,
+            Self::Plain(TooMuchWork | TooManyPending | TrimTooLong | SearchTooLong | TooManyDocuments)
+                | Self::TooManyItems { .. }
+                | Self::IndexNotBuilt { .. }
+        )
     }
 
     /// Whether the command has not run because memory or a disk is full.
@@ -429,6 +446,7 @@ impl CommandError {
             CHANGES_LOST => Some(Self::ChangesLost { ms: first, seq: limit }),
             INVALID_PLACE => Some(Self::InvalidPlace { longitude: first, latitude: limit }),
             NO_CENTER => u16::try_from(first).ok().map(|command| Self::NoCenter { command }),
+            INDEX_NOT_BUILT => Some(Self::IndexNotBuilt { percent: first }),
             DUMP_VERSION => Some(Self::DumpVersion { version: first }),
             NO_AREA => u16::try_from(first).ok().map(|command| Self::NoArea { command }),
             OTHER_GROUP => u8::try_from(first).ok().map(|group| Self::OtherGroup { group }),
@@ -510,10 +528,18 @@ impl fmt::Display for CommandError {
             Self::NoArea { command } => {
                 write!(f, "ERR exactly one of BYRADIUS and BYBOX can be specified for {}", name_of(*command))
             }
+            Self::IndexNotBuilt { percent } => write_unbuilt_index(f, *percent),
             Self::OutOfMemory { used, limit } => write_full_group(f, *used, *limit),
             Self::DatabaseFull { database, limit } => write_full_database(f, *database, *limit),
         }
     }
+}
+
+fn write_unbuilt_index(f: &mut fmt::Formatter<'_>, percent: u64) -> fmt::Result {
+    write!(
+        f,
+        "ERR the index is {percent}% built, and Quorate returns no partial results. Search again when FT.INFO shows indexing 0; if the build makes no progress, it waits for free memory"
+    )
 }
 
 fn write_full_group(f: &mut fmt::Formatter<'_>, used: u64, limit: u64) -> fmt::Result {

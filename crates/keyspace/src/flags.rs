@@ -68,6 +68,9 @@ impl Flags {
     /// The command can add its data to another database than the current one, and checks the memory limit of
     /// that database itself.
     pub const NAMES_TARGET: Self = Self(1 << 26);
+    /// The command names no key, and uses the search indexes of the current database. It checks the user's
+    /// access to their keys itself.
+    pub const USES_INDEXES: Self = Self(1 << 27);
 
     /// The flags of both sets.
     #[must_use]

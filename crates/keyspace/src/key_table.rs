@@ -62,7 +62,7 @@ fn page_of(hash: u64, pages: usize) -> usize {
 }
 
 /// Converts a hash to its position, and a position to the lowest bits of its hashes.
-fn reversed(bits: u64) -> u64 {
+pub(crate) fn reversed(bits: u64) -> u64 {
     bits.reverse_bits() >> (u64::BITS - POSITION_BITS)
 }
 

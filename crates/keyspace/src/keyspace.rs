@@ -4,6 +4,7 @@ mod database_limits;
 mod eviction;
 mod expiry;
 mod import;
+mod indexing;
 mod parting;
 mod prefetch;
 mod totals;
@@ -36,6 +37,7 @@ use crate::view::{Context, FULL_DISK, View};
 use crate::{DATABASES, KEY_TABLES};
 pub use database_limits::{DatabaseLimits, LimitTable};
 pub use import::Imported;
+pub use indexing::build_reserve;
 pub use parting::{Halves, Parting, PartingStage};
 pub use prefetch::PREFETCHED_MAX;
 
@@ -60,6 +62,8 @@ pub struct Keyspace {
     placement: Placement,
     parting: Option<Parting>,
     limit_table: LimitTable,
+    /// The accounted memory of all search indexes. 0 only if there is none.
+    index_bytes: u64,
     /// The format level of the group, for the replies to reads that other servers must understand.
     level: u16,
     /// How many keys have expired since this server loaded its state. Not replicated.
@@ -86,6 +90,7 @@ impl Keyspace {
             placement: Placement::ALONE,
             parting: None,
             limit_table: LimitTable::default(),
+            index_bytes: 0,
             level: 1,
             expired: 0,
             evicted: [0; DATABASES],
@@ -115,7 +120,7 @@ impl Keyspace {
     pub fn frozen(&self) -> Self {
         let databases = self.databases.iter().map(Database::frozen).collect();
         let (scripts, history) = (Arc::clone(&self.scripts), self.history.clone());
-        let Self { databases_used, version, now_ms, placement, parting, level, .. } = *self;
+        let Self { databases_used, version, now_ms, placement, parting, index_bytes, level, .. } = *self;
         Self {
             databases,
             databases_used,
@@ -125,6 +130,7 @@ impl Keyspace {
             now_ms,
             placement,
             parting,
+            index_bytes,
             level,
             ..Self::new(self.seed)
         }
@@ -388,13 +394,14 @@ impl Keyspace {
                 }
                 self.version += 1;
                 context.begin_single(call.spec);
-                let is_undone = call.spec.is_undone() || bytes_max.is_some();
+                let is_undone = call.spec.is_undone() || bytes_max.is_some() || self.changes_index(call);
                 let mut edit = Edit::new(Some(self), context, is_undone);
                 let result = run(&mut edit, call);
                 let mut result = edit.bounded(command, result);
                 if bytes_max.is_some() || context.reply_bytes_max.is_some() {
                     result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
                 }
+                edit.update_indexes(&mut result);
                 edit.end(result.is_ok());
                 result.into()
             }
@@ -439,7 +446,8 @@ impl Keyspace {
             }
         }
         let result = edit.bounded(command, context.checked_all(replies));
-        let result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
+        let mut result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
+        edit.update_indexes(&mut result);
         edit.end(result.is_ok());
         result.into()
     }
@@ -517,7 +525,9 @@ impl Keyspace {
         if new.keys > 0 {
             self.note_used(database);
         }
-        std::mem::replace(&mut self.databases[usize::from(database)], new)
+        let old = std::mem::replace(&mut self.databases[usize::from(database)], new);
+        self.count_index_bytes();
+        old
     }
 
     /// Exchanges two databases, and sets their [`Database::emptied`]. Returns the old values of that field.

@@ -106,3 +106,5 @@ pub const LEVEL_OF_GROUP_SPLITS: u16 = 13;
 pub const LEVEL_OF_DATABASE_LIMITS: u16 = 13;
 /// The caller of a write can have logged in with a client certificate instead of a password.
 pub const LEVEL_OF_CERTIFICATE_LOGINS: u16 = 13;
+/// A database can have search indexes.
+pub const LEVEL_OF_SEARCH: u16 = 13;

@@ -42,6 +42,7 @@
 //! | `deadlines` | The keys with a TTL, in the order in which they expire |
 //! | `collection`, `tree` | Hashes, sets, sorted sets, lists and streams, and the B+ tree that holds them |
 //! | `bloom` | The layout and the mathematics of Bloom filters |
+//! | `indexes` | The search indexes of a database: their entries, their build, and the planner |
 //! | `discarded` | Emptied databases and large collections, whose memory another thread frees |
 //! | `scripts` | Lua scripts and libraries of functions, and the commands inside them |
 //! | `slots` | Sharding: which group has a key |
@@ -55,6 +56,16 @@
 //! | `geohash`, `trigonometry`, `hyperloglog` | The mathematics of the geospatial and `HyperLogLog` commands |
 
 #![forbid(unsafe_code)]
+
+/// Lets a deliberate bug replace the result of a function. Without the feature `sabotage`, it does nothing.
+macro_rules! sabotage {
+    ($wrong:ident($($argument:expr),*)) => {
+        #[cfg(feature = "sabotage")]
+        if let Some(wrong) = crate::sabotage::$wrong($($argument),*) {
+            return wrong;
+        }
+    };
+}
 
 mod bloom;
 mod categories;
@@ -79,6 +90,7 @@ mod geohash;
 mod glob;
 pub mod history;
 mod hyperloglog;
+pub mod indexes;
 mod key_table;
 pub mod keyspace;
 pub mod levels;
@@ -90,6 +102,8 @@ mod patterns;
 mod prefixes;
 mod record;
 pub mod reply;
+#[cfg(feature = "sabotage")]
+mod sabotage;
 mod sample;
 pub mod scripts;
 mod sizes;

@@ -11,6 +11,7 @@ use crate::collection::Kind;
 use crate::database::{Account, Database, Hasher, field_deadline, key_table_of};
 use crate::deadlines::Deadlines;
 use crate::history::Chunk;
+use crate::indexes::IndexHeads;
 use crate::key_table::KeyTable;
 use crate::keyspace::{Keyspace, LimitTable};
 use crate::page::{PageBuilder, Place, tag_of};
@@ -73,6 +74,8 @@ pub struct KeyspaceSnapshot {
     pub scripts: Arc<Scripts>,
     /// The memory limits and eviction policies of the databases.
     pub limit_table: LimitTable,
+    /// The search indexes, for [`IndexHeads::parse`]. Empty if there are none.
+    pub indexes: Vec<u8>,
     /// The history of the latest changes.
     pub changes: Vec<Arc<Chunk>>,
     /// The key tables of all databases.
@@ -123,6 +126,7 @@ impl Keyspace {
             heads,
             scripts: Arc::clone(self.scripts()),
             limit_table: *self.limit_table(),
+            indexes: IndexHeads::encode(self.databases()),
             changes: self.history().chunks(),
             key_tables,
         }

@@ -121,6 +121,12 @@ impl Touched {
         }
     }
 
+    /// Notes that the command uses all keys of a database that is not spread. Fails if another group has
+    /// them.
+    pub(crate) fn whole_database(&self, placement: Placement, database: u8) -> Result<(), CommandError> {
+        if placement.is_alone() { Ok(()) } else { self.add(placement, Home::Database(database)) }
+    }
+
     /// Checks the keys that a command names before it runs, because most commands cannot be undone.
     pub(crate) fn arguments(
         &self,

@@ -343,6 +343,7 @@ impl Spec {
             "stream" => Categories::STREAM.and(kind),
             "json" => Categories::JSON.and(kind),
             "bloom" => Categories::BLOOM.and(kind),
+            "search" => Categories::SEARCH.and(kind),
             // `SORT` works on elements, not on keys, so it is not in the keyspace category.
             "generic" if !self.also.overlaps(Categories::LIST) => Categories::KEYSPACE.and(kind),
             "transactions" => Categories::TRANSACTION,
@@ -462,7 +463,7 @@ impl Spec {
     pub(crate) fn is_undone(&self) -> bool {
         // `XREADGROUP` reads one stream after the other, so it can fail after it has changed an earlier
         // stream.
-        self.runs_script() || self.keys.after_streams > 0
+        self.has(Flags::RUNS_SCRIPT.and(Flags::USES_INDEXES)) || self.keys.after_streams > 0
     }
 
     /// Whether the command goes through the log only with some arguments, see

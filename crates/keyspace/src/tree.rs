@@ -6,6 +6,7 @@
 
 mod builder;
 mod ranges;
+mod scan;
 
 use std::fmt;
 use std::ops::Range;

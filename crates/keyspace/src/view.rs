@@ -33,7 +33,7 @@ use crate::levels::{
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::slots::Touched;
-use crate::spec::{Args, CommandResult, Spec};
+use crate::spec::{Access, Args, CommandResult, Spec};
 use crate::value::mix;
 
 /// The limits that decide whether a command runs. They are part of the replicated state or of the log entry,
@@ -68,7 +68,7 @@ pub(crate) const ESTIMATED_BYTES_MAX: usize = WORK_MAX as usize * BYTES_PER_WORK
 /// The estimated work of removing one expired field, if many are removed together.
 pub(crate) const EXPIRED_WORK: u64 = 2;
 
-/// Decides which commands the user of a script may run inside it.
+/// Decides which commands the user of a script may run inside it, and which indexes a user may use.
 pub trait Permissions: std::fmt::Debug + Send + Sync {
     /// Returns the missing permission as the end of a sentence that begins with "The user"; `None` if the
     /// command is allowed. `level` is the format level, see [`Spec::needs_at`].
@@ -77,6 +77,9 @@ pub trait Permissions: std::fmt::Debug + Send + Sync {
     /// The cost of calling [`Permissions::missing`], in nanoseconds. It must be a formula over the replicated
     /// state and these arguments.
     fn cost_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64;
+
+    /// Whether the user may run this command on these keys, which are not among its arguments.
+    fn allows_keys(&self, spec: &Spec, arguments: &Args<'_>, database: u8, keys: &[(&[u8], Access)]) -> bool;
 }
 
 /// Everything besides the data that the replies of a command may depend on.
@@ -231,6 +234,10 @@ impl Context {
     /// Whether the user of a script lacks some permissions.
     pub(crate) fn is_restricted(&self) -> bool {
         self.permissions.is_some()
+    }
+
+    pub(crate) fn permissions(&self) -> Option<&dyn Permissions> {
+        self.permissions.as_deref()
     }
 
     pub(crate) fn missing_permission(
@@ -491,7 +498,12 @@ impl<'a> View<'a> {
 
     /// A hash without the fields that have expired, but are not removed yet.
     pub(crate) fn hash(&self, key: &[u8]) -> Result<Option<Found<'a>>, CommandError> {
-        let Some(value) = self.of_kind(key, Kind::Hash)? else { return Ok(None) };
+        self.of_kind(key, Kind::Hash)?.map_or(Ok(None), |value| self.unexpired_fields(value))
+    }
+
+    /// Like [`View::hash`], for a key that was already found. `None` if the key is no collection.
+    #[inline]
+    pub(crate) fn unexpired_fields(&self, value: Record<'a>) -> Result<Option<Found<'a>>, CommandError> {
         let state = self.state()?;
         // A small hash that is packed into one block has no fields with a TTL.
         let Some(hash) = value.unpacked().filter(|hash| hash.due(state.now_ms()) > 0) else {

@@ -387,6 +387,7 @@ impl Machine {
     ) {
         sabotage!(apply_batch(self, batch, stamp_ms, items, observer));
         self.begin_changes(batch.next_key.index);
+        let before_ms = self.keyspace.now_ms();
         self.advance(stamp_ms, items);
         // The founding entry, which sets the limits, always comes before the first batch.
         let Some(mut limits) = self.limits() else { return };
@@ -407,6 +408,20 @@ impl Machine {
                 Item::Check => {}
             }
         }
+        if self.keyspace.has_indexes() {
+            self.work += self.keyspace.continue_build(before_ms, &self.limits_at(batch.memory_bytes_max));
+        }
+    }
+
+    /// The limits for the build of an index, in an entry with this memory limit.
+    pub(crate) fn limits_at(&self, memory_bytes_max: u64) -> Limits {
+        Limits { memory_bytes_max, other_bytes: self.session_bytes(), ..self.read_limits() }
+    }
+
+    /// Whether a write can take much longer than other writes of its size.
+    #[inline]
+    pub(crate) fn can_be_long(&self, command: &Command) -> bool {
+        command.calls().iter().any(|call| call.spec.can_be_long() || self.keyspace.changes_index(call))
     }
 
     /// Tells the change feed that the next changes come from the log entry at `index`.

@@ -11,7 +11,7 @@ use quorate_keyspace::commands::{self, is_word};
 use quorate_keyspace::scripts::is_for_server;
 use quorate_keyspace::scripts::scope::is_for_whole_group;
 use quorate_keyspace::slots::{GROUPS_MAX, slot_of};
-use quorate_keyspace::{DATABASES, ErrorText, Home, Sharding, Spec};
+use quorate_keyspace::{DATABASES, ErrorText, Flags, Home, Sharding, Spec};
 use quorate_resp::parse_integer;
 
 use crate::client_ids::id_of_proxy;
@@ -145,7 +145,7 @@ impl Target {
         match (spec.name, arguments) {
             _ if is_for_whole_group(spec, arguments) => Self::Refused(OF_ONE_GROUP),
             _ if spec.runs_script() && is_spread => Self::Script(home.group(sharding)),
-            _ if spec.runs_script() => own,
+            _ if spec.runs_script() || spec.has(Flags::USES_INDEXES) => own,
             // A whole database lies entirely in one group, and its applications must not depend on other
             // groups.
             _ if spec.sends.is_some() && !is_spread => Self::Channel(home.group(sharding)),

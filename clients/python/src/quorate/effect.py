@@ -41,8 +41,8 @@ _NAMES = {
         "zrevrangebyscore zrevrank zscan zscore zunion"
     ),
     Effect.UNSTORABLE_READ: (
-        "dbsize eval_ro evalsha_ro fcall_ro json.debug keys memory object randomkey scan xinfo "
-        "xread"
+        "dbsize eval_ro evalsha_ro fcall_ro ft._list ft.info ft.search json.debug keys memory "
+        "object randomkey scan xinfo xread"
     ),
     Effect.BLOCKING_WRITE: (
         "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin xreadgroup"

@@ -19,6 +19,7 @@ impl Keyspace {
         let is_same = self.find(database, key).is_some_and(|value| value.meta().version == version)
             && !self.imported.contains(database);
         let is_removed = is_same && self.remove(database, key).is_some();
+        self.follow_removal();
         if is_removed && !self.is_foreign(database, key) {
             self.evicted[usize::from(database)] += 1;
             self.history.add(self.version, database, Some(key), "evicted", true);

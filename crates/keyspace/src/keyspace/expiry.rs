@@ -5,6 +5,10 @@ use crate::database::Database;
 use crate::deadlines::Deadlines;
 use crate::news::Events;
 
+/// This much work in indexes, in the units of `WORK_MAX`, counts as one more expired key. Part of the log
+/// format.
+const INDEX_WORK_PER_KEY: u64 = 200;
+
 impl Keyspace {
     /// Advances the replicated time, and removes up to `count_max` expired keys. Expired keys that are not
     /// removed yet count as missing.
@@ -19,7 +23,7 @@ impl Keyspace {
                     &mut self.discarded,
                 )
             {
-                left -= 1;
+                left = (left - 1).saturating_sub(self.follow_removal() / INDEX_WORK_PER_KEY);
                 if self.is_foreign(number, &key) {
                     continue;
                 }
@@ -51,7 +55,7 @@ impl Keyspace {
                     &mut self.discarded,
                 )
             {
-                left -= count as u64;
+                left = (left - count as u64).saturating_sub(self.follow_removal() / INDEX_WORK_PER_KEY);
                 if self.is_foreign(number, &key) {
                     continue;
                 }

@@ -127,6 +127,10 @@ impl Keyspace {
     pub fn keep_only(&mut self, own: Placement) {
         self.split(own);
         self.databases[0].halves = None;
+        if !own.sharding().allows_indexes(0) {
+            // The state can be older than the choice to spread database 0.
+            self.replace_indexes(0, None);
+        }
         self.trim();
         for table in 0..KEY_TABLES {
             self.remove_from(table, |_, key| !own.has_key(0, key) && !is_in_each_group(key));

@@ -29,13 +29,16 @@ impl Keyspace {
         debug_assert!(self.databases[self.databases_used..].iter().all(|database| database.keys == 0));
         let used = self.databases[..self.databases_used].iter().filter(|database| database.keys > 0);
         let parts = used.map(|it| it.sizes.used_bytes(level, it.keys, it.deadlines.len() as u64));
-        parts.fold([0, self.scripts.bytes()], |[data, overhead], part| [data + part[0], overhead + part[1]])
+        parts.fold([0, self.scripts.bytes() + self.index_bytes], |[data, overhead], part| {
+            [data + part[0], overhead + part[1]]
+        })
     }
 
-    /// The accounted memory of the keys of one database.
+    /// The accounted memory of the keys and indexes of one database.
     pub fn bytes_of(&self, database: u8) -> u64 {
         let Database { sizes, keys, deadlines, .. } = self.database(database);
-        sizes.used_bytes(self.level, *keys, deadlines.len() as u64).into_iter().sum()
+        sizes.used_bytes(self.level, *keys, deadlines.len() as u64).into_iter().sum::<u64>()
+            + self.database(database).index_bytes()
     }
 
     /// A digest of the state, equal on all servers that have applied the same entries.

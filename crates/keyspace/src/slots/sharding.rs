@@ -193,6 +193,11 @@ impl Sharding {
         database == 0 && !self.has_whole_database_0
     }
 
+    /// Whether this database can have search indexes: one group has all its keys, also after a split.
+    pub fn allows_indexes(self, database: u8) -> bool {
+        self.is_alone || !self.spreads(database)
+    }
+
     /// The home of a key.
     pub fn home(self, database: u8, key: &[u8]) -> Home {
         match self.spreads(database) {

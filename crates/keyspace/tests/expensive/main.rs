@@ -18,6 +18,7 @@ mod json;
 mod largest;
 mod measure;
 mod scripts;
+mod search;
 mod store;
 
 use std::ops::Range;
@@ -46,6 +47,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         .chain(scripts::CASES)
         .chain(commands::CASES)
         .chain(bloom_filters::CASES)
+        .chain(search::CASES)
         .chain(json::CASES)
         .chain(largest::CASES)
         .chain(extensions::CASES)

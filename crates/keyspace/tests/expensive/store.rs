@@ -103,6 +103,10 @@ impl KeysLike {
 }
 
 impl Permissions for KeysLike {
+    fn allows_keys(&self, _: &Spec, _: &Args<'_>, _: u8, _: &[(&[u8], quorate_keyspace::Access)]) -> bool {
+        false
+    }
+
     fn missing(&self, spec: &Spec, arguments: &Args<'_>, _: u8, _: u16) -> Option<&'static str> {
         let mut may_use = self.0.matcher();
         (!spec.keys_in(arguments).all(|key| may_use(key, 0))).then_some("may not use this key")

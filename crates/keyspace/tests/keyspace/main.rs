@@ -25,4 +25,6 @@ mod pieces;
 mod scans;
 mod script_limits;
 mod scripts;
+mod search;
+mod search_model;
 mod streams;

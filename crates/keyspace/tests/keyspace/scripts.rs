@@ -278,6 +278,10 @@ fn full_memory_refuses_commands_inside() {
 struct OnlyGet;
 
 impl Permissions for OnlyGet {
+    fn allows_keys(&self, _: &Spec, _: &Args<'_>, _: u8, _: &[(&[u8], quorate_keyspace::Access)]) -> bool {
+        false
+    }
+
     fn missing(&self, spec: &Spec, arguments: &Args<'_>, _: u8, _: u16) -> Option<&'static str> {
         assert!(spec.takes(arguments.len()), "it can look at all arguments");
         (spec.name != "get").then_some("can't run this command or subcommand")

@@ -8,6 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use quorate_keyspace::keyspace::build_reserve;
 use quorate_keyspace::{Call, DATABASES, DatabaseSet, EvictionPolicy, Flags, Keyspace};
 use quorate_raft::Index;
 
@@ -116,6 +117,18 @@ fn added_by(items: &[Bytes]) -> [u64; DATABASES] {
     added
 }
 
+/// The memory that the indexes of these databases need below this limit: for a build, and for their copies of
+/// values that add `growth` to the keys.
+fn for_indexes(keyspace: &Keyspace, databases: DatabaseSet, growth: u64, limit: u64) -> u64 {
+    if !keyspace.has_indexes() {
+        return 0;
+    }
+    let indexes =
+        databases.numbers().map(|it| keyspace.index_definitions(it).count() as u64).max().unwrap_or(0);
+    let is_building = databases.numbers().any(|it| keyspace.is_building(it));
+    (indexes * growth).min(limit / GROWTH_PART) + if is_building { build_reserve(limit) } else { 0 }
+}
+
 impl Group {
     /// What the next entry has to evict before these items. `None` if no policy allows evictions.
     pub(super) fn plan_evictions(&mut self, items: &[Bytes]) -> Option<Box<EvictionPlan>> {
@@ -153,8 +166,10 @@ impl Group {
         let is_new = self.node.term_at(self.node.applied()) != Some(self.node.term());
         let unknown = if is_new { GROWTH_FACTOR * self.node.unapplied_bytes() as u64 } else { 0 };
         let growth = unknown.min(limit / GROWTH_PART) + self.eviction.added_bytes[at] + added_bytes;
-        (keyspace.bytes_of(database) + growth)
-            .saturating_sub(limit.saturating_add(self.eviction.freed_bytes[at]))
+        (keyspace.bytes_of(database)
+            + growth
+            + for_indexes(keyspace, DatabaseSet::of(database), growth, limit))
+        .saturating_sub(limit.saturating_add(self.eviction.freed_bytes[at]))
     }
 
     /// The memory that the group must free before `batch_bytes` of writes.
@@ -168,6 +183,7 @@ impl Group {
         let small_bytes = batch_bytes.min(BUNDLE_BYTES_MAX) as u64;
         let batch_growth = batch_bytes as u64 + (GROWTH_FACTOR - 1) * small_bytes;
         let growth = (GROWTH_FACTOR * in_progress).min(limit / GROWTH_PART).max(in_progress) + batch_growth;
+        let growth = growth + for_indexes(self.machine.keyspace(), DatabaseSet::ALL, growth, limit);
         let needed = self.machine.memory().total().saturating_add(growth);
         needed.saturating_sub(limit.saturating_add(eviction.freed_bytes.iter().sum()))
     }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_keyspace::Command;
 use quorate_raft::{Input, NodeId, Refusal};
 
 use super::eviction::items_of;
@@ -11,6 +10,7 @@ use super::{Group, admission};
 use crate::command::Seq;
 use crate::config::{BUNDLE_BYTES_MAX, ITEMS_BYTES_MAX};
 use crate::event::Outbox;
+use crate::machine::Machine;
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::entry::{self, Bundle, Item, LoggedWrite, UserWrite};
 
@@ -61,8 +61,8 @@ impl Proposals {
     }
 
     /// Notes whether a write of a client of this server is potentially long.
-    pub(super) fn expect(&mut self, write: &LoggedWrite) {
-        self.has_long_writes |= write.command().is_some_and(Command::can_be_long);
+    pub(super) fn expect(&mut self, write: &LoggedWrite, machine: &Machine) {
+        self.has_long_writes |= write.command().is_some_and(|command| machine.can_be_long(command));
     }
 
     pub(crate) fn stage(&mut self, items: Bytes, long_writes: usize) {
@@ -148,7 +148,7 @@ impl Group {
 
     /// What a write adds to [`Staged::long_writes`].
     fn long_writes(&self, write: &UserWrite) -> usize {
-        match write.write.command().filter(|command| command.can_be_long()) {
+        match write.write.command().filter(|command| self.machine.can_be_long(command)) {
             None => 0,
             Some(command)
                 if self
@@ -260,6 +260,8 @@ impl Group {
         let has_expired_keys = keyspace.next_deadline_ms().is_some_and(|due| due <= keyspace.now_ms());
         let is_read = self.proposals.has_read && keyspace.next_expiry_ms().is_some_and(|due| due < clock_ms);
         let is_parting = keyspace.has_slices_left();
+        let is_building = keyspace.has_indexes()
+            && keyspace.next_build(&self.machine.limits_at(self.memory_limit.current)).is_some();
         // If the memory limit was lowered, keys must be evicted even without writes.
         let is_idle = self.node.commit() == self.node.last().index;
         let must_evict = is_idle && !items_of(self.plan_evictions(&[]).as_deref()).is_empty();
@@ -268,6 +270,7 @@ impl Group {
             || is_read
             || must_evict
             || is_parting
+            || is_building
         {
             self.propose_time_entry(out);
         }

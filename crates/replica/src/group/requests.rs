@@ -24,7 +24,7 @@ impl Group {
     }
 
     pub(crate) fn queue_write(&mut self, to: (ConnectionId, u64), caller: &Caller, write: &mut LoggedWrite) {
-        self.proposals.expect(write);
+        self.proposals.expect(write, &self.machine);
         if let Some(command) = write.command() {
             self.key_uses.note_command(self.machine.keyspace(), command);
         }

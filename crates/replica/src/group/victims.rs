@@ -14,6 +14,8 @@ use crate::machine::entry::Victim;
 /// The most bytes of eviction items in one entry. Each such item removes one key. A single longer item is
 /// allowed.
 const ITEM_BYTES_MAX: usize = 512 << 10;
+/// The most memory in search indexes that one entry frees, because removing each posting takes time.
+const INDEX_BYTES_MAX: u64 = 1 << 20;
 /// The number of random keys from which the least used one is picked, as in Redis.
 const SAMPLES: usize = 5;
 /// The maximum number of random keys that are examined for one limit in one entry, so that the search takes
@@ -29,6 +31,8 @@ pub(super) struct Victims {
     /// The items for the log.
     pub(super) items: Vec<Bytes>,
     pub(super) item_bytes: usize,
+    /// The part of the freed memory that is in search indexes.
+    index_bytes: u64,
     /// The databases and hashes of the keys.
     pub(super) keys: BTreeSet<(u8, u64)>,
     /// The memory that removing the keys frees in each database.
@@ -143,11 +147,13 @@ impl Victims {
         let (key, version) = (Bytes::copy_from_slice(value.key()), value.meta().version);
         let is_by_own_policy = keyspace.limit_table().of(database).policy.is_some();
         let item = Victim { database, key, version, is_by_own_policy }.encode();
-        let freed = value.used_bytes(keyspace.level());
+        let in_indexes = keyspace.index_bytes_of(database, value.key());
+        let freed = value.used_bytes(keyspace.level()) + in_indexes;
+        self.index_bytes += in_indexes;
         self.keys.insert((database, keyspace.hash(value.key())));
         self.freed_bytes[usize::from(database)] += freed;
         self.item_bytes += item.len();
-        self.is_full = self.item_bytes >= ITEM_BYTES_MAX;
+        self.is_full = self.item_bytes >= ITEM_BYTES_MAX || self.index_bytes >= INDEX_BYTES_MAX;
         self.items.push(item);
         freed
     }

@@ -125,7 +125,9 @@ impl Machine {
         batch.is_exhausted = batch.work_max.is_some() && context.is_exhausted();
         let work = context.done();
         self.work += work;
-        self.past_work.note(command, work);
+        if self.can_be_long(command) {
+            self.past_work.note(command, work);
+        }
         reply
     }
 }

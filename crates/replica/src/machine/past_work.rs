@@ -15,15 +15,13 @@ const NAMES_MAX: usize = 1_000;
 pub(crate) struct PastWork(BTreeMap<u64, u64>);
 
 impl PastWork {
-    /// Records the work of a command that has run.
+    /// Records the work of a potentially long command that has run.
     pub(super) fn note(&mut self, command: &Command, work: u64) {
-        if command.can_be_long() {
-            if self.0.len() >= NAMES_MAX {
-                self.0.clear();
-            }
-            let most = self.0.entry(name(command)).or_default();
-            *most = work.max(*most);
+        if self.0.len() >= NAMES_MAX {
+            self.0.clear();
         }
+        let most = self.0.entry(name(command)).or_default();
+        *most = work.max(*most);
     }
 
     /// The most work that this command has needed; `None` if unknown.
@@ -32,7 +30,8 @@ impl PastWork {
     }
 }
 
-/// The key in the table: a hash of the script, or of the command's name if it runs no script.
+/// The key in the table: a hash of the script, or of the command's name if it runs no script. Commands
+/// that are long only because they change an index share one key.
 fn name(command: &Command) -> u64 {
     let mut hasher = FixedState::default().build_hasher();
     for call in command.calls().iter().filter(|call| call.spec.can_be_long()) {

@@ -10,14 +10,14 @@ use super::users::{Caller, DEFAULT_USER, RuleError, UserChange, level_of_categor
 use crate::command::{Reply, ReplyError};
 
 impl Machine {
-    /// The permissions for the commands inside a script; `None` if there is no script, or its user may do
-    /// everything.
+    /// The permissions for the commands inside a script, and for the keys of an index. `None` if the command
+    /// has neither, or its user may do everything.
     pub(crate) fn script_permissions(
         &self,
         caller: &Caller,
         command: &Command,
     ) -> Option<Arc<dyn Permissions>> {
-        if !command.runs_script() {
+        if !command.checks_permissions() {
             return None;
         }
         let user = self.users.get(&caller.login().user)?;

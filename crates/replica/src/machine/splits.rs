@@ -220,6 +220,15 @@ impl Machine {
         match sharding.placement(1).filter(|_| sharding.groups() == 1) {
             Some(chosen) if chosen == own => Reply::OK,
             Some(_) if self.is_importing() => refused(IMPORTING),
+            Some(_)
+                if own.groups() == 1
+                    && !sharding.allows_indexes(0)
+                    && self.keyspace.index_definitions(0).next().is_some() =>
+            {
+                refused(
+                    "database 0 has search indexes, so it cannot be spread: choose `whole`, or drop the indexes",
+                )
+            }
             Some(chosen) if own.groups() == 1 && self.may_choose() => {
                 self.keyspace.set_placement(chosen);
                 Reply::OK

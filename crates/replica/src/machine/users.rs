@@ -487,6 +487,10 @@ impl Permissions for User {
         let (action, keys) = (action_of(spec, arguments, 0), spec.needs(arguments));
         std::iter::once(&self.root).chain(&self.selectors).map(|it| it.cost_ns(&action, &keys)).sum()
     }
+
+    fn allows_keys(&self, spec: &Spec, arguments: &Args<'_>, database: u8, keys: &[(&[u8], Access)]) -> bool {
+        self.check(&action_of(spec, arguments, database), keys).is_ok()
+    }
 }
 
 /// Bytes that a user adds to [`Users::bytes`].

@@ -12,7 +12,7 @@ use super::unsupported::MISSING;
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
 /// The subjects of commands (`Spec::group`), in the order of the page.
-const GROUPS: [&str; 18] = [
+const GROUPS: [&str; 19] = [
     "string",
     "hash",
     "set",
@@ -20,6 +20,7 @@ const GROUPS: [&str; 18] = [
     "list",
     "stream",
     "json",
+    "search",
     "geo",
     "bitmap",
     "hyperloglog",
@@ -99,7 +100,7 @@ These options come from Valkey, or from versions of Redis after 7.4:
 | `ACL SETUSER` | `db=`, `alldbs`, `resetdbs` |
 | `EVAL`, `FUNCTION LOAD` | `server` as another name for `redis` in Lua |
 
-`INFO` reports `redis_version:7.4.0`, because version 8 would also promise search and time series.
+`INFO` reports `redis_version:7.4.0`, because version 8 would also promise all of search, and time series.
 ";
 
 fn shown(name: &str) -> String {

@@ -53,7 +53,7 @@ const MISSING_TYPES: &[(&str, &str, &str)] = &[
         "arrays",
         "use a list, or a hash with numbers as fields",
     ),
-    ("ft.", "search", "keep an index in sets or sorted sets"),
+    ("ft.", "this command of search", "use FT.SEARCH, and compute the rest in the application"),
     (
         "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
         "vector sets",

@@ -194,7 +194,10 @@ fn the_error_names_a_data_type_that_does_not_exist() {
     answers(
         &mut cluster.server(0).client(),
         &[
-            ("FT.SEARCH index *", "-ERR unknown command 'FT.SEARCH': Quorate does not have search;"),
+            (
+                "FT.AGGREGATE index *",
+                "-ERR unknown command 'FT.AGGREGATE': Quorate does not have this command of search;",
+            ),
             ("vadd k values 1 1 a", "does not have vector sets"),
             ("ts.add k * 1", "does not have time series"),
             ("cf.add k a", "does not have cuckoo filters"),
@@ -202,7 +205,7 @@ fn the_error_names_a_data_type_that_does_not_exist() {
             ("topk.add k a", "does not have top-k sketches"),
             ("tdigest.add k 1", "does not have t-digest sketches"),
             ("vaddx k", "with args beginning with"),
-            ("acl setuser u +ft.search", "+OK"),
+            ("acl setuser u +ft.aggregate", "+OK"),
             ("client capa redirect", "+OK"),
         ],
     );

@@ -35,16 +35,16 @@ use std::vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use quorate_keyspace::LimitTable;
 use quorate_keyspace::history::Chunk;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_RELEASE};
 use quorate_keyspace::load::DatabaseHead;
+use quorate_keyspace::load::KeyspaceSnapshot;
 
 use super::key_walk::KeyWalk;
 use super::{
-    HAS_CHANGES, HAS_DATABASE_LIMITS, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP,
-    HAS_SCRIPTS, HAS_USERS, IS_ARCHIVE_INHERITED, LINEAGE_FOLLOWS, MACHINE_SNAPSHOT_FORMAT, MachineSnapshot,
-    have_refusals,
+    HAS_CHANGES, HAS_DATABASE_LIMITS, HAS_GROUP, HAS_IMPORT, HAS_INDEXES, HAS_LEVEL, HAS_LIMITS,
+    HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS, IS_ARCHIVE_INHERITED, LINEAGE_FOLLOWS, MACHINE_SNAPSHOT_FORMAT,
+    MachineSnapshot, have_refusals,
 };
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
@@ -245,7 +245,7 @@ fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
         put_placement(out, snapshot);
     }
     if snapshot.level >= LEVEL_OF_ARCHIVES {
-        put_archive_and_limits(out, snapshot.archive, &snapshot.keyspace.limit_table);
+        put_archive_and_databases(out, snapshot.archive, &snapshot.keyspace);
     }
     let MachineSnapshot { gateways, clients, keyspace, .. } = snapshot;
     if has_changes != 0 {
@@ -264,15 +264,20 @@ fn put_placement(out: &mut BytesMut, snapshot: &MachineSnapshot) {
     out.put_slice(&bytes);
 }
 
-fn put_archive_and_limits(out: &mut BytesMut, archive: ArchiveMark, limits: &LimitTable) {
+fn put_archive_and_databases(out: &mut BytesMut, archive: ArchiveMark, keyspace: &KeyspaceSnapshot) {
     put_number(out, archive.stored_ms);
     put_number(out, archive.forgotten_ms);
     let is_inherited = if archive.is_inherited { IS_ARCHIVE_INHERITED } else { 0 };
-    if limits.is_empty() {
-        return out.put_u8(is_inherited);
+    let has_limits = if keyspace.limit_table.is_empty() { 0 } else { HAS_DATABASE_LIMITS };
+    let has_indexes = if keyspace.indexes.is_empty() { 0 } else { HAS_INDEXES };
+    out.put_u8(is_inherited | has_limits | has_indexes);
+    if has_limits != 0 {
+        out.put_slice(&keyspace.limit_table.to_bytes());
     }
-    out.put_u8(is_inherited | HAS_DATABASE_LIMITS);
-    out.put_slice(&limits.to_bytes());
+    if has_indexes != 0 {
+        put_number(out, keyspace.indexes.len() as u64);
+        out.put_slice(&keyspace.indexes);
+    }
 }
 
 fn put_key(out: &mut BytesMut, key: SessionKey) {

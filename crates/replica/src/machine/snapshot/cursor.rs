@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::Placement;
+use quorate_keyspace::indexes::{INDEX_HEADS_BYTES_MAX, IndexHeads};
 use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::long_strings::string_bytes_max;
 use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, LimitTable, Meta, Reply};
 use quorate_raft::NodeId;
 
-use super::{HAS_DATABASE_LIMITS, HAS_DEADLINE, IS_ARCHIVE_INHERITED, KIND_SHIFT, LINEAGE_FOLLOWS};
+use super::{
+    HAS_DATABASE_LIMITS, HAS_DEADLINE, HAS_INDEXES, IS_ARCHIVE_INHERITED, KIND_SHIFT, LINEAGE_FOLLOWS,
+};
 use crate::command::{Seq, SessionKey};
 use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, Owner};
@@ -236,9 +239,9 @@ impl<'a> Cursor<'a> {
         Ok((lineage.placement(), Some(lineage)))
     }
 
-    pub(super) fn archive_and_limits(&mut self) -> Result<(ArchiveMark, LimitTable), Stop> {
+    pub(super) fn archive_and_databases(&mut self) -> Result<(ArchiveMark, LimitTable, IndexHeads), Stop> {
         let (stored_ms, forgotten_ms, flags) = (self.number()?, self.number()?, self.byte()?);
-        if flags & !(IS_ARCHIVE_INHERITED | HAS_DATABASE_LIMITS) != 0 {
+        if flags & !(IS_ARCHIVE_INHERITED | HAS_DATABASE_LIMITS | HAS_INDEXES) != 0 {
             return Err(Stop::Wrong("the archive has an unknown flag"));
         }
         let mut limits = LimitTable::default();
@@ -246,7 +249,13 @@ impl<'a> Cursor<'a> {
             limits =
                 LimitTable::parse(&self.array()?).ok_or(Stop::Wrong("a database has an unknown policy"))?;
         }
-        Ok((ArchiveMark { stored_ms, forgotten_ms, is_inherited: flags & IS_ARCHIVE_INHERITED != 0 }, limits))
+        let mut indexes = IndexHeads::default();
+        if flags & HAS_INDEXES != 0 {
+            let bytes = self.bytes(INDEX_HEADS_BYTES_MAX, "the search indexes are too large")?;
+            indexes = IndexHeads::parse(bytes).ok_or(Stop::Wrong("the search indexes are malformed"))?;
+        }
+        let is_inherited = flags & IS_ARCHIVE_INHERITED != 0;
+        Ok((ArchiveMark { stored_ms, forgotten_ms, is_inherited }, limits, indexes))
     }
 
     pub(super) fn import(&mut self) -> Result<Import, Stop> {

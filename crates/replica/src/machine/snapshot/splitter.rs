@@ -31,6 +31,7 @@ use crate::machine::session::Sessions;
 use crate::machine::splits::LineageRecord;
 use crate::machine::users::Users;
 use quorate_keyspace::LimitTable;
+use quorate_keyspace::indexes::IndexHeads;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MIGRATIONS};
 
 /// The most bytes of one chunk of the change feed. A chunk ends as soon as it is full, so a larger chunk is
@@ -93,6 +94,7 @@ struct Head {
     lineage: Option<LineageRecord>,
     archive: ArchiveMark,
     limit_table: LimitTable,
+    indexes: IndexHeads,
 }
 
 impl Splitter {
@@ -284,6 +286,7 @@ impl Splitter {
             });
         };
         let numbers = (head.seed, head.version, head.now_ms);
+        let has_keys = workers.iter().all(LoadWorker::keeps_keys);
         let keyspace = load_worker::join(workers, numbers, self.database_heads)
             .map_err(|what| LoadError::Malformed { block: self.blocks, what })?;
         let mut machine = Machine::of_parts(
@@ -302,6 +305,7 @@ impl Splitter {
         machine.set_migrations(head.moves);
         machine.archive = head.archive;
         *machine.keyspace.limit_table_mut() = head.limit_table;
+        machine.keyspace.load_indexes(head.indexes, has_keys);
         machine.remember(self.history);
         let (recorded, computed) = (head.digest, machine.digest());
         if recorded == computed { Ok(machine) } else { Err(LoadError::OtherDigest { recorded, computed }) }
@@ -417,8 +421,8 @@ impl Splitter {
         };
         let (placement, lineage) =
             if contents & HAS_GROUP == 0 { (Placement::ALONE, None) } else { cursor.placement()? };
-        let (archive, limit_table) =
-            if level < LEVEL_OF_ARCHIVES { Default::default() } else { cursor.archive_and_limits()? };
+        let (archive, limit_table, indexes) =
+            if level < LEVEL_OF_ARCHIVES { Default::default() } else { cursor.archive_and_databases()? };
         self.changes = if contents & HAS_CHANGES == 0 { 0 } else { cursor.number()? };
         let (gateways, clients) = (cursor.number()?, cursor.number()?);
         let (databases, keys) = (cursor.number()?, cursor.number()?);
@@ -445,6 +449,7 @@ impl Splitter {
             lineage,
             archive,
             limit_table,
+            indexes,
         };
         self.head = Some(head);
         Ok(())

@@ -356,3 +356,49 @@ fn the_share_of_a_limit_is_halved_only_when_the_foreign_keys_are_gone() {
     let restored = child.machine.into_new_cluster(cluster(9));
     assert_eq!(restored.keyspace.limit_table(), parent.machine.keyspace.limit_table());
 }
+
+#[test]
+fn the_child_continues_the_build_of_an_index() {
+    let [_, own] = placements();
+    let database = (1..16).find(|database| own.has_database(*database)).unwrap();
+    let in_database = |line: &str| {
+        let mut call = command(line).calls()[0].clone();
+        call.database = database;
+        LoggedWrite::Plain(Command::Single(call))
+    };
+    let mut parent = Group::founded();
+    parent.write(&in_database("eval for\tn=1,20000\tdo\tredis.call('hset',n,'n',n)end 0"));
+    assert_eq!(parent.write(&in_database("ft.create i schema n numeric")), Reply::OK);
+    let attempt = parent.prepare();
+    let mut child = parent.child(2);
+    parent.write(&in_database("del 1 2 3"));
+    child.restart();
+    child.follow(&parent);
+    assert_eq!(child.machine.inherited_digest(), parent.machine.inherited_digest());
+    assert_eq!(parent.commit(attempt, &child), Reply::OK);
+    child.follow(&parent);
+    parent.step(SplitStep::Release { attempt });
+    assert!(child.machine.keyspace.is_building(database) && !parent.machine.keyspace.has_indexes());
+    while child.machine.keyspace.is_building(database) {
+        child.write(&LoggedWrite::KeepAlive);
+    }
+    child.restart();
+    let (restored, search) =
+        (child.machine.into_new_cluster(cluster(9)), in_database("ft.search i @n<=10 limit 0 0"));
+    let found = restored.answer(&Caller::owner(), search.command().unwrap(), (0, 0), u64::MAX);
+    assert!(format!("{found:?}").contains("Array([Integer(7)])"), "{found:?}");
+}
+
+#[test]
+fn a_database_with_an_index_is_not_spread() {
+    let mut group = Group::founded();
+    group.machine.keyspace.set_placement(Placement::ALONE);
+    let [spread, whole] = [false, true].map(|is_whole| SplitStep::Choose(Sharding::chosen(is_whole)));
+    assert_eq!(group.run("ft.create i schema n numeric"), Reply::OK);
+    assert!(format!("{:?}", group.step(spread)).contains("has search indexes"));
+    assert_eq!(
+        [group.step(whole), group.step(SplitStep::Choose(Placement::ALONE.sharding()))],
+        [Reply::OK; 2]
+    );
+    assert_eq!([group.run("ft.dropindex i"), group.step(spread)], [Reply::OK; 2]);
+}

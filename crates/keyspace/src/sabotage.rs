@@ -1,0 +1,17 @@
+//! Deliberate bugs of this crate. The file `sabotage.rs` of `quorate-raft` explains how they work.
+
+use quorate_raft::sabotage::is_on;
+
+use crate::indexes::index::Update;
+
+pub(crate) fn plan(replaces_entry: bool) -> Option<Option<Update>> {
+    (is_on("stale-index-entry") && replaces_entry).then_some(None)
+}
+
+pub(crate) fn has_expired() -> Option<bool> {
+    is_on("search-finds-expired-key").then_some(false)
+}
+
+pub(crate) fn cursor_before(position: u64) -> Option<u64> {
+    is_on("index-build-skips-key").then_some(position + 1)
+}

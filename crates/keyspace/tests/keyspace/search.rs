@@ -1,0 +1,336 @@
+//! Search indexes: the language of queries, the replies, and the limits.
+
+use quorate_keyspace::indexes::{INDEXES_MAX, INDEXES_OF_KEY_MAX};
+use quorate_keyspace::levels::LEVEL_MAX;
+use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
+
+use crate::checked::{LIMITS, command, of_words, transaction};
+use crate::common::text;
+
+pub(crate) struct Store(pub(crate) Keyspace);
+
+impl Store {
+    pub(crate) fn with(lines: &[&str]) -> Self {
+        let mut store = Self(Keyspace::new(7));
+        store.0.set_level(LEVEL_MAX);
+        store.0.advance(1_000, 0);
+        for line in lines {
+            let reply = store.run(line);
+            assert!(!reply.starts_with('('), "{line}: {reply}");
+        }
+        store
+    }
+
+    pub(crate) fn reply(&mut self, command: &Command) -> Reply {
+        let context = Context::new(LIMITS, self.0.now_ms(), 1);
+        if command.is_write() {
+            self.0.write(command, &context.at_level(LEVEL_MAX))
+        } else {
+            self.0.read(command, &context)
+        }
+    }
+
+    /// The reply in RESP2, without quotes.
+    fn shown(&mut self, command: &Command) -> String {
+        let reply = self.reply(command);
+        text(if let Reply::ByProtocol(both) = &reply { &both[0] } else { &reply }).replace(['"', '\\'], "")
+    }
+
+    /// Runs one command, or the commands between `; ` as a transaction.
+    pub(crate) fn run(&mut self, line: &str) -> String {
+        let calls = || line.split("; ").map(|it| command(it).calls()[0].clone()).collect();
+        self.shown(&if line.contains("; ") { transaction(calls()) } else { command(line) })
+    }
+
+    pub(crate) fn search(&mut self, query: &str, options: &str) -> String {
+        self.shown(&of_words(&[vec!["ft.search", "i", query], options.split_whitespace().collect()].concat()))
+    }
+
+    #[track_caller]
+    fn finds(&mut self, options: &str, cases: &[(&str, &str)]) {
+        for (query, expected) in cases {
+            let found = self.search(query, options);
+            assert!(found.contains(expected), "{query}: {found}");
+        }
+    }
+
+    #[track_caller]
+    fn answers(&mut self, cases: &[(&str, &str)]) {
+        for (line, expected) in cases {
+            let reply = self.run(line);
+            assert!(reply.contains(expected), "{line}: {reply}");
+        }
+    }
+
+    /// Does what a log entry without writes does after this time. Removes up to `expired_max` keys.
+    pub(crate) fn pass(&mut self, time_ms: u64, expired_max: u64, limits: &Limits) {
+        let before_ms = self.0.now_ms();
+        self.0.advance(before_ms + time_ms, expired_max);
+        self.0.continue_build(before_ms, limits);
+    }
+}
+
+fn shop() -> Store {
+    Store::with(&[
+        "ft.create i schema t text u text nostem weight 5 g tag indexempty c tag casesensitive n numeric indexmissing p geo",
+        "hset a t Running,dogs,of,the,north g red,Größe c X n 1",
+        "hset b t a,dog,runs u cats g RED,a-b c x n -2.5",
+        "hset c t north,cats,a\\.b g ,blue",
+    ])
+}
+
+#[test]
+fn tags_and_numbers_are_found() {
+    shop().finds(
+        "nocontent dialect 2 params 4 tag blue low 1",
+        &[
+            ("*", "[3 a b c]"),
+            ("", "[0]"),
+            ("@g:{ Red }", "[2 a b]"),
+            ("@g:{GRÖßE | $tag}", "[2 a c]"),
+            ("@c:{x}", "[1 b]"),
+            ("@g:{a\\-b} @g:{\"a-b\"}", "[1 b]"),
+            ("@g:{bl*} @g:{*ue} @g:{*lu*} @g:{\"\"}", "[1 c]"),
+            ("@n:[-inf +inf]", "[2 a b]"),
+            ("@n:[(-2.5 $low]", "[1 a]"),
+            ("@n:[-2.5]|@n>1", "[1 b]"),
+            ("@n:[5 1]|@n:[(inf inf]|@other:{red}|@g:[1 2]", "[0]"),
+            ("@n!=1", "[2 b c]"),
+            ("ismissing(@n)", "[1 c]"),
+        ],
+    );
+}
+
+#[test]
+fn words_are_found_by_stems_phrases_and_parts() {
+    shop().finds(
+        "nocontent dialect 2 sortby n",
+        &[
+            ("RUN dog", "[2 b a]"),
+            ("cat", "[1 c]"),
+            ("\"dogs of the north\"", "[1 a]"),
+            ("\"north dogs\"|\"run\"", "[0]"),
+            ("@t:(\"a\\.b\") nor* *ats", "[1 c]"),
+            ("the", "[0]"),
+            ("the -dog", "[1 c]"),
+        ],
+    );
+    shop().finds("nocontent verbatim", &[("dog", "[1 b]")]);
+}
+
+#[test]
+fn the_dialects_differ_in_the_reach_of_operators() {
+    for (query, in_1, in_2) in [
+        ("-@c:{x} @g:{red}", "[2 a c]", "[1 a]"),
+        ("(@c:{x}) (@g:{red})|(@g:{blue})", "[1 b]", "[2 b c]"),
+        ("@u:cats dog", "[0]", "[1 b]"),
+    ] {
+        assert_eq!(
+            ["nocontent", "nocontent dialect 2"].map(|it| shop().search(query, it)),
+            [in_1, in_2],
+            "{query}"
+        );
+    }
+}
+
+#[test]
+fn scores_follow_bm25() {
+    // One of three texts has the word, and has the average length. So the score is ln(1 + 2.5 / 1.5).
+    shop().finds("nocontent withscores verbatim", &[("dog", "[1 b 0.980829")]);
+    shop().finds(
+        "nocontent dialect 2",
+        &[("cats", "[2 b c]"), ("@t:cats=>{$weight: 9} | @u:cats", "[2 c b]"), ("north ~cats", "[2 c a]")],
+    );
+}
+
+#[test]
+fn replies_have_the_forms_of_redis() {
+    let mut store = Store::with(&[
+        "ft.create i on json schema $.g[*] as g tag $.n as n numeric $.ok as ok tag",
+        r#"json.set a $ {"g":["x,y","z"],"n":2.0,"ok":true,"more":{"m":null}}"#,
+        r#"json.set b $ {"n":1}"#,
+        r#"json.set wrong $ {"n":"1"}"#,
+        "hset hash n 1",
+    ]);
+    store.answers(&[
+        ("ft.search i * sortby n limit 0 1", "[2 b {n 1 $ {n:1}}]"),
+        ("ft.search i * limit 0 0", "[2]"),
+        ("ft.search i * inkeys 1 b return 0", "[1 b]"),
+        ("ft.search i @g:{x}", "[0]"),
+        ("ft.search i @g:{z}@ok:{true} return 8 n n ok $.more as m $.none g", "[1 a {n 2 ok 1 m {m:null} g x,y}]"),
+        ("ft.info i", "+indexing failures 1 +last indexing error wrong type or size in the field n +last indexing error key wrong"),
+    ]);
+    let in_resp3 = r#"{+attributes [] +total_results 1 +format +STRING +results [{+id "b" +extra_attributes {"n" "1"} +values []}] +warning []}"#;
+    assert!(text(&store.reply(&command("ft.search i @n<2 return 1 n"))).ends_with(in_resp3));
+    // node-redis 4 reads by position.
+    let Reply::Pairs(info) = store.reply(&command("ft.info i")) else { panic!("no map") };
+    assert_eq!(
+        [text(&info[8]), text(&info[9]), text(&info[46])],
+        ["+num_docs", "2", "+hash_indexing_failures"]
+    );
+}
+
+#[test]
+fn each_type_of_vector_has_exact_distances() {
+    let ones: [(&str, &[u8]); 6] = [
+        ("float32", &1f32.to_le_bytes()),
+        ("float64", &1f64.to_le_bytes()),
+        ("float16", &[0, 0x3c]),
+        ("bfloat16", &[0x80, 0x3f]),
+        ("int8", &[1]),
+        ("uint8", &[1]),
+    ];
+    let distances = [
+        ("l2", "[2 b {d 27} c {d 36}]"),
+        ("ip", "[2 a {d -107} b {d -8}]"),
+        ("cosine", "[2 a {d 0} b {d 0.5}]"),
+    ];
+    for ((element, one), (metric, expected)) in ones.into_iter().flat_map(|one| distances.map(|it| (one, it)))
+    {
+        let mut store = Store::with(&[
+            &format!(
+                "ft.create i on json schema $ as v vector hnsw 6 type {element} dim 36 distance_metric {metric}"
+            ),
+            &format!("json.set a $ [{}3]", "3,".repeat(35)),
+            &format!("json.set b $ [{}{}1]", "0,".repeat(27), "1,".repeat(8)),
+            &format!("json.set c $ [{}0]", "0,".repeat(35)),
+            "json.set short $ [1]",
+        ]);
+        let vector = one.repeat(36);
+        let words: [&[u8]; _] = [
+            b"ft.search",
+            b"i",
+            b"*=>[KNN 2 @v $v AS d]",
+            b"params",
+            b"2",
+            b"v",
+            &vector,
+            b"return",
+            b"1",
+            b"d",
+        ];
+        assert_eq!(store.shown(&Command::of(&words).unwrap()), expected, "{element} {metric}");
+    }
+}
+
+#[test]
+fn the_nearest_are_chosen_behind_the_filter_and_before_the_sorting() {
+    let mut store =
+        Store::with(&["ft.create i schema n numeric v vector flat 6 type int8 dim 1 distance_metric l2"]);
+    for number in 0..300 {
+        store.run(&format!("hset k{number} n {number} v {}", char::from(b'A' + (number / 6) as u8)));
+    }
+    store.finds(
+        "params 4 v A long AB sortby n desc return 1 __v_score limit 0 2",
+        &[
+            ("@n>=10=>[KNN 3 @v $v]", "[3 k12 {__v_score 4} k11 {__v_score 1}]"),
+            ("@v:[VECTOR_RANGE 4 $v]=>{$YIELD_DISTANCE_AS: __v_score} @n>0", "[17 k17 {__v_score 4} k16 "),
+            ("*=>[KNN 0 @v $v]", "[0]"),
+            ("*=>[KNN 3 @v $long]", "blob size (2)"),
+        ],
+    );
+}
+
+#[test]
+fn what_is_missing_or_too_large_is_refused_by_name() {
+    let mut store = shop();
+    store.finds(
+        "",
+        &[
+            ("%dog%", "fuzzy search"),
+            ("@p:[1 2 3 km]", "geo filters"),
+            ("w'd?g'", "wildcard patterns"),
+            ("(dog)=>{$slop: 1}", "$SLOP"),
+            ("@g:{red", "Syntax error at offset 7"),
+            ("@c:{\"\"}", "INDEXEMPTY"),
+            (&"(".repeat(100_000), "more than 128 levels"),
+            (&"-@t:~".repeat(100_000), "more than 128 levels"),
+            (&"a ".repeat(600_000), "the limit is 1048576"),
+        ],
+    );
+    store.answers(&[
+        ("ft.search i * highlight", "the option HIGHLIGHT"),
+        ("ft.search i * scorer tfidf", "SCORER TFIDF"),
+        ("ft.search i * dialect 3", "DIALECT 3"),
+        ("ft.search i * limit 1 1000000", "LIMIT exceeds"),
+        ("ft.create j filter @n>1 schema n numeric", "FILTER in a definition"),
+        ("ft.create j language german schema t text", "LANGUAGE german"),
+        ("set k v; ft.search i *", "[OK (ERR indexes cannot be read in a transaction"),
+        ("eval return(redis.call('ft.search','i','*')) 0", "use EVAL_RO"),
+        ("eval_ro return(redis.call('ft.search','i','*','nocontent')) 0", "[3 a b c]"),
+    ]);
+    let created = |store: &mut Store, line: &str| {
+        (0..).take_while(|at| store.run(&line.replace('#', &at.to_string())) == "OK").count()
+    };
+    assert_eq!(created(&mut store, "ft.create j# prefix 2 a ab schema g tag"), INDEXES_OF_KEY_MAX - 1);
+    assert_eq!(
+        created(&mut store, "ft.create k# prefix 1 #: schema g tag"),
+        INDEXES_MAX - INDEXES_OF_KEY_MAX
+    );
+}
+
+#[test]
+fn indexes_are_altered_renamed_and_dropped() {
+    let mut store = shop();
+    store.answers(&[
+        ("ft.create i schema t text", "(Index already exists)"),
+        ("ft.create j prefix 1 a schema t text; hset a weight 7", "[OK 1]"),
+        ("ft.aliasadd live i; ft.aliasadd live j", "[OK (ERR Alias already exists"),
+        ("ft.aliasupdate live none", "(Unknown index name)"),
+        ("ft.search live * nocontent", "[3 b c a]"),
+        ("ft.aliasupdate live j; ft.alter live schema add weight numeric", "[OK OK]"),
+        ("ft.search live @weight>6 nocontent", "[1 a]"),
+        ("ft.aliasdel j; ft.aliasdel live", "[(ERR Alias does not exist) OK]"),
+        ("ft.search live *", "live: no such index"),
+        ("hset a1 t new; hset a2 weight wrong; ft.dropindex j dd; exists a a1", "[1 1 OK 0]"),
+        ("ft.search i * nocontent", "[3 b c a2]"),
+        ("ft.dropindex j", "(Unknown Index name)"),
+        ("del a2 b c", "3"),
+        ("ft._list", "set[i]"),
+        ("flushdb", "OK"),
+        ("ft._list", "set[]"),
+    ]);
+    assert_eq!(store.0.used_bytes(LEVEL_MAX), [0, 0]);
+}
+
+#[test]
+fn an_oversized_key_is_still_found() {
+    let mut store = shop();
+    (0..20).for_each(|at| drop(store.run(&format!("hset other{at} g other"))));
+    store.run(&format!("hset tags g {}last", "x,".repeat(10_001)));
+    store.run(&format!("hset text g last t {}", "x".repeat(2 << 20)));
+    store
+        .answers(&[("ft.search i @g:{last} nocontent", "[2 tags text]"), ("ft.info i", "+oversized_docs 2")]);
+}
+
+#[test]
+fn a_short_write_is_undone_if_indexing_exceeds_its_budget() {
+    let mut store = Store::with(&[&format!("hset outside g {}", "x,".repeat(10_000))]);
+    (0..INDEXES_OF_KEY_MAX)
+        .for_each(|at| drop(store.run(&format!("ft.create i{at} prefix 1 in schema g tag"))));
+    store.answers(&[
+        ("rename outside in1", "OK"),
+        ("rename in1 in2", "would keep the servers busy"),
+        ("keys *", "[in1]"),
+        ("ft.search i9 @g:{x} nocontent", "[1 in1]"),
+        ("del in1", "1"),
+    ]);
+}
+
+#[test]
+fn a_build_waits_for_memory_and_searches_are_complete_or_fail() {
+    let mut store = Store::with(&[]);
+    (0..5_000).for_each(|at| drop(store.run(&format!("hset k{at} n {at}"))));
+    let without_index = store.0.bytes_of(0);
+    store.run("ft.create i schema n numeric");
+    let limits = Limits { memory_bytes_max: 2 * without_index, ..LIMITS };
+    (0..200).for_each(|_| store.pass(10, 0, &limits));
+    assert!(store.0.is_building(0) && store.0.next_build(&limits).is_none());
+    assert!((without_index * 3 / 2..limits.memory_bytes_max).contains(&store.0.bytes_of(0)));
+    store.finds("limit 0 0", &[("@n>=1000", "[4000]")]);
+    let hurried = store.0.read(&command("ft.search i *"), &Context::new(LIMITS, 0, 1).within(1));
+    assert!(text(&hurried).contains("% built"), "{hurried:?}");
+    (0..20).for_each(|_| store.pass(10, 0, &LIMITS));
+    store.answers(&[("ft.info i", "+num_docs 5000"), ("ft.info i", "+indexing 0"), ("ft.dropindex i", "OK")]);
+    assert_eq!(store.0.bytes_of(0), without_index);
+}

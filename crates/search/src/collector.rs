@@ -1,0 +1,234 @@
+//! Collects the hits of a search, scores them and sorts them. The result does not depend on the order in
+//! which the documents arrive.
+
+use std::cmp::Ordering;
+
+use quorate_json::Meter;
+
+use crate::condition::Candidate;
+use crate::document::Document;
+use crate::error::{SearchError, allocate, charge};
+use crate::field::{FieldFlag, FieldType};
+use crate::search::{Order, Search};
+use crate::text::{Frequencies, folded, reading_ns};
+
+/// The usual constants of BM25: how soon repeating a word stops counting, and how much a text's length
+/// counts.
+const K1: f64 = 1.2;
+const B: f64 = 0.75;
+/// The cost of comparing two hits.
+const COMPARISON_NS: usize = 25;
+/// The hits beyond the last page are dropped when there are at least this many.
+const SPARE_HITS_MIN: usize = 64;
+
+/// A document that matches.
+#[derive(Debug)]
+pub struct Hit<'a> {
+    /// The key of the document.
+    pub key: &'a [u8],
+    /// The BM25 of the query's words; 1 if the query has none. Includes the `SCORE` of the index.
+    pub score: f64,
+    /// The distance that the query has named, if the document has such a vector.
+    pub distance: Option<f64>,
+    version: u64,
+    sorted_by: Option<SortValue>,
+    frequencies: Frequencies,
+}
+
+#[derive(Debug, PartialEq, PartialOrd)]
+enum SortValue {
+    /// Never NaN.
+    Number(f64),
+    Text(Vec<u8>),
+}
+
+/// The state of a running search.
+#[derive(Debug)]
+pub struct Collector<'a, 'b> {
+    /// The memory of the next document, if the caller knows it. This only makes distances faster.
+    pub upcoming: &'a [u8],
+    search: &'b Search<'b>,
+    hits: Vec<Hit<'a>>,
+    total: usize,
+    /// After the first hits were dropped: the place of the worst hit that has stayed.
+    worst: Option<usize>,
+    /// For BM25, among the documents that match the filter: their number, that of their words, and how many
+    /// documents have each phrase.
+    documents: usize,
+    words: usize,
+    with_phrase: Vec<usize>,
+    meter: Meter,
+}
+
+impl<'a, 'b> Collector<'a, 'b> {
+    /// Begins a search.
+    pub fn new(search: &'b Search<'b>, meter: Meter) -> Self {
+        let with_phrase = vec![0; search.query.phrases.len()];
+        Self {
+            upcoming: &[],
+            search,
+            hits: Vec::new(),
+            total: 0,
+            worst: None,
+            documents: 0,
+            words: 0,
+            with_phrase,
+            meter,
+        }
+    }
+
+    /// Tests the document of a key. Each key may come only once. `version` is higher for a later write.
+    ///
+    /// # Errors
+    /// If the budget is exhausted.
+    pub fn add(&mut self, key: &'a [u8], version: u64, document: Document<'_>) -> Result<(), SearchError> {
+        let Search { definition, query, keys, .. } = self.search;
+        let mut candidate = Candidate::new(definition, document, self.upcoming, self.meter);
+        if !candidate.matches(&query.filter)? || keys.as_ref().is_some_and(|keys| !keys.contains(key)) {
+            return Ok(());
+        }
+        if !query.phrases.is_empty() {
+            candidate.frequencies = Frequencies::of(&query.phrases, (definition, document), self.meter)?;
+            self.count(&candidate.frequencies);
+            if !candidate.matches(&query.text)? {
+                return Ok(());
+            }
+        }
+        let distance = query.distance.as_ref().map_or(Ok(None), |(probe, _)| candidate.distance(probe))?;
+        if query.nearest.is_some() && distance.is_none() {
+            return Ok(());
+        }
+        self.total += 1;
+        // Most documents of `KNN` end here.
+        if query.nearest.is_some() && self.worst.is_some_and(|worst| distance > self.hits[worst].distance) {
+            return Ok(());
+        }
+        let sorted_by = match self.search.order {
+            Order::Version | Order::Score => None,
+            Order::Distance => distance.map(SortValue::Number),
+            Order::Field(number) => self.sort_value(number, document)?,
+        };
+        self.keep(Hit {
+            key,
+            score: definition.score,
+            distance,
+            version,
+            sorted_by,
+            frequencies: candidate.frequencies,
+        })
+    }
+
+    fn count(&mut self, frequencies: &Frequencies) {
+        self.documents += 1;
+        self.words += frequencies.words;
+        for (count, frequency) in self.with_phrase.iter_mut().zip(&frequencies.of_phrases) {
+            *count += usize::from(frequency.is_some());
+        }
+    }
+
+    fn sort_value(&self, number: u8, document: Document<'_>) -> Result<Option<SortValue>, SearchError> {
+        let field = self.search.definition.at(number);
+        if matches!(field.field_type, FieldType::Numeric) {
+            return Ok(document.numbers(number).next().map(SortValue::Number));
+        }
+        let Some(text) = document.values(number).next() else { return Ok(None) };
+        charge(self.meter, COMPARISON_NS + reading_ns(text))?;
+        let is_folded = field.has(FieldFlag::Sortable) && !field.has(FieldFlag::Unf);
+        Ok(Some(SortValue::Text(if is_folded { folded(text).into() } else { text.into() })))
+    }
+
+    /// Stores a hit, unless it cannot be on the page.
+    fn keep(&mut self, hit: Hit<'a>) -> Result<(), SearchError> {
+        let (search, wanted) = (self.search, self.wanted());
+        charge(self.meter, COMPARISON_NS + hit.key.len() / 16)?;
+        if wanted == 0 || self.worst.is_some_and(|worst| choosing(search, &hit, &self.hits[worst]).is_gt()) {
+            return Ok(());
+        }
+        let text_bytes = if let Some(SortValue::Text(text)) = &hit.sorted_by { text.len() } else { 0 };
+        allocate(
+            self.meter,
+            2 * size_of::<Hit<'_>>() + text_bytes + size_of_val(&*hit.frequencies.of_phrases),
+        )?;
+        self.hits.push(hit);
+        if self.hits.len().saturating_sub(wanted) >= wanted.max(SPARE_HITS_MIN) {
+            self.keep_best(wanted);
+        }
+        Ok(())
+    }
+
+    /// How many of the best hits are needed. A score is known only at the end.
+    fn wanted(&self) -> usize {
+        match self.search.query.nearest {
+            _ if self.search.page.is_empty() => 0,
+            Some(count) => count,
+            None if self.search.order == Order::Score => usize::MAX,
+            None => self.search.page.end,
+        }
+    }
+
+    fn keep_best(&mut self, count: usize) {
+        if (1..self.hits.len()).contains(&count) {
+            self.hits.select_nth_unstable_by(count - 1, |one, other| choosing(self.search, one, other));
+            self.hits.truncate(count);
+            self.worst = Some(count - 1);
+        }
+    }
+
+    /// The number of all hits, and those on the page.
+    ///
+    /// # Errors
+    /// If the budget is exhausted.
+    pub fn finish(mut self) -> Result<(usize, Vec<Hit<'a>>), SearchError> {
+        let Search { query, page, .. } = self.search;
+        if !query.phrases.is_empty() {
+            self.score();
+        }
+        self.keep_best(query.nearest.unwrap_or(page.end));
+        charge(self.meter, self.hits.len() * (self.hits.len() + 1).ilog2() as usize * COMPARISON_NS)?;
+        self.hits.sort_unstable_by(|one, other| sorting(self.search, one, other));
+        self.hits.truncate(page.end);
+        self.hits.drain(..page.start.min(self.hits.len()));
+        Ok((self.total.min(query.nearest.unwrap_or(usize::MAX)), self.hits))
+    }
+
+    fn score(&mut self) {
+        let rarity =
+            |with: usize| libm::log(1.0 + ((self.documents - with) as f64 + 0.5) / (with as f64 + 0.5));
+        let phrases = self.search.query.phrases.iter().zip(&self.with_phrase);
+        let weights: Vec<f64> = phrases.map(|(phrase, with)| phrase.weight * rarity(*with)).collect();
+        let average_words = self.words.max(1) as f64 / self.documents.max(1) as f64;
+        for Hit { score, frequencies, .. } in &mut self.hits {
+            let damping = K1 * (1.0 - B + B * frequencies.words as f64 / average_words);
+            let parts = frequencies.of_phrases.iter().zip(&weights);
+            let parts =
+                parts.filter_map(|(found, weight)| found.map(|it| weight * it * (K1 + 1.0) / (it + damping)));
+            // `max` replaces the NaN that huge weights can cause.
+            *score = (*score * parts.fold(0.0, |sum, part| sum + part)).max(0.0);
+        }
+    }
+}
+
+/// The order in which hits are chosen. `KNN` chooses by distance, whatever `SORTBY` says.
+fn choosing(search: &Search<'_>, one: &Hit<'_>, other: &Hit<'_>) -> Ordering {
+    match (search.query.nearest, one.distance, other.distance) {
+        (Some(_), Some(near), Some(far)) => near.total_cmp(&far).then_with(|| writing(one, other)),
+        _ => sorting(search, one, other),
+    }
+}
+
+/// The order of the reply. Documents without the sorted field come last in both directions.
+fn sorting(search: &Search<'_>, one: &Hit<'_>, other: &Hit<'_>) -> Ordering {
+    let by_value = match search.order {
+        Order::Score => other.score.total_cmp(&one.score),
+        Order::Version | Order::Distance | Order::Field(_) => {
+            one.sorted_by.partial_cmp(&other.sorted_by).unwrap_or(Ordering::Equal)
+        }
+    };
+    let ascending = by_value.then_with(|| writing(one, other));
+    let by_presence = one.sorted_by.is_none().cmp(&other.sorted_by.is_none());
+    by_presence.then(if search.is_descending { ascending.reverse() } else { ascending })
+}
+
+fn writing(one: &Hit<'_>, other: &Hit<'_>) -> Ordering {
+    (one.version, one.key).cmp(&(other.version, other.key))
+}

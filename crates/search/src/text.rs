@@ -1,0 +1,212 @@
+//! Finds words, stems and phrases in the texts of a document.
+
+use std::borrow::Cow;
+
+use frostem::{Algorithm, Stemmer};
+use quorate_json::Meter;
+
+use crate::definition::Definition;
+use crate::document::Document;
+use crate::error::{SearchError, allocate, charge};
+use crate::field::{FieldFlag, FieldType};
+
+/// The lengths of the words in a text that are compared by their stems.
+const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=64;
+/// The costs of a byte and a word of a text, of comparing two words, and of a stem.
+pub(crate) const BYTE_NS: usize = 4;
+const WORD_NS: usize = 60;
+pub(crate) const COMPARISON_NS: usize = 8;
+pub(crate) const STEM_NS: usize = 500;
+/// The cost of a byte in a text that is not ASCII, for finding its lower case.
+const UNICODE_BYTE_NS: usize = 20;
+
+/// A text in lower case.
+pub(crate) fn folded(text: &[u8]) -> Cow<'_, [u8]> {
+    if text.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+        return text.into();
+    }
+    match str::from_utf8(text) {
+        Ok(text) if !text.is_ascii() => {
+            text.chars().flat_map(char::to_lowercase).collect::<String>().into_bytes().into()
+        }
+        Ok(_) | Err(_) => text.to_ascii_lowercase().into(),
+    }
+}
+
+/// The cost of dividing a text into words or tags in lower case.
+pub(crate) fn reading_ns(text: &[u8]) -> usize {
+    text.len() * if text.is_ascii() { BYTE_NS } else { UNICODE_BYTE_NS }
+}
+
+/// Whether a word can begin with this byte.
+pub(crate) fn is_in_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'\\' | 0x80..)
+}
+
+/// Takes the bytes for which `belongs` holds from the front of a text, and each byte after a backslash.
+pub(crate) fn take_while<'a>(text: &mut &'a [u8], belongs: impl Fn(u8) -> bool) -> &'a [u8] {
+    let mut end = 0;
+    while let Some(&byte) = text.get(end).filter(|byte| belongs(**byte)) {
+        end += if byte == b'\\' { 2 } else { 1 };
+    }
+    text.split_off(..end.min(text.len())).unwrap_or_default()
+}
+
+/// Removes each backslash that precedes punctuation or white space.
+pub(crate) fn unescaped(mut text: &[u8]) -> Cow<'_, [u8]> {
+    if !text.contains(&b'\\') {
+        return text.into();
+    }
+    let mut plain = Vec::with_capacity(text.len());
+    while let Some(&byte) = text.split_off_first() {
+        let escaped = text.first().filter(|it| byte == b'\\' && it.is_ascii() && !it.is_ascii_alphanumeric());
+        plain.push(escaped.copied().unwrap_or(byte));
+        text = &text[usize::from(escaped.is_some())..];
+    }
+    plain.into()
+}
+
+/// The words of a text in lower case.
+pub(crate) fn words_of(mut text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+    std::iter::from_fn(move || {
+        text = &text[text.iter().position(|byte| is_in_word(*byte))?..];
+        Some(match unescaped(take_while(&mut text, is_in_word)) {
+            Cow::Borrowed(word) => folded(word),
+            Cow::Owned(word) => folded(&word).into_owned().into(),
+        })
+    })
+}
+
+pub(crate) fn stem_of(word: &[u8]) -> Option<Vec<u8>> {
+    let word = str::from_utf8(word).ok().filter(|word| word.len() <= *STEMMED_BYTES.end())?;
+    Some(Stemmer::new(Algorithm::English).stem(word).into_owned().into_bytes())
+}
+
+/// A word or a tag in a query.
+#[derive(Debug)]
+pub struct Pattern {
+    pub(crate) text: Vec<u8>,
+    /// Whether there is a `*` before and after the text.
+    pub(crate) stars: [bool; 2],
+}
+
+impl Pattern {
+    #[inline]
+    pub(crate) fn matches(&self, word: &[u8], meter: Meter) -> Result<bool, SearchError> {
+        let Some(spare) = word.len().checked_sub(self.text.len()) else { return Ok(false) };
+        Ok(match self.stars {
+            [false, false] => word == self.text,
+            [false, true] => word.starts_with(&self.text),
+            [true, false] => word.ends_with(&self.text),
+            [true, true] => {
+                charge(meter, (spare + 1) * (BYTE_NS + self.text.len() / 16))?;
+                (0..=spare).any(|at| word[at..].starts_with(&self.text))
+            }
+        })
+    }
+
+    /// The cost of [`Pattern::matches`] that the caller must charge.
+    pub(crate) fn cost_ns(&self) -> usize {
+        COMPARISON_NS + self.text.len() / 16
+    }
+}
+
+/// Words that must follow each other in one text. Most phrases have a single word.
+#[derive(Debug)]
+pub(crate) struct Phrase {
+    /// The numbers of the fields in which the phrase is searched, in ascending order.
+    pub(crate) fields: Vec<u8>,
+    /// Without words, the phrase finds the empty text.
+    pub(crate) words: Vec<Pattern>,
+    /// A single word also finds the words with this stem.
+    pub(crate) stem: Option<Vec<u8>>,
+    /// The factor of its score.
+    pub(crate) weight: f64,
+}
+
+impl Phrase {
+    fn count_in(&self, words: &[Cow<'_, [u8]>], has_stems: bool, meter: Meter) -> Result<usize, SearchError> {
+        charge(meter, (words.len() + 1) * self.words.iter().map(Pattern::cost_ns).sum::<usize>())?;
+        let mut count = 0;
+        for window in words.windows(self.words.len()) {
+            let mut is_found = true;
+            for (pattern, word) in self.words.iter().zip(window) {
+                is_found = is_found && pattern.matches(word, meter)?;
+            }
+            count += usize::from(is_found || has_stems && self.has_stem_of(&window[0], meter)?);
+        }
+        Ok(count)
+    }
+
+    fn has_stem_of(&self, word: &[u8], meter: Meter) -> Result<bool, SearchError> {
+        // An English word begins with the letter of its stem, so most words need not be stemmed.
+        let Some(stem) = self.stem.as_ref().filter(|stem| stem.first() == word.first()) else {
+            return Ok(false);
+        };
+        charge(meter, STEM_NS)?;
+        Ok(stem == word || STEMMED_BYTES.contains(&word.len()) && stem_of(word).as_ref() == Some(stem))
+    }
+}
+
+/// How often the phrases of a query occur in one document.
+#[derive(Debug, Default)]
+pub(crate) struct Frequencies {
+    /// For each phrase that occurs: the sum of the weights of its occurrences.
+    pub(crate) of_phrases: Vec<Option<f64>>,
+    /// The number of words in the searched fields.
+    pub(crate) words: usize,
+}
+
+impl Frequencies {
+    pub(crate) fn of(
+        phrases: &[Phrase],
+        (definition, document): (&Definition, Document<'_>),
+        meter: Meter,
+    ) -> Result<Self, SearchError> {
+        charge(meter, WORD_NS + phrases.len() * COMPARISON_NS)?;
+        let mut found = Self { of_phrases: vec![None; phrases.len()], words: 0 };
+        for (number, text) in document.entries() {
+            let field = definition.at(number);
+            let (FieldType::Text(weight), Some(text)) = (&field.field_type, text) else { continue };
+            let is_here = |phrase: &Phrase| phrase.fields.binary_search(&number).is_ok();
+            charge(meter, WORD_NS + 2 * phrases.len() * COMPARISON_NS)?;
+            if !phrases.iter().any(is_here) {
+                continue;
+            }
+            let words = searched_words(text, definition, meter)?;
+            found.words += words.len();
+            for (phrase, sum) in phrases.iter().zip(&mut found.of_phrases).filter(|(it, _)| is_here(it)) {
+                let count = match phrase.words.is_empty() {
+                    true => usize::from(text.is_empty() && field.has(FieldFlag::IndexEmpty)),
+                    false => phrase.count_in(&words, !field.has(FieldFlag::NoStem), meter)?,
+                };
+                if count > 0 {
+                    *sum.get_or_insert(0.0) += weight * count as f64;
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The words of a text without the stop words.
+pub(crate) fn searched_words<'a>(
+    text: &'a [u8],
+    definition: &Definition,
+    meter: Meter,
+) -> Result<Vec<Cow<'a, [u8]>>, SearchError> {
+    /// The memory for fewer words is not charged, because the next text uses it again.
+    const FEW_WORDS: usize = 1 << 20;
+    charge(meter, reading_ns(text))?;
+    let mut words = Vec::new();
+    for word in words_of(text) {
+        charge(meter, WORD_NS)?;
+        if words.len() > FEW_WORDS {
+            allocate(meter, 4 * size_of_val(&word))?;
+        }
+        if !definition.stop_words.contains(&*word) {
+            words.push(word);
+        }
+    }
+    Ok(words)
+}

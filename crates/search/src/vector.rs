@@ -1,0 +1,257 @@
+//! The types of vectors, and the distance between two vectors.
+//!
+//! A distance has the same bits on every processor: it is computed with additions, multiplications, one
+//! division and square roots of IEEE 754, in a fixed order.
+
+use std::ops::{Add, Mul, Sub};
+
+use half::{bf16, f16};
+
+use crate::DIMENSIONS_MAX;
+use crate::error::{SearchError, lack, refuse};
+use crate::words::{Words, upper};
+
+/// The number of independent sums, which the compiler turns into vector instructions.
+const LANES: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Element {
+    Float32,
+    Float64,
+    Float16,
+    BFloat16,
+    Int8,
+    UInt8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Metric {
+    /// The square of the Euclidean distance.
+    L2,
+    /// 1 minus the inner product.
+    InnerProduct,
+    /// 1 minus the cosine of the angle.
+    Cosine,
+}
+
+/// Both lists have the order of their enums.
+const ELEMENTS: [(Element, &str); 6] = [
+    (Element::Float32, "FLOAT32"),
+    (Element::Float64, "FLOAT64"),
+    (Element::Float16, "FLOAT16"),
+    (Element::BFloat16, "BFLOAT16"),
+    (Element::Int8, "INT8"),
+    (Element::UInt8, "UINT8"),
+];
+const METRICS: [(Metric, &str); 3] =
+    [(Metric::L2, "L2"), (Metric::InnerProduct, "IP"), (Metric::Cosine, "COSINE")];
+
+/// The options of a vector field.
+#[derive(Clone, Copy, Debug)]
+pub struct VectorType {
+    element: Element,
+    metric: Metric,
+    /// The number of elements.
+    pub dimensions: usize,
+    /// `M` and `EF_CONSTRUCTION`, if the definition says `HNSW`. Only `FT.INFO` uses them.
+    pub hnsw: Option<[usize; 2]>,
+}
+
+fn one_of<T: Copy>(all: &[(T, &str)], words: &mut Words<'_, '_>, option: &str) -> Result<T, SearchError> {
+    let word = upper(words.value(option)?);
+    let names = || all.iter().map(|(_, name)| *name).collect::<Vec<_>>().join(", ");
+    match all.iter().find(|(_, name)| *name == word) {
+        Some((found, _)) => Ok(*found),
+        None => refuse(format_args!("a vector has no {option} {word}: choose from {}", names())),
+    }
+}
+
+impl VectorType {
+    pub(crate) fn parse(words: &mut Words<'_, '_>) -> Result<Self, SearchError> {
+        let mut hnsw = match &*upper(words.value("VECTOR")?) {
+            "FLAT" => None,
+            "HNSW" => Some([16, 200]),
+            other => return lack(format_args!("the vector algorithm {other}")),
+        };
+        let (words, mut element, mut metric, mut dimensions) =
+            (&mut Words(words.list("VECTOR")?), None, None, 0);
+        while let Some(option) = words.keyword() {
+            match (&*option, &mut hnsw) {
+                ("TYPE", _) => element = Some(one_of(&ELEMENTS, words, &option)?),
+                ("DISTANCE_METRIC", _) => metric = Some(one_of(&METRICS, words, &option)?),
+                ("DIM", _) => dimensions = words.count(&option)?,
+                ("M", Some([given, _])) | ("EF_CONSTRUCTION", Some([_, given])) => {
+                    *given = words.count(&option)?;
+                }
+                // These cannot improve an exact result.
+                ("INITIAL_CAP" | "BLOCK_SIZE", _) | ("EF_RUNTIME" | "EPSILON", Some(_)) => {
+                    _ = words.amount(&option)?;
+                }
+                _ => return refuse(format_args!("this vector algorithm has no option {option}")),
+            }
+        }
+        match (element, metric, dimensions) {
+            (Some(element), Some(metric), 1..=DIMENSIONS_MAX) => {
+                Ok(Self { element, metric, dimensions, hnsw })
+            }
+            _ => refuse(format_args!(
+                "a vector needs TYPE, DISTANCE_METRIC, and a DIM from 1 to {DIMENSIONS_MAX}"
+            )),
+        }
+    }
+
+    /// The arguments of `TYPE` and `DISTANCE_METRIC`.
+    pub fn names(&self) -> [&'static str; 2] {
+        [ELEMENTS[self.element as usize].1, METRICS[self.metric as usize].1]
+    }
+
+    /// The bytes of one vector.
+    pub(crate) fn bytes(&self) -> usize {
+        self.dimensions
+            * match self.element {
+                Element::Float64 => 8,
+                Element::Float32 => 4,
+                Element::Float16 | Element::BFloat16 => 2,
+                Element::Int8 | Element::UInt8 => 1,
+            }
+    }
+
+    /// Appends one element. The results are part of the log format.
+    pub(crate) fn push(&self, number: f64, out: &mut Vec<u8>) {
+        match self.element {
+            Element::Float64 => out.extend(number.to_le_bytes()),
+            Element::Float32 => out.extend((number as f32).to_le_bytes()),
+            Element::Float16 => out.extend(f16::from_f32_const(number as f32).to_le_bytes()),
+            Element::BFloat16 => out.extend(bf16::from_f32_const(number as f32).to_le_bytes()),
+            Element::Int8 => out.extend((number as i8).to_le_bytes()),
+            Element::UInt8 => out.push(number as u8),
+        }
+    }
+
+    /// The cost of one distance.
+    pub(crate) fn distance_ns(&self) -> usize {
+        match self.element {
+            Element::Float32 => self.dimensions / 2,
+            Element::Float16 => self.dimensions * 4,
+            Element::Float64 | Element::BFloat16 | Element::Int8 | Element::UInt8 => self.dimensions,
+        }
+    }
+
+    fn sums(&self, vectors: Vectors<'_>) -> [f64; 2] {
+        match self.element {
+            Element::Float32 => sums(self.metric, vectors, f32::from_le_bytes),
+            Element::Float64 => sums(self.metric, vectors, f64::from_le_bytes),
+            Element::Float16 => sums(self.metric, vectors, |it| f16::from_le_bytes(it).to_f32_const()),
+            Element::BFloat16 => sums(self.metric, vectors, |it| bf16::from_le_bytes(it).to_f32_const()),
+            Element::Int8 => sums(self.metric, vectors, |it| f32::from(i8::from_le_bytes(it))),
+            Element::UInt8 => sums(self.metric, vectors, |[it]: [u8; 1]| f32::from(it)),
+        }
+    }
+}
+
+/// The vector of the query, a stored vector, and bytes that are fetched into the cache meanwhile. Reading a
+/// vector from memory takes as long as the computation, so both must overlap.
+type Vectors<'a> = [&'a [u8]; 3];
+
+/// Asks the processor to fetch a byte into its cache, without waiting for it.
+#[inline]
+pub fn prefetch(byte: Option<&u8>) {
+    #[cfg(target_arch = "x86_64")]
+    byte.into_iter().for_each(safe_arch::prefetch_t1);
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = byte;
+}
+
+/// The type in which distances are computed.
+trait Float: Copy + Default + Into<f64> + Add<Output = Self> + Sub<Output = Self> + Mul<Output = Self> {}
+
+impl Float for f32 {}
+impl Float for f64 {}
+
+/// The sum that the metric needs, and for the cosine the squared length of the second vector.
+fn sums<const BYTES: usize, F: Float>(
+    metric: Metric,
+    vectors: Vectors<'_>,
+    read: impl Fn([u8; BYTES]) -> F + Copy,
+) -> [f64; 2] {
+    match metric {
+        Metric::L2 => [total(lanes(vectors, 1, read, |one, other| (one - other) * (one - other))), 0.0],
+        Metric::InnerProduct => [total(lanes(vectors, 1, read, F::mul)), 0.0],
+        Metric::Cosine => {
+            let [one, other, upcoming] = vectors;
+            let second_half = upcoming.get(other.len() / 2..).unwrap_or_default();
+            let product = total(lanes(vectors, 2, read, F::mul));
+            [product, total(lanes([one, other, second_half], 2, read, |_, other| other * other))]
+        }
+    }
+}
+
+/// Adds up `term` for each pair of elements, and prefetches the share of one of `passes`. Small changes can
+/// keep the compiler from using vector instructions here, so measure them with `scripts/search costs`.
+#[inline(never)]
+fn lanes<const BYTES: usize, F: Float>(
+    [one, other, upcoming]: Vectors<'_>,
+    passes: usize,
+    read: impl Fn([u8; BYTES]) -> F,
+    term: impl Fn(F, F) -> F,
+) -> [F; LANES] {
+    let (ones, last_ones) = one.as_chunks::<BYTES>().0.as_chunks::<LANES>();
+    let (others, last_others) = other.as_chunks::<BYTES>().0.as_chunks::<LANES>();
+    let (mut lanes, step) = ([F::default(); LANES], LANES * BYTES / passes);
+    for (round, (one, other)) in ones.iter().zip(others).enumerate() {
+        prefetch(upcoming.get((round + 2) * step));
+        for lane in 0..LANES {
+            lanes[lane] = lanes[lane] + term(read(one[lane]), read(other[lane]));
+        }
+    }
+    for (lane, (one, other)) in lanes.iter_mut().zip(last_ones.iter().zip(last_others)) {
+        *lane = *lane + term(read(*one), read(*other));
+    }
+    lanes
+}
+
+/// Adds the lanes in pairs, so that few additions wait for each other.
+#[inline]
+fn total<F: Float>(lanes: [F; LANES]) -> f64 {
+    let part = |at: usize| (lanes[at] + lanes[at + 8]) + (lanes[at + 4] + lanes[at + 12]);
+    ((part(0) + part(2)) + (part(1) + part(3))).into()
+}
+
+/// The vector of a query, and the field with which it is compared.
+#[derive(Clone, Copy, Debug)]
+pub struct Probe<'a> {
+    pub(crate) field: u8,
+    pub(crate) vector_type: &'a VectorType,
+    vector: &'a [u8],
+    squared_length: f64,
+}
+
+impl<'a> Probe<'a> {
+    pub(crate) fn new(field: u8, vector_type: &'a VectorType, vector: &'a [u8]) -> Result<Self, SearchError> {
+        let (given, expected) = (vector.len(), vector_type.bytes());
+        if given != expected {
+            return refuse(format_args!(
+                "query vector blob size ({given}) does not match index's expected size ({expected}): check its TYPE and DIM"
+            ));
+        }
+        Ok(Self { field, vector_type, vector, squared_length: vector_type.sums([vector, vector, &[]])[1] })
+    }
+
+    /// The distance to a stored vector. A result that is no number counts as infinitely far.
+    pub(crate) fn distance(&self, other: &[u8], upcoming: &[u8]) -> f64 {
+        let [sum, squared_length] = self.vector_type.sums([self.vector, other, upcoming]);
+        let distance = match (self.vector_type.metric, squared_length * self.squared_length) {
+            (Metric::L2, _) => sum,
+            (Metric::InnerProduct, _) => 1.0 - sum,
+            (Metric::Cosine, 0.0) => 1.0,
+            (Metric::Cosine, squares) => (1.0 - sum / squares.sqrt()).clamp(0.0, 2.0),
+        };
+        match self.vector_type.element {
+            _ if distance.is_nan() => f64::INFINITY,
+            Element::Float64 => distance,
+            Element::Float32 | Element::Float16 | Element::BFloat16 | Element::Int8 | Element::UInt8 => {
+                f64::from(distance as f32)
+            }
+        }
+    }
+}
