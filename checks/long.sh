@@ -101,6 +101,8 @@ part_seeds() {
     local count=${QUORATE_LONG_SEEDS:-500}
     step "simulator: all numbered seeds, and an hour at a distance of 100 ms"
     QUORATE_ALL_SEEDS=1 QUORATE_DISTANCE_SECONDS=3600 cargo test --release --locked -p quorate-sim --test sim
+    step "a million random searches equal a plain scan"
+    QUORATE_SEARCH_QUERIES=1000000 cargo test --release --locked -p quorate-keyspace --test keyspace search_model::
     step "simulator: $count fresh seeds of each simulation"
     scripts/seeds "$count" ${QUORATE_LONG_SEEDS_FROM:+"$QUORATE_LONG_SEEDS_FROM"}
     step "simulator: every order of events around a read"

@@ -10,6 +10,7 @@
 //! | `followers` | a copy of all keys, built from the change feed |
 //! | `guests` | a user whose permissions are granted and revoked |
 //! | `tenants` | applications whose databases have their own limits and eviction policies |
+//! | `searches` | an application that searches while its index is built again and again |
 //! | `visitors` | a Redis client without a session: blocking reads, subscriptions, caching and streams |
 //! | `regulars` | a Redis client with a session, which retries on other servers |
 //! | `extensions` | JSON, a Bloom filter and the other commands of Redis 8, in the sessions of `regulars` |
@@ -36,6 +37,7 @@ pub mod probes;
 pub mod regulars;
 pub mod relayed;
 mod relayed_connection;
+pub mod searches;
 pub mod tenants;
 pub mod transactions;
 pub mod visitors;
@@ -53,6 +55,7 @@ use crate::clients::pipelines::PipelinedClient;
 use crate::clients::probes::ProbeClient;
 use crate::clients::regulars::Regular;
 use crate::clients::relayed::Relayed;
+use crate::clients::searches::Searcher;
 use crate::clients::tenants::Tenants;
 use crate::clients::transactions::TransactionClient;
 use crate::clients::visitors::Visitor;
@@ -79,6 +82,7 @@ pub enum Client {
     Mover(Mover),
     Archiver(Archiver),
     Tenants(Box<Tenants>),
+    Searcher(Box<Searcher>),
     Probe(ProbeClient),
     /// A placeholder while the client acts on the world.
     Acting,
@@ -123,6 +127,9 @@ impl Client {
         if options.workload.tenants {
             clients.push(Self::Tenants(Box::new(Tenants::new(clients.len(), prng.fork()))));
         }
+        if options.workload.searches {
+            clients.push(Self::Searcher(Box::new(Searcher::new(clients.len(), prng.fork()))));
+        }
         if options.faults.ailment.is_some() {
             clients.push(Self::Probe(ProbeClient::new(clients.len())));
         }
@@ -143,6 +150,7 @@ impl Client {
             Self::Mover(client) => client.wake(world),
             Self::Archiver(client) => client.wake(world),
             Self::Tenants(client) => client.wake(world),
+            Self::Searcher(client) => client.wake(world),
             Self::Probe(client) => client.wake(world),
             Self::Acting => {}
         }
@@ -164,6 +172,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Searcher(_)
             | Self::Probe(_)
             | Self::Acting => {}
         }
@@ -188,6 +197,7 @@ impl Client {
             Self::Mover(client) => client.answered(connection, tag, reply),
             Self::Archiver(client) => client.answered(world, connection, tag, reply),
             Self::Tenants(client) => client.answered(world, connection, tag, reply),
+            Self::Searcher(client) => client.answered(connection, tag, reply),
             Self::Probe(client) => {
                 client.answered(world, connection, reply);
                 Ok(())
@@ -214,6 +224,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Searcher(_)
             | Self::Probe(_)
             | Self::Acting => Ok(()),
         }
@@ -234,6 +245,7 @@ impl Client {
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
+            Self::Searcher(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
         }
@@ -253,6 +265,7 @@ impl Client {
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
+            Self::Searcher(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
         }
@@ -271,6 +284,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Searcher(_)
             | Self::Probe(_) => true,
             Self::Regular(client) => client.is_idle(),
             Self::Relayed(client) => client.is_idle(),

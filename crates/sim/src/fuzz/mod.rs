@@ -13,6 +13,7 @@ mod peer;
 mod rdb;
 mod recovery;
 mod restore;
+mod search;
 mod state;
 mod users;
 
@@ -26,5 +27,6 @@ pub use peer::peer;
 pub use rdb::rdb;
 pub use recovery::recovery;
 pub use restore::restore;
+pub use search::search;
 pub use state::state;
 pub use users::users;

@@ -235,6 +235,8 @@ pub struct WorkloadOptions {
     pub archives: bool,
     /// Three databases have their own memory limits and eviction policies.
     pub tenants: bool,
+    /// A client searches documents that change.
+    pub searches: bool,
     /// The most commands that a pipelined client has in flight.
     pub pipeline_depth: u32,
     /// The most operations in the fault phase. Afterwards, clients continue until one operation is served.

@@ -385,6 +385,12 @@ pub(super) fn tenants(options: &mut Options, prng: &mut Prng) {
     options.faults_last = 8 * SECOND;
 }
 
+/// Searches between quick writes.
+pub(super) fn searches(options: &mut Options, prng: &mut Prng) {
+    tenants(options, prng);
+    (options.workload.tenants, options.workload.searches) = (false, true);
+}
+
 /// Full disks, on one or several servers at a time, and leaders that die.
 pub(super) fn full_disks(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);

@@ -138,6 +138,11 @@ fn json() {
 }
 
 #[test]
+fn search() {
+    smoke("search", fuzz::search, 3_000);
+}
+
+#[test]
 fn archive() {
     smoke("archive", fuzz::archive, 300);
 }

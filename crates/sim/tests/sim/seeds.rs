@@ -474,3 +474,12 @@ fn databases_keep_their_own_limits_and_policies() {
         });
     }
 }
+
+#[test]
+fn searches_are_complete_and_linearizable() {
+    for seed in numbered(1..=20) {
+        passed(seed, |options| {
+            (options.workload.searches, options.faults_last) = (true, 8 * SECOND);
+        });
+    }
+}

@@ -125,6 +125,12 @@ bugs! {
     "eviction-overtakes-policy": Clusters(conditions::tenants), seed 1;
     /// the servers have different limits for a database, so they disagree about OOM
     "own-database-limit": Clusters(conditions::tenants), seed 1;
+    /// a changed document keeps its old entry in a search index
+    "stale-index-entry": Clusters(conditions::searches), seed 1;
+    /// a search returns a key that has expired, but is not removed yet
+    "search-finds-expired-key": Clusters(conditions::searches), seed 1;
+    /// the build of a search index skips the key between two slices
+    "index-build-skips-key": Clusters(conditions::searches), seed 1;
     /// each server has its own seed for the hashes of the keys
     "own-hash-seed": Clusters(conditions::light);
     /// each server chooses the members that SPOP removes
