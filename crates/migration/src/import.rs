@@ -8,6 +8,7 @@
 //! | `preflight` | `--check` |
 //! | `cross_slots` | the warning of `--check` about commands with keys of several slots |
 //! | `database_limits` | whether the data fits the memory limit of each database, for `--check` |
+//! | `search_indexes` | whether the cluster can create the search indexes, for `--check` |
 //! | `status` | `--status` |
 //! | `copy_once` | copies a source whose changes cannot be followed |
 //! | `files` | checks RDB files, and loads them |
@@ -19,6 +20,7 @@ mod cross_slots;
 mod database_limits;
 mod files;
 pub mod preflight;
+mod search_indexes;
 mod status;
 
 use quorate_basis::log_output;

@@ -11,6 +11,7 @@
 //! | `steps` | the steps of a live migration: copying, following, comparing, and the cutover | `acts.rs` |
 //! | `cluster` | the target of a migration: sends data and steps to its groups | `writer.rs` |
 //! | `source` | the source of a migration: finds its servers, reads them, and closes and opens them | `server.rs` |
+//! | `indexes` | the definitions of search indexes |
 //! | `values` | whether two `DUMP` payloads contain the same value | |
 //! | `databases` | sets of databases, and their sizes | |
 //! | `feed` | the commands that read the change feed of a cluster | |
@@ -23,6 +24,7 @@ mod databases;
 pub mod export;
 mod feed;
 pub mod import;
+mod indexes;
 mod keys;
 pub mod restore_keys;
 mod source;

@@ -15,6 +15,7 @@
 //! | `key_counts` | counts the keys of both sides before a new copy |
 //! | `executor` | the state that the acts of one run share |
 //! | `receiving` | asks a shard for its data or its changes |
+//! | `definitions` | copies the search indexes |
 //! | `users` | copies the users |
 //! | `live_migration` | the two sides of a migration, and its options |
 //! | `scan` | reads all keys without replication (`--scan`) |
@@ -32,6 +33,7 @@ mod changed;
 mod closing;
 pub(crate) mod compare;
 mod copying;
+pub(crate) mod definitions;
 mod executor;
 mod follow;
 mod follower;

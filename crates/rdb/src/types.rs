@@ -24,8 +24,7 @@ const OLD_HASH: &str = "a hash of a release candidate of Redis 7.4 (load the dat
 /// The types under which Redis and Valkey store their search indexes.
 const SEARCH_MODULES: [&str; 2] = ["ft_index0", "Vk-Search"];
 /// The [`Item::ModuleData`](crate::Item::ModuleData) of a file with search indexes.
-pub const SEARCH_INDEXES: &str =
-    "search indexes (Quorate has no FT.SEARCH; the indexed keys are not affected)";
+pub const SEARCH_INDEXES: &str = "search indexes (a file does not bring them: run FT.CREATE again, or import from the running server; the keys are not affected)";
 
 /// A part of a value.
 pub(crate) enum Part {

@@ -18,6 +18,7 @@ use quorate_tool::Access;
 use quorate_tool::groups::of_group;
 
 use super::args::ExportArgs;
+use crate::indexes::{Indexes, SearchIndex};
 use crate::{Failed, Target, backup, backup_file, complain, old_backup};
 
 /// The oldest RDB version that can hold function libraries and streams.
@@ -51,6 +52,7 @@ pub(super) struct Survey {
     pub(super) of_modules: Vec<(Kind, Vec<u8>)>,
     /// The texts of the first group's function libraries.
     pub(super) libraries: BTreeSet<Vec<u8>>,
+    pub(super) indexes: Indexes,
     /// An import is copying a running source into the cluster.
     pub(super) has_import: bool,
 }
@@ -126,6 +128,13 @@ impl Backups {
             }
             if count == 1 && !keyspace.placement().is_alone() {
                 complain(&format!("the export has only the keys of {}", keyspace.placement()));
+            }
+            for database in 0..DATABASES as u8 {
+                for lists in keyspace.index_definitions(database) {
+                    let [mut aliases, definition] =
+                        lists.map(|list| Vec::from_iter(list.iter().cloned().map(bytes::Bytes::from)));
+                    survey.indexes.insert((database, aliases.remove(0)), SearchIndex { definition, aliases });
+                }
             }
             survey.bytes += keyspace.data_bytes();
             let record = IMPORT_RECORD.as_bytes();

@@ -14,6 +14,7 @@ use quorate_rdb::Writer;
 
 use super::args::{ExportArgs, Reader};
 use super::backups::{Backups, Survey, VERSION_OF_LIBRARIES, values};
+use crate::indexes::to_create;
 use crate::{Failed, complain, print};
 
 /// The oldest RDB version that is written. Redis 5.0 loads it.
@@ -80,6 +81,7 @@ pub(super) fn export(out: &Path, args: &ExportArgs) -> Result<(), Failed> {
     } else {
         ""
     };
+    to_create(&survey.indexes, "the file does not have the search indexes").inspect(|text| complain(text));
     let keys = plural(survey.keys.iter().sum(), "key");
     Ok(print(format!("{}: {keys}; {loads}{left_out}\n", out.display()))?)
 }

@@ -16,6 +16,7 @@ use super::args::ExportArgs;
 use super::backups::{Backups, Survey};
 use super::destination::{Batch, Destination, Master, is_large};
 use super::verify::Differences;
+use crate::indexes::{Indexes, described, to_create};
 use crate::keys::{self, PIECE_BYTES, Value, Words, error_in, restore, select, words};
 use crate::source::server::text;
 use crate::{Failed, complain, print};
@@ -55,6 +56,7 @@ pub(super) fn export(url: &str, args: &ExportArgs) -> Result<(), Failed> {
         copy(&mut backups, &survey, &mut destination, args.replace).map_err(|why| again(why.into()))?;
     backups.renew().map_err(again)?;
     let keys = verify(&mut backups, &digests, &mut destination).map_err(|why| again(why.into()))?;
+    create_indexes(survey.indexes, &mut destination).map_err(|why| again(why.into()))?;
     let masters = match destination.is_clustered {
         true => format!(" on {}", plural(destination.masters.len() as u64, "master")),
         false => String::new(),
@@ -64,6 +66,24 @@ pub(super) fn export(url: &str, args: &ExportArgs) -> Result<(), Failed> {
         Some(_) => Err(Failed::not_executed(format!("the databases above {} were left out", databases - 1))),
         None => Ok(()),
     }
+}
+
+/// Creates the search indexes, and names those that the destination refuses. A Redis Cluster passes a
+/// definition on to all its masters.
+fn create_indexes(indexes: Indexes, destination: &mut Destination) -> anyhow::Result<()> {
+    let (questions, mut refused) = (&mut destination.masters[0].questions, Indexes::new());
+    for (place, index) in indexes {
+        let mut answers = questions.try_all(&[select(place.0)])?;
+        if error_in(&answers).is_none() {
+            answers = questions.try_all(&index.commands(&place.1))?;
+        }
+        if let Some(why) = error_in(&answers) {
+            complain(&format!("{} refuses {}: {why}", destination.url, described(&place)));
+            refused.insert(place, index);
+        }
+    }
+    to_create(&refused, "some search indexes are left out").inspect(|text| complain(text));
+    Ok(())
 }
 
 fn refuse_keys(destination: &mut Destination) -> anyhow::Result<()> {

@@ -15,6 +15,7 @@ use crate::keys::Value;
 use crate::source::server::{Questions, Source, time_ms};
 use crate::source::topology::Topology;
 use crate::steps::compare::{Differences, described, different_in_cluster, only_in_cluster};
+use crate::steps::definitions::{copy_indexes, indexes_of};
 use crate::steps::live_migration::LiveMigration;
 use crate::steps::scan::{Reading, all_keys, databases_of};
 use crate::{Failed, OUTAGE_MAX, complain, print};
@@ -43,6 +44,9 @@ impl LiveMigration<'_> {
             is_complete &= found.left_out.is_empty();
         }
         let writer = Writer::open(self.groups, self.timeout().max(OUTAGE_MAX))?;
+        if let Err(why) = indexes_of(shards).and_then(|wanted| copy_indexes(&wanted, &writer, 0)) {
+            complain(&format!("not all search indexes are copied: {why:#}"));
+        }
         let mut different = Differences::new();
         for shard in shards {
             compare(shard, &writer, &mut different)?;

@@ -11,7 +11,7 @@ use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
 use quorate_keyspace::long_strings::string_bytes_max;
 use quorate_keyspace::view::Context;
 use quorate_keyspace::{Command, DATABASES, Keyspace, Kind, Placement, Reply, Sharding};
-use quorate_rdb::{Foreign, SEARCH_INDEXES};
+use quorate_rdb::Foreign;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::users::RuleError;
 use quorate_resp::Frame;
@@ -113,7 +113,7 @@ enum Scope {
     Nodes,
 }
 
-const CHECKS: [(&str, Scope, Check); 13] = [
+const CHECKS: [(&str, Scope, Check); 14] = [
     ("server", Scope::Shards, server),
     ("shards", Scope::First, shards),
     ("permissions", Scope::Shards, permissions),
@@ -122,6 +122,9 @@ const CHECKS: [(&str, Scope, Check); 13] = [
     ("databases", Scope::Shards, databases),
     ("commands", Scope::Shards, commands),
     ("functions", Scope::Shards, functions),
+    ("indexes", Scope::Shards, |it| {
+        super::search_indexes::check(&it.old.source, level_of(it.cluster), it.sharding())
+    }),
     ("users", Scope::First, users),
     ("memory", Scope::First, memory),
     ("clocks", Scope::Shards, clocks),
@@ -286,8 +289,7 @@ fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Looks at the type and size of every key.
 fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let mut found = Found::default();
-    let (level, (indexes, has_old_json)) = (level_of(it.cluster), it.old.unsupported_modules()?);
-    found.module_data.extend((indexes > 0).then(|| SEARCH_INDEXES.to_owned()));
+    let (level, has_old_json) = (level_of(it.cluster), it.old.has_old_json()?);
     let mut progress = Progress::new("looking at the keys".to_owned(), &complain);
     let all = (0..DATABASES as u8).map(|database| sizes(&it.info, database).0).sum();
     for database in (0..DATABASES as u8).filter(|database| sizes(&it.info, *database).0 > 0) {

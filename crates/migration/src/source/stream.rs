@@ -86,6 +86,7 @@ impl Stream {
             if let Some(mut commands) = done {
                 commands.retain(|(_, words)| {
                     !SKIPPED.iter().any(|name| words[0].eq_ignore_ascii_case(name.as_bytes()))
+                        && !is_of_search(words)
                 });
                 let end = self.received - self.buffer.len() as u64;
                 return Ok(Some(Unit { commands, end, database: self.database }));
@@ -127,6 +128,13 @@ pub(crate) fn is_named(words: &[Bytes], name: &str) -> bool {
 
 pub(crate) fn is_of_json(words: &[Bytes]) -> bool {
     words[0].first_chunk::<5>().is_some_and(|start| start.eq_ignore_ascii_case(b"json."))
+}
+
+/// Whether this command changes a search index. The import compares the indexes instead. Keys that
+/// `FT.DROPINDEX` deletes are in the stream as `DEL`.
+fn is_of_search(words: &[Bytes]) -> bool {
+    let name = words[0].strip_prefix(b"_").unwrap_or(&words[0]);
+    name.first_chunk::<3>().is_some_and(|start| start.eq_ignore_ascii_case(b"ft."))
 }
 
 pub(crate) fn is_flush(words: &[Bytes]) -> bool {

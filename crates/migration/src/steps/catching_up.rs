@@ -43,6 +43,7 @@ impl Executor<'_> {
             }
         }
         come_near(&mut self.followers)?;
+        self.update_indexes(!self.live.accepts_differences)?;
         // Stopped applications do not wait for the pause.
         let pause_max = if self.live.is_stopped { Some(Duration::MAX) } else { self.live.pause_max };
         let mut comparison = Comparison::new(&self.followers, self.writer, pause_max)?;
@@ -71,6 +72,7 @@ impl Executor<'_> {
         if let Some(scope) = self.users {
             update_users(&self.old()?.source, self.writer, scope)?;
         }
+        self.update_indexes(!self.live.accepts_differences)?;
         let comparison = self.comparison.as_mut().context("nothing was compared")?;
         comparison.finish(&mut self.followers)?;
         if self.live.accepts(comparison)? {

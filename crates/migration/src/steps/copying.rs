@@ -12,9 +12,10 @@ use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_cutover::Command;
 use quorate_keyspace::DATABASES;
-use quorate_rdb::{Foreign, Item, Key};
+use quorate_rdb::{Foreign, Item, Key, SEARCH_INDEXES};
 
 use super::compare::{Comparison, only_in_cluster};
+use super::definitions::{copy_indexes, databases_of, indexes_of};
 use super::executor::Executor;
 use super::follower::Follower;
 use super::receiving::{Received, Stream, changes, everything};
@@ -126,12 +127,14 @@ impl<'a> Executor<'a> {
             let (sender, documents) = channel();
             let items = without_binary_json(items, sender);
             let mut progress = Progress::new(format!("copying {source}"), &complain);
-            let (found, ended) =
+            let (mut found, ended) =
                 load::load(items, self.live.groups, Some(self.membership()), true, &mut |done| {
                     progress.at(done, 0);
                 });
             drop(progress);
             ended.context("the copy is incomplete; run the same command again")?;
+            // The definitions come from `FT.INFO`.
+            found.module_data.remove(SEARCH_INDEXES);
             print(if is_alone { format!("copied {found}") } else { format!("{source}: copied {found}") })?;
             // Opens new sessions. The earlier sessions may have expired during the copy, or the cluster may
             // have closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
@@ -157,6 +160,27 @@ impl<'a> Executor<'a> {
                 print(format!("{}: also copied {count}, with JSON.GET\n", follower.source))?;
             }
             self.followers.push(follower);
+        }
+        // The operator has until the cutover to replace an index that the cluster refuses.
+        self.update_indexes(false)
+    }
+
+    /// Gives the cluster the search indexes that the source has now. A failure is only a warning, unless the
+    /// indexes `are_required`.
+    pub(super) fn update_indexes(&self, are_required: bool) -> anyhow::Result<()> {
+        let shards = Vec::from_iter(self.followers.iter().map(|follower| follower.source.clone()));
+        let copied = indexes_of(&shards).and_then(|wanted| {
+            if databases_of(&wanted) & !self.databases() != 0 {
+                self.writer.add_databases(databases_of(&wanted))?;
+            }
+            copy_indexes(&wanted, self.writer, self.databases())
+        });
+        match copied {
+            Err(why) if are_required => bail!(
+                "{why:#}. Run the same command again when that is solved. To take over without all search indexes, add --accept-differences"
+            ),
+            Err(why) => complain(&format!("not all search indexes are copied: {why:#}")),
+            Ok(()) => {}
         }
         Ok(())
     }

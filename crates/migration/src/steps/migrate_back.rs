@@ -10,6 +10,7 @@ use quorate_resp::Frame;
 
 use super::executor::Executor;
 use super::live_migration::{Exporter, LiveMigration};
+use crate::indexes::{self, to_create};
 use crate::keys::{Scan, words};
 use crate::source::server::{Questions, Source, text};
 use crate::{LOGIN, TLS, complain, pause};
@@ -27,6 +28,15 @@ impl Executor<'_> {
     pub(super) fn obey(&mut self) -> anyhow::Result<()> {
         let LiveMigration { source, exporter, .. } = self.live;
         self.check_types()?;
+        let mut cluster = self.cluster()?;
+        let indexes = indexes::read(&mut |commands| cluster.try_all(commands), 0..DATABASES as u8);
+        let indexes = indexes
+            .inspect_err(|why| {
+                complain(&format!("search indexes are not migrated back, and cannot be listed: {why:#}"));
+            })
+            .unwrap_or_default();
+        to_create(&indexes, "the source will lack the search indexes when it has taken over")
+            .inspect(|text| complain(text));
         if self.old()?.info("replication")?.text("role") != "slave" {
             let Some(Exporter { address, password }) = exporter else {
                 bail!(

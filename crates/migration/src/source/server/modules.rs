@@ -31,15 +31,12 @@ impl Questions {
         self.version >= VERSION_OF_BINARY_JSON
     }
 
-    /// The number of search indexes, and whether the server has the module `RedisJSON` 1.
-    pub(crate) fn unsupported_modules(&mut self) -> anyhow::Result<(u64, bool)> {
+    /// Whether the server has the module `RedisJSON` 1.
+    pub(crate) fn has_old_json(&mut self) -> anyhow::Result<bool> {
         let info = self.try_all(&[vec!["INFO", "modules"]])?.pop().as_ref().map(text).unwrap_or_default();
-        let number = |before: &str| {
-            info.lines().find_map(|line| line.strip_prefix(before)?.split(',').next()?.parse::<u64>().ok())
-        };
-        let has_old_json =
-            number("module:name=ReJSON,ver=").is_some_and(|version| version < VERSION_OF_TEXT_JSON);
-        Ok((number("search_number_of_indexes:").unwrap_or(0), has_old_json))
+        let version =
+            |line: &str| line.strip_prefix("module:name=ReJSON,ver=")?.split(',').next()?.parse::<u64>().ok();
+        Ok(info.lines().find_map(version).is_some_and(|version| version < VERSION_OF_TEXT_JSON))
     }
 
     /// The types that this server cannot hold, each with its description.
