@@ -22,7 +22,7 @@ lint_python() {
     local tools=$target/ruff-$ruff_version-mypy-$mypy_version
     local typed=(scripts/comparison/large.py scripts/{disks,distance,documents,footprint,groups,guide,harness,idle,instructions})
     typed+=(scripts/{large_values,machines,manual,memory,migrating,migration,outages,pipelines,pods,proxy,queues,refusals,s3,size,small})
-    typed+=(scripts/{databases,split,splitting,tenants,test-deploy,test-release,threads,upgrade})
+    typed+=(scripts/{databases,search,searching,split,splitting,tenants,test-deploy,test-release,threads,upgrade})
     step "lint the Python files"
     if [ ! -x "$tools/bin/ruff" ]; then
         download python3 -m pip install --quiet --no-compile --disable-pip-version-check --target "$tools" \

@@ -1,0 +1,48 @@
+"""The processor time in one server. With `--module`, Redis gets the same commands in turn, and also syncs each write."""
+
+import argparse
+import math
+import operator
+import statistics
+
+from harness.client import encode
+from harness.others import Redis
+from harness.processes import Scope
+from harness.quorate import Quorate
+from harness.script import row
+from harness.servers import Server
+from harness.steps import require
+
+from searching import data
+
+ROUNDS = 5
+STATE_BYTES = 900
+
+
+def compare(name: str, servers: list[Server], commands: list[bytes], depth: int) -> None:
+    rounds = [[data.microseconds(server, commands[at::ROUNDS], depth) for server in servers] for at in range(ROUNDS)]
+    ratio = [f"{statistics.median(ours / theirs for ours, theirs in rounds):.2f}"] if len(servers) > 1 else []
+    row(name, *(f"{statistics.median(times):,.0f} µs" for times in zip(*rounds, strict=True)), *ratio)
+
+
+def check_recall(server: Server, vectors: list[list[int]]) -> None:
+    for probe in (data.vector() for _ in range(ROUNDS)):
+        by_cosine = sorted((-sum(map(operator.mul, probe, it)) / math.hypot(*it), f"v:{at}") for at, it in enumerate(vectors))
+        require(set(server.call(*data.nearest(probe))[1:]) == {key for _, key in by_cosine[: data.NEAREST]}, "KNN has missed a vector")
+    print(f"{ROUNDS} queries have found exactly their {data.NEAREST} nearest vectors")
+
+
+def run(options: argparse.Namespace) -> None:
+    count, vectors = options.documents // 25, [data.vector() for _ in range(options.vectors)]
+    with Scope() as scope:
+        servers: list[Server] = [Quorate(scope, size=1).start().leader()]
+        if options.module:
+            servers.append(Redis(scope, "appendonly yes", "appendfsync always", *(f"loadmodule {it}" for it in options.module)).start().leader())
+        for server in servers:
+            server.send_all([encode(*data.CREATE), encode(*data.CREATE_VECTORS)])
+            server.send_all(encode("HSET", f"v:{at}", "v", data.packed(it)) for at, it in enumerate(vectors))
+        row("command", "Quorate", *(["Redis", "ratio"] if options.module else []))
+        compare("JSON.SET of 1 KB with five indexed fields", servers, list(data.documents(range(count), STATE_BYTES)), 100)
+        compare(f"{data.OF_THREAD} of {count:,} documents by a tag, sorted", servers, data.queries(5_000, count), 10)
+        compare(f"KNN among {len(vectors):,} vectors", servers, [encode(*data.nearest(data.vector())) for _ in range(200)], 1)
+        check_recall(servers[0], vectors)
