@@ -9,6 +9,7 @@ pub(crate) mod extensions;
 pub(crate) mod golden_scripts;
 pub(crate) mod introspection;
 pub(crate) mod json;
+pub(crate) mod search;
 pub(crate) mod small_differences;
 pub(crate) mod stream_reads;
 pub(crate) mod subscribers;
