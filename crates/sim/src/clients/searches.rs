@@ -14,17 +14,21 @@ use super::PATIENCE;
 use super::transactions::call;
 use crate::invariants::{Violation, violation};
 use crate::world::prng::Prng;
-use crate::world::schedule::Micros;
+use crate::world::schedule::{MS, Micros};
 use crate::world::{ClientIndex, Phase, World};
 
 const DATABASE: u8 = 13;
 const DOCUMENTS: u64 = 8;
 const COUNTER: &str = "d:counter";
+const CREATE: &str = "ft.create i prefix 1 d: schema t tag n numeric count numeric";
 /// The data stays below this limit, but the limit makes the slices of a build small.
 const LIMIT_BYTES: usize = 20_000;
 /// A script that sets more keys than a log entry can remove when they expire. Their database comes first, so
 /// a document with the same TTL stays for a while after it has expired.
-const CROWD: &str = "redis.call('select',12)for\tn=1,500\tdo\tredis.call('psetex',n,ARGV[1],'')end";
+const CROWD: &str = "redis.call('select',12)for\tn=1,3000\tdo\tredis.call('psetex',n,ARGV[1],'')end";
+/// The TTL of those keys, and how often one run sets them. Meanwhile, only the counter changes.
+const CROWD_MS: u64 = 100;
+const CROWDS: u32 = 2;
 /// A script that changes a document and is then undone, because it needs too much memory.
 const UNDONE: &str = "redis.call('hset',KEYS[1],'t','t0','n',0)return(('x'):rep(1e9))";
 
@@ -37,6 +41,9 @@ pub struct Searcher {
     has_limit: bool,
     /// The highest value of the counter in any reply.
     counted: i64,
+    /// How often [`CROWD`] was sent, and until when the documents stay unchanged after it.
+    crowds: u32,
+    rests_until: Micros,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +94,15 @@ fn texts(reply: &Data) -> Vec<String> {
 
 impl Searcher {
     pub fn new(client: ClientIndex, prng: Prng) -> Self {
-        Self { client, prng, connections: Default::default(), has_limit: false, counted: 0 }
+        Self {
+            client,
+            prng,
+            connections: Default::default(),
+            has_limit: false,
+            counted: 0,
+            crowds: 0,
+            rests_until: 0,
+        }
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
@@ -102,8 +117,7 @@ impl Searcher {
             Connection { asked: Some(_), .. } => {}
             Connection { asked: None, .. } => {
                 let id = world.connect(&mut self.connections[at].id, self.client, &mut self.prng);
-                let has_room = world.options.faults.flags.memory_bytes_max.is_none();
-                let (question, text) = if at == 0 { self.next_write(has_room) } else { self.next_search() };
+                let (question, text) = if at == 0 { self.next_write(world) } else { self.next_search() };
                 let command = command_of(&text);
                 let operation = if at == 0 {
                     Operation::Write(LoggedWrite::Plain(command))
@@ -115,21 +129,23 @@ impl Searcher {
         }
     }
 
-    fn next_write(&mut self, has_room: bool) -> (Question, String) {
+    fn next_write(&mut self, world: &World) -> (Question, String) {
         let [key, other] = [(); 2].map(|()| format!("d:{}", self.prng.below(DOCUMENTS)));
         let [tag, number, ttl_ms] = [3, 4, 20].map(|bound| self.prng.below(bound));
-        let text = match self.prng.below(20) {
+        let has_room = world.options.faults.flags.memory_bytes_max.is_none();
+        let text = match self.prng.below(if world.now() < self.rests_until { 1 } else { 20 }) {
             _ if !self.has_limit => {
                 return (Question::Limit, format!("database setlimits {DATABASE} maxmemory {LIMIT_BYTES}"));
             }
             0..4 => return (Question::Increment, format!("hincrby {COUNTER} count 1")),
-            4 | 5 => "ft.dropindex i;ft.create i prefix 1 d: schema t tag n numeric count numeric".to_owned(),
+            4 | 5 => format!("ft.dropindex i;{CREATE}"),
             6 => format!("del {key}"),
             7 => format!("rename {key} {other}"),
             8 => format!("hpexpire {key} {ttl_ms} fields 1 t"),
             9 => format!("eval {UNDONE} 1 {key}"),
-            10 if has_room && self.prng.chance(0.2) => {
-                format!("hset {key} n 3;pexpire {key} {ttl_ms};eval {CROWD} 0 {ttl_ms}")
+            10 if has_room && self.crowds < CROWDS && self.counted > 3 => {
+                (self.crowds, self.rests_until) = (self.crowds + 1, world.now() + 3 * CROWD_MS * MS);
+                format!("{CREATE};hset {key} n 4;pexpire {key} {CROWD_MS};eval {CROWD} 0 {CROWD_MS}")
             }
             10 | 11 => format!("pexpire {key} {ttl_ms}"),
             _ => format!("hset {key} t t{tag} n {number}"),
