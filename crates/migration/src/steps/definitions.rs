@@ -17,16 +17,19 @@ pub(crate) fn indexes_of(shards: &[Source]) -> anyhow::Result<Indexes> {
         let mut questions = Questions::open_to_any(shard)?;
         // The user needs the permission for `FT._LIST` only if there are indexes.
         let modules = questions.try_all(&[vec!["INFO", "modules"]])?;
-        if modules.iter().any(|it| text(it).contains("search_number_of_indexes:0")) {
+        let modules = modules.first().map(text).unwrap_or_default();
+        if modules.contains("search_number_of_indexes:0") {
             continue;
         }
         // Redis has indexes only in database 0, but lists them in every database.
         let info = questions.info("server")?;
         let is_redis = ["quorate_version", "valkey_version"].iter().all(|name| info.text(name).is_empty());
-        all.extend(indexes::read(
-            &mut |it| questions.try_all(it),
-            0..if is_redis { 1 } else { DATABASES as u8 },
-        )?);
+        let databases = 0..if is_redis { 1 } else { DATABASES as u8 };
+        let listed = indexes::read(&mut |it| questions.try_all(it), databases)?;
+        if listed.is_empty() && modules.contains("search_number_of_indexes:") {
+            bail!("the source has search indexes, but FT._LIST names none. Enable that command there");
+        }
+        all.extend(listed);
     }
     Ok(all)
 }

@@ -172,9 +172,9 @@ fn the_check_finds_the_keys_that_the_import_would_refuse() {
 }
 
 #[test]
-fn the_check_finds_search_indexes() {
+fn the_check_finds_search_indexes_that_the_source_does_not_list() {
     let ((old, _), cluster) = (redis(), Cluster::start(1));
     let section = &[("$11\r\n# Modules\r\n", "$28\r\nsearch_number_of_indexes:2\r\n")];
     import(&["--check", &Disguise::start(old.port, section).url], &cluster)
-        .failed_with("these cannot be copied: search indexes");
+        .failed_with("has search indexes, but FT._LIST names none");
 }
