@@ -13,7 +13,7 @@ use crate::field::{FieldFlag, FieldType};
 /// The lengths of the words in a text that are compared by their stems.
 const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=64;
 /// The costs of a byte and a word of a text, of comparing two words, and of a stem.
-pub(crate) const BYTE_NS: usize = 4;
+const BYTE_NS: usize = 4;
 const WORD_NS: usize = 60;
 pub(crate) const COMPARISON_NS: usize = 8;
 pub(crate) const STEM_NS: usize = 500;
@@ -99,7 +99,7 @@ impl Pattern {
             [false, true] => word.starts_with(&self.text),
             [true, false] => word.ends_with(&self.text),
             [true, true] => {
-                charge(meter, (spare + 1) * (BYTE_NS + self.text.len() / 16))?;
+                charge(meter, (spare + 1) * self.cost_ns())?;
                 (0..=spare).any(|at| word[at..].starts_with(&self.text))
             }
         })
