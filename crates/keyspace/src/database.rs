@@ -14,6 +14,7 @@ use crate::deadlines::{Deadlines, Due};
 use crate::discarded::Discarded;
 use crate::indexes::Indexes;
 use crate::key_table::KeyTable;
+use crate::key_tables::KeyTables;
 use crate::keyspace::Halves;
 use crate::record::Record;
 use crate::sizes::Sizes;
@@ -59,8 +60,7 @@ pub(crate) fn key_table_of(hash: u64) -> usize {
 /// The keys of one database, with their deadlines and the sums of their sizes and digests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
-    /// Empty until the first write, so that unused databases need no memory.
-    pub(crate) key_tables: Vec<Arc<KeyTable>>,
+    pub(crate) key_tables: KeyTables,
     pub(crate) keys: u64,
     /// The sum of the sizes of all keys.
     pub(crate) sizes: Sizes,
@@ -92,15 +92,11 @@ impl Database {
     }
 
     pub(crate) fn key_table(&self, number: usize) -> Option<&KeyTable> {
-        self.key_tables.get(number).map(|key_table| &**key_table)
+        self.key_tables.get(number)
     }
 
     pub(crate) fn key_table_mut(&mut self, number: usize) -> &mut KeyTable {
-        if self.key_tables.is_empty() {
-            // All key tables share one empty table until they are written.
-            self.key_tables = vec![Arc::default(); KEY_TABLES];
-        }
-        Arc::make_mut(&mut self.key_tables[number])
+        self.key_tables.get_mut(number)
     }
 
     /// Sets [`KeyTable::removed`] from a snapshot.

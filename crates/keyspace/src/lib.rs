@@ -36,7 +36,7 @@
 //! | `data_budget`, `costs` | The budget of a command, and what access to data costs |
 //! | `long_strings` | The limits of values and strings, and the costs of strings that are too long to copy |
 //! | `sizes` | The formulas of accounted memory |
-//! | `database`, `key_table`, `page` | A database, its hash tables, and their buckets |
+//! | `database`, `key_tables`, `key_table`, `page` | A database, its hash tables, and their buckets |
 //! | `database_set` | Which databases a command uses |
 //! | `record`, `slot`, `value` | A key that is read, a key that is changed, and a value outside of a page |
 //! | `deadlines` | The keys with a TTL, in the order in which they expire |
@@ -92,6 +92,7 @@ pub mod history;
 mod hyperloglog;
 pub mod indexes;
 mod key_table;
+mod key_tables;
 pub mod keyspace;
 pub mod levels;
 pub mod load;

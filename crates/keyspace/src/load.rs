@@ -104,7 +104,8 @@ impl Keyspace {
     pub fn snapshot(&self) -> KeyspaceSnapshot {
         let (mut heads, mut key_tables) = (Vec::new(), Vec::new());
         for (number, database) in (0..).zip(self.databases()) {
-            let removed = (0..).zip(&database.key_tables).filter(|(_, key_table)| key_table.removed > 0);
+            let removed =
+                (0..).zip(database.key_tables.iter()).filter(|(_, key_table)| key_table.removed > 0);
             let removed: Vec<_> = removed.map(|(at, key_table)| (at, key_table.removed)).collect();
             if database.emptied > 0 || !removed.is_empty() {
                 heads.push(DatabaseHead { number, emptied: database.emptied, removed });
@@ -271,7 +272,7 @@ impl LoadedDatabase {
         self.deadlines += deadlines;
         self.field_deadlines += field_deadlines;
         let mut key_tables =
-            database.key_tables.into_iter().enumerate().filter(|(_, key_table)| !key_table.is_empty());
+            database.key_tables.into_tables().enumerate().filter(|(_, key_table)| !key_table.is_empty());
         key_tables.all(|(number, key_table)| {
             merge(self.database.key_table_mut(number), Arc::unwrap_or_clone(key_table), hasher)
         })

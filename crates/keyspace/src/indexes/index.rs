@@ -202,7 +202,8 @@ impl Index {
         source: Source<'a>,
     ) -> impl Iterator<Item = (u64, Record<'a>)> + use<'a> {
         // Whether a database without keys has key tables differs from server to server.
-        let tables = if source.database.keys == 0 { &[][..] } else { &source.database.key_tables };
+        let tables =
+            source.database.key_tables.iter().take(if source.database.keys == 0 { 0 } else { KEY_TABLES });
         let cursor = self.cursor;
         let ahead = (0..).step_by(POSITIONS as usize).zip(tables).skip((cursor / POSITIONS) as usize);
         let ahead = ahead.filter(|(_, table)| charge_ns(KEY_TABLE_NS) && !table.is_empty());
