@@ -18,7 +18,10 @@ pub(crate) use builder::TreeBuilder;
 const ARC_BYTES: usize = 2 * size_of::<usize>();
 /// The most bytes of a leaf with several pairs. With the reference counts added, this size and
 /// `APPENDED_BYTES_MAX` are size classes of jemalloc, so they waste no memory.
-const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
+pub(crate) const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
+/// The most bytes of a leaf in a tree whose large pairs are all read again and again. If each pair had a leaf
+/// of its own somewhere in memory, that would take twice as long.
+pub(crate) const WIDE_LEAF_BYTES_MAX: usize = 14_336 - ARC_BYTES;
 /// The last leaf can grow to this size if pairs are appended, which saves memory.
 const APPENDED_BYTES_MAX: usize = 2_560 - ARC_BYTES;
 static UNUSED: [u8; APPENDED_BYTES_MAX] = [0; APPENDED_BYTES_MAX];
@@ -71,11 +74,13 @@ pub(crate) struct Between<'a> {
 }
 
 /// One change of a leaf.
-struct Change<'a> {
-    at: usize,
+pub(crate) struct Change<'a> {
+    pub(crate) at: usize,
     /// Whether the pair at this place is removed.
-    removes: bool,
-    put: Option<Pair<'a>>,
+    pub(crate) removes: bool,
+    pub(crate) put: Option<Pair<'a>>,
+    /// The leaf is split if it becomes larger.
+    pub(crate) leaf_bytes_max: usize,
 }
 
 /// Whether a node is the first or last at its depth. Sorted input fills such nodes completely.
@@ -266,7 +271,7 @@ impl Node {
     /// The new leaves that replace this leaf after a change.
     fn changed_leaf(&self, change: &Change<'_>, old: Range<usize>, edges: Edges) -> Vec<Self> {
         let Below::Leaf(leaf) = self.below() else { return Vec::new() };
-        let Change { at, removes, put: new } = change;
+        let Change { at, removes, put: new, leaf_bytes_max } = change;
         let room = new.map_or(0, |(key, value)| key.len() + value.len() + 20);
         let mut bytes = Vec::with_capacity(leaf.len() + room);
         bytes.extend_from_slice(&leaf[..old.start]);
@@ -277,7 +282,7 @@ impl Node {
         bytes.extend_from_slice(&leaf[old.end..]);
         let pairs = self.pairs - usize::from(*removes) + usize::from(new.is_some());
         let mut leaves = Vec::new();
-        let is_too_large = bytes.len() > LEAF_BYTES_MAX && pairs > 1;
+        let is_too_large = bytes.len() > *leaf_bytes_max && pairs > 1;
         if is_too_large && edges.is_last && at + 1 == pairs && !removes {
             if bytes.len() <= APPENDED_BYTES_MAX {
                 return vec![Self::leaf(&bytes, pairs)];
@@ -285,10 +290,10 @@ impl Node {
             leaves.push(self.clone());
             leaves.push(Self::leaf(&bytes[old.start..], 1));
         } else if is_too_large && edges.is_first && *at == 0 && new.is_some() {
-            cut(&bytes[..after_new], 1, &mut leaves);
-            cut(&bytes[after_new..], pairs - 1, &mut leaves);
+            cut(&bytes[..after_new], 1, *leaf_bytes_max, &mut leaves);
+            cut(&bytes[after_new..], pairs - 1, *leaf_bytes_max, &mut leaves);
         } else {
-            cut(&bytes, pairs, &mut leaves);
+            cut(&bytes, pairs, *leaf_bytes_max, &mut leaves);
         }
         leaves
     }
@@ -357,8 +362,8 @@ impl Change<'_> {
 }
 
 /// Divides pairs into leaves that are not too large.
-fn cut(bytes: &[u8], pairs: usize, leaves: &mut Vec<Node>) {
-    if bytes.len() <= LEAF_BYTES_MAX || pairs == 1 {
+fn cut(bytes: &[u8], pairs: usize, bytes_max: usize, leaves: &mut Vec<Node>) {
+    if bytes.len() <= bytes_max || pairs == 1 {
         leaves.push(Node::leaf(bytes, pairs));
         return;
     }
@@ -369,8 +374,8 @@ fn cut(bytes: &[u8], pairs: usize, leaves: &mut Vec<Node>) {
     });
     let middle = ends.min_by_key(|(_, end)| end.abs_diff(bytes.len() / 2));
     let (count, end) = middle.expect("there are at least two pairs");
-    cut(&bytes[..end], count, leaves);
-    cut(&bytes[end..], pairs - count, leaves);
+    cut(&bytes[..end], count, bytes_max, leaves);
+    cut(&bytes[end..], pairs - count, bytes_max, leaves);
 }
 
 /// Removes the child at this place if it has become empty, or joins it with a neighbour if both fit.
@@ -519,20 +524,20 @@ impl Tree {
 
     /// Inserts a pair before the one at this place.
     pub(crate) fn insert(&mut self, at: usize, pair: Pair<'_>) {
-        self.change(&Change { at, removes: false, put: Some(pair) });
+        self.change(&Change { at, removes: false, put: Some(pair), leaf_bytes_max: LEAF_BYTES_MAX });
     }
 
     /// Replaces the pair at this place.
     pub(crate) fn replace(&mut self, at: usize, pair: Pair<'_>) {
-        self.change(&Change { at, removes: true, put: Some(pair) });
+        self.change(&Change { at, removes: true, put: Some(pair), leaf_bytes_max: LEAF_BYTES_MAX });
     }
 
     /// Removes the pair at this place.
     pub(crate) fn remove(&mut self, at: usize) {
-        self.change(&Change { at, removes: true, put: None });
+        self.change(&Change { at, removes: true, put: None, leaf_bytes_max: LEAF_BYTES_MAX });
     }
 
-    fn change(&mut self, change: &Change<'_>) {
+    pub(crate) fn change(&mut self, change: &Change<'_>) {
         assert!(change.at + usize::from(change.removes) <= self.len(), "there is no such place");
         let mut new = self.0.change(change, Edges { is_first: true, is_last: true });
         if !new.is_empty() {

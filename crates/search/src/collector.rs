@@ -45,8 +45,6 @@ enum SortValue {
 /// The state of a running search.
 #[derive(Debug)]
 pub struct Collector<'a, 'b> {
-    /// The memory of the next document, if the caller knows it. This only makes distances faster.
-    pub upcoming: &'a [u8],
     search: &'b Search<'b>,
     hits: Vec<Hit<'a>>,
     total: usize,
@@ -64,27 +62,24 @@ impl<'a, 'b> Collector<'a, 'b> {
     /// Begins a search.
     pub fn new(search: &'b Search<'b>, meter: Meter) -> Self {
         let with_phrase = vec![0; search.query.phrases.len()];
-        Self {
-            upcoming: &[],
-            search,
-            hits: Vec::new(),
-            total: 0,
-            worst: None,
-            documents: 0,
-            words: 0,
-            with_phrase,
-            meter,
-        }
+        Self { search, hits: Vec::new(), total: 0, worst: None, documents: 0, words: 0, with_phrase, meter }
     }
 
     /// Tests the document of a key. Each key may come only once. `version` is higher for a later write.
+    /// `upcoming` is the memory of the next document, if the caller knows it; it only makes distances faster.
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn add(&mut self, key: &'a [u8], version: u64, document: Document<'_>) -> Result<(), SearchError> {
+    pub fn add(
+        &mut self,
+        document: Document<'_>,
+        upcoming: &[u8],
+        key: &'a [u8],
+        version: u64,
+    ) -> Result<(), SearchError> {
         let Search { definition, query, keys, .. } = self.search;
-        let mut candidate = Candidate::new(definition, document, self.upcoming, self.meter);
-        if !candidate.matches(&query.filter)? || keys.as_ref().is_some_and(|keys| !keys.contains(key)) {
+        let mut candidate = Candidate::new(definition, document, upcoming, self.meter);
+        if !candidate.passes(&query.filter)? || keys.as_ref().is_some_and(|keys| !keys.contains(key)) {
             return Ok(());
         }
         if !query.phrases.is_empty() {
@@ -94,13 +89,16 @@ impl<'a, 'b> Collector<'a, 'b> {
                 return Ok(());
             }
         }
-        let distance = query.distance.as_ref().map_or(Ok(None), |(probe, _)| candidate.distance(probe))?;
+        let farthest = query.nearest.and(self.worst).and_then(|worst| self.hits[worst].distance);
+        let wanted_max = farthest.unwrap_or(f64::INFINITY);
+        let distance =
+            query.distance.as_ref().map_or(Ok(None), |(probe, _)| candidate.distance(probe, wanted_max))?;
         if query.nearest.is_some() && distance.is_none() {
             return Ok(());
         }
         self.total += 1;
         // Most documents of `KNN` end here.
-        if query.nearest.is_some() && self.worst.is_some_and(|worst| distance > self.hits[worst].distance) {
+        if distance > Some(wanted_max) {
             return Ok(());
         }
         let sorted_by = match self.search.order {

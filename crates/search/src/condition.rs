@@ -66,7 +66,7 @@ impl Condition<'_> {
 pub(crate) struct Candidate<'a> {
     definition: &'a Definition,
     document: Document<'a>,
-    /// The value of [`Collector::upcoming`](crate::Collector::upcoming).
+    /// Memory that is fetched into the processor's cache while a distance is computed.
     upcoming: &'a [u8],
     /// Must be set before a condition with a phrase is tested.
     pub(crate) frequencies: Frequencies,
@@ -85,6 +85,15 @@ impl<'a> Candidate<'a> {
         Self { definition, document, upcoming, frequencies: Frequencies::default(), condition_ns, meter }
     }
 
+    /// Like [`Candidate::matches`], but faster for a query without conditions.
+    #[inline]
+    pub(crate) fn passes(&self, filter: &Condition<'_>) -> Result<bool, SearchError> {
+        if matches!(filter, Condition::And(all) if all.is_empty()) {
+            return charge(self.meter, self.condition_ns).map(|()| true);
+        }
+        self.matches(filter)
+    }
+
     pub(crate) fn matches(&self, condition: &Condition<'_>) -> Result<bool, SearchError> {
         charge(self.meter, self.condition_ns)?;
         Ok(match condition {
@@ -95,7 +104,7 @@ impl<'a> Candidate<'a> {
             Condition::Range(field, range) => self.document.numbers(*field).any(|it| range.contains(&it)),
             Condition::Missing(field) => self.document.entries().all(|(number, _)| number != *field),
             Condition::Phrase(number) => self.frequencies.of_phrases[*number].is_some(),
-            Condition::Near(probe, radius) => self.distance(probe)?.is_some_and(|it| it <= *radius),
+            Condition::Near(probe, radius) => self.distance(probe, *radius)?.is_some_and(|it| it <= *radius),
         })
     }
 
@@ -117,12 +126,14 @@ impl<'a> Candidate<'a> {
         })
     }
 
-    /// The distance to the nearest vector of the document.
-    pub(crate) fn distance(&self, probe: &Probe<'_>) -> Result<Option<f64>, SearchError> {
+    /// The distance to the nearest vector of the document. It is exact up to `wanted_max`.
+    #[inline(always)]
+    pub(crate) fn distance(&self, probe: &Probe<'_>, wanted_max: f64) -> Result<Option<f64>, SearchError> {
         let mut nearest: Option<f64> = None;
         for vector in self.document.values(probe.field) {
             charge(self.meter, TAG_NS + probe.vector_type.distance_ns())?;
-            nearest = Some(probe.distance(vector, self.upcoming).min(nearest.unwrap_or(f64::INFINITY)));
+            nearest =
+                Some(probe.distance(vector, self.upcoming, wanted_max).min(nearest.unwrap_or(f64::INFINITY)));
         }
         Ok(nearest)
     }

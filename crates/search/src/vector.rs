@@ -13,6 +13,7 @@ use crate::words::{Words, upper};
 
 /// The number of independent sums, which the compiler turns into vector instructions.
 const LANES: usize = 16;
+const CACHE_LINE_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Element {
@@ -157,7 +158,7 @@ type Vectors<'a> = [&'a [u8]; 3];
 #[inline]
 pub fn prefetch(byte: Option<&u8>) {
     #[cfg(target_arch = "x86_64")]
-    byte.into_iter().for_each(safe_arch::prefetch_t1);
+    byte.into_iter().for_each(safe_arch::prefetch_t0);
     #[cfg(not(target_arch = "x86_64"))]
     let _ = byte;
 }
@@ -174,47 +175,71 @@ fn sums<const BYTES: usize, F: Float>(
     vectors: Vectors<'_>,
     read: impl Fn([u8; BYTES]) -> F + Copy,
 ) -> [f64; 2] {
+    let zero = F::default();
     match metric {
-        Metric::L2 => [total(lanes(vectors, 1, read, |one, other| (one - other) * (one - other))), 0.0],
-        Metric::InnerProduct => [total(lanes(vectors, 1, read, F::mul)), 0.0],
-        Metric::Cosine => {
-            let [one, other, upcoming] = vectors;
-            let second_half = upcoming.get(other.len() / 2..).unwrap_or_default();
-            let product = total(lanes(vectors, 2, read, F::mul));
-            [product, total(lanes([one, other, second_half], 2, read, |_, other| other * other))]
-        }
+        Metric::L2 => sums_of(vectors, read, |one, other| [(one - other) * (one - other), zero]),
+        Metric::InnerProduct => sums_of(vectors, read, |one, other| [one * other, zero]),
+        Metric::Cosine => sums_of(vectors, read, |one, other| [one * other, other * other]),
     }
 }
 
-/// Adds up `term` for each pair of elements, and prefetches the share of one of `passes`. Small changes can
-/// keep the compiler from using vector instructions here, so measure them with `scripts/search costs`.
-#[inline(never)]
-fn lanes<const BYTES: usize, F: Float>(
+/// Adds up two `terms` for each pair of elements.
+fn sums_of<const BYTES: usize, F: Float>(
     [one, other, upcoming]: Vectors<'_>,
-    passes: usize,
-    read: impl Fn([u8; BYTES]) -> F,
-    term: impl Fn(F, F) -> F,
-) -> [F; LANES] {
+    read: impl Fn([u8; BYTES]) -> F + Copy,
+    terms: impl Fn(F, F) -> [F; 2] + Copy,
+) -> [f64; 2] {
+    let terms = move |one, other| terms(read(one), read(other));
     let (ones, last_ones) = one.as_chunks::<BYTES>().0.as_chunks::<LANES>();
     let (others, last_others) = other.as_chunks::<BYTES>().0.as_chunks::<LANES>();
-    let (mut lanes, step) = ([F::default(); LANES], LANES * BYTES / passes);
-    for (round, (one, other)) in ones.iter().zip(others).enumerate() {
-        prefetch(upcoming.get((round + 2) * step));
-        for lane in 0..LANES {
-            lanes[lane] = lanes[lane] + term(read(one[lane]), read(other[lane]));
-        }
+    let [mut firsts, mut seconds] = [[F::default(); LANES]; 2];
+    fill_lanes([ones, others], upcoming, terms, &mut firsts, &mut seconds);
+    let mut sums = [total(&firsts), total(&seconds)];
+    for (one, other) in last_ones.iter().zip(last_others) {
+        let [first, second] = terms(*one, *other);
+        sums = [sums[0] + first, sums[1] + second];
     }
-    for (lane, (one, other)) in lanes.iter_mut().zip(last_ones.iter().zip(last_others)) {
-        *lane = *lane + term(read(*one), read(*other));
-    }
-    lanes
+    sums.map(F::into)
 }
 
-/// Adds the lanes in pairs, so that few additions wait for each other.
-#[inline]
-fn total<F: Float>(lanes: [F; LANES]) -> f64 {
+/// Small changes can keep the compiler from using vector instructions here, such as returning both arrays
+/// together. Measure them with `scripts/search costs`.
+#[inline(never)]
+fn fill_lanes<const BYTES: usize, F: Float>(
+    [ones, others]: [&[[[u8; BYTES]; LANES]]; 2],
+    upcoming: &[u8],
+    terms: impl Fn([u8; BYTES], [u8; BYTES]) -> [F; 2],
+    first_sums: &mut [F; LANES],
+    second_sums: &mut [F; LANES],
+) {
+    let [mut firsts, mut seconds] = [[F::default(); LANES]; 2];
+    prefetch(upcoming.get(CACHE_LINE_BYTES));
+    prefetch(upcoming.get(2 * CACHE_LINE_BYTES));
+    for (round, (one, other)) in ones.iter().zip(others).enumerate() {
+        prefetch(upcoming.get(3 * CACHE_LINE_BYTES + round * LANES * BYTES));
+        for lane in 0..LANES {
+            let [first, second] = terms(one[lane], other[lane]);
+            (firsts[lane], seconds[lane]) = (firsts[lane] + first, seconds[lane] + second);
+        }
+    }
+    (*first_sums, *second_sums) = (firsts, seconds);
+}
+
+/// Adds the lanes in pairs, so that few additions wait for each other. If this is inlined, the compiler
+/// interleaves the totals of both sums, which is slower.
+#[inline(never)]
+fn total<F: Float>(lanes: &[F; LANES]) -> F {
     let part = |at: usize| (lanes[at] + lanes[at + 8]) + (lanes[at + 4] + lanes[at + 12]);
-    ((part(0) + part(2)) + (part(1) + part(3))).into()
+    (part(0) + part(2)) + (part(1) + part(3))
+}
+
+/// Whether the cosine distance certainly exceeds `distance`. For most vectors of a search, this saves the
+/// root and the division. `squares` is the product of the squared lengths.
+fn is_beyond(product: f64, squares: f64, distance: f64) -> bool {
+    /// More than any rounding of a distance.
+    const MARGIN: f64 = 1e-6;
+    let cosine = 1.0 - MARGIN - distance;
+    cosine > 0.0 && squares.is_normal() && product * product.abs() < cosine * cosine * squares
 }
 
 /// The vector of a query, and the field with which it is compared.
@@ -237,13 +262,16 @@ impl<'a> Probe<'a> {
         Ok(Self { field, vector_type, vector, squared_length: vector_type.sums([vector, vector, &[]])[1] })
     }
 
-    /// The distance to a stored vector. A result that is no number counts as infinitely far.
-    pub(crate) fn distance(&self, other: &[u8], upcoming: &[u8]) -> f64 {
+    /// The distance to a stored vector. A result that is no number counts as infinitely far, and so may
+    /// a distance above `wanted_max`.
+    #[inline(always)]
+    pub(crate) fn distance(&self, other: &[u8], upcoming: &[u8], wanted_max: f64) -> f64 {
         let [sum, squared_length] = self.vector_type.sums([self.vector, other, upcoming]);
         let distance = match (self.vector_type.metric, squared_length * self.squared_length) {
             (Metric::L2, _) => sum,
             (Metric::InnerProduct, _) => 1.0 - sum,
             (Metric::Cosine, 0.0) => 1.0,
+            (Metric::Cosine, squares) if is_beyond(sum, squares, wanted_max) => return f64::INFINITY,
             (Metric::Cosine, squares) => (1.0 - sum / squares.sqrt()).clamp(0.0, 2.0),
         };
         match self.vector_type.element {

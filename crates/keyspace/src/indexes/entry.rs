@@ -3,6 +3,7 @@
 use quorate_json::{Edition, Meter};
 use quorate_search::{Definition, Document, FIELDS_MAX, KeyType, Term, Unindexed};
 
+use crate::KEY_TABLES;
 use crate::collection::Kind;
 use crate::data_budget::{apart, charge_bytes, charge_ns};
 use crate::database::{Hasher, field_deadline};
@@ -22,7 +23,7 @@ const EXTRACTION_BYTES_MAX: u64 = 4 << 20;
 /// The accounted memory of a posting, and of a node in a tree.
 const POSTING_BYTES: usize = 21;
 const NODE_BYTES: usize = 64;
-/// An entry of this size has a leaf to itself.
+/// An entry of this size is accounted with a leaf of its own.
 const OWN_LEAF_BYTES: usize = 640;
 
 /// Take the place of a field's number in a posting. The first kind lists the keys with a value of the wrong
@@ -38,6 +39,12 @@ const HEAD_BYTES: usize = 1 + 3 * 8;
 /// The number of a field (1 byte), the beginning of a sortable number or of a tag's hash (7), and the hash of
 /// a key (8). Different values and keys can have equal postings, so a search tests each entry that it finds.
 pub(super) type Posting = u128;
+
+/// The hash of a key as entries and postings have it: the number of its key table comes first. So a build
+/// adds the entries, and the postings of a frequent value, to leaves that are still in the processor's cache.
+pub(super) fn in_build_order(hash: u64) -> u64 {
+    hash.rotate_left(u32::BITS - KEY_TABLES.ilog2())
+}
 
 /// The upper half of a posting.
 pub(super) fn posting_head(field: u8, value: u64) -> u64 {
@@ -104,8 +111,9 @@ impl<'a> Entry<'a> {
         const TERM_NS: u64 = 100;
         const TAG_BYTE_NS: u64 = 8;
         let mut postings = Vec::with_capacity(definition.fields.len());
-        let mut add =
-            |field, value| postings.push(u128::from(posting_head(field, value)) << 64 | u128::from(hash));
+        let mut add = |field, value| {
+            postings.push(u128::from(posting_head(field, value)) << 64 | u128::from(in_build_order(hash)));
+        };
         match self.document() {
             Ok(document) => document.each_term(definition, &mut |field, term| match term {
                 Term::Number(number) => add(field, sortable(number)),

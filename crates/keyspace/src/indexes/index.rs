@@ -2,27 +2,29 @@
 
 use std::sync::Arc;
 
-use quorate_search::{Definition, SearchError};
+use quorate_search::{Definition, FieldType, SearchError};
 
 use super::Source;
 use super::encoding::encode_head;
-use super::entry::{Entry, METER, Posting, Totals, entry_of, kind_of};
+use super::entry::{Entry, METER, Posting, Totals, entry_of, in_build_order, kind_of};
 use crate::KEY_TABLES;
 use crate::costs::{KEY_TABLE_NS, SORTED_KEY_NS, charge_for};
 use crate::data_budget::{apart, charge_bytes, charge_ns, charged_ns, is_exceeded};
 use crate::database::key_table_of;
 use crate::key_table::{POSITIONS, reversed};
 use crate::record::Record;
-use crate::tree::{Tree, TreeBuilder, put};
+use crate::tree::{Change, LEAF_BYTES_MAX, Tree, TreeBuilder, WIDE_LEAF_BYTES_MAX, put};
 use crate::value::mix;
 
 /// The cursor of a complete index.
 pub(super) const CURSOR_END: u64 = KEY_TABLES as u64 * POSITIONS;
-/// The work after which a slice of the build ends.
-const SLICE_NS: u64 = 4_000_000;
 /// The costs of finding and changing an entry, and of adding or removing a posting.
 const ENTRY_NS: u64 = 2_500;
 const POSTING_NS: u64 = 1_200;
+/// An index with vectors of this many elements has wide leaves.
+const LONG_VECTOR_DIMENSIONS: usize = 128;
+/// The further bytes that a change of a wide leaf is charged for copying.
+const WIDE_LEAF_COPIED_BYTES: u64 = 12 << 10;
 /// The memory that an [`Update`] is charged besides its entry and postings.
 const UPDATE_BYTES: usize = 512;
 /// The memory of a prefix in a list of indexes, besides its bytes.
@@ -41,6 +43,7 @@ pub(crate) struct IndexHead {
     checksum: u32,
     /// The accounted memory.
     bytes: u64,
+    has_long_vectors: bool,
 }
 
 impl IndexHead {
@@ -51,13 +54,20 @@ impl IndexHead {
         let (definition, encoded) = (parsed.ok_or_else(too_complex)??, encode_head(names, words));
         let (checksum, bytes) = (crc32c::crc32c(&encoded), bytes + 2 * encoded.len() as u64);
         charge_bytes(bytes as usize);
+        let has_long_vectors = definition.fields.iter().any(|it| matches!(it.field_type, FieldType::Vector(vector) if vector.dimensions >= LONG_VECTOR_DIMENSIONS));
         Ok(Arc::new(Self {
             names: names.iter().copied().map(Box::from).collect(),
             definition,
             encoded,
             checksum,
             bytes,
+            has_long_vectors,
         }))
+    }
+
+    /// The most bytes of a leaf with several entries.
+    fn leaf_bytes_max(&self) -> usize {
+        if self.has_long_vectors { WIDE_LEAF_BYTES_MAX } else { LEAF_BYTES_MAX }
     }
 
     /// The memory that this index needs in a list of indexes.
@@ -91,7 +101,7 @@ pub(crate) struct Update {
 
 /// The name of a key's entry: the hash of the key, by which a posting finds the entry, and the key.
 fn name_of(hash: u64, key: &[u8]) -> Vec<u8> {
-    [&hash.to_be_bytes(), key].concat()
+    [&in_build_order(hash).to_be_bytes(), key].concat()
 }
 
 pub(super) fn key_in(name: &[u8]) -> &[u8] {
@@ -172,20 +182,20 @@ impl Index {
             both.map(|it| it.map(|entry| entry.totals(&name, definition)).unwrap_or_default());
         let postings = both
             .map(|it| it.map(|entry| entry.postings(definition, source.hasher, hash)).unwrap_or_default());
-        // A change of the tree can copy a neighbour of the entry.
-        let copied = before.bytes + after.bytes + self.totals.bytes / (self.entries.len() as u64 + 1);
+        // A change of the tree can copy the neighbours of the entry.
+        let average = self.totals.bytes / (self.entries.len() as u64 + 1);
+        let wide = if self.head.has_long_vectors { WIDE_LEAF_COPIED_BYTES } else { 0 };
+        let copied = before.bytes + after.bytes + average + wide;
         charge_ns(postings.iter().map(|it| it.len() as u64 * POSTING_NS).sum::<u64>() + copied / 2);
         charge_bytes(size_of::<Posting>() * postings[0].len() + after.bytes as usize + UPDATE_BYTES);
         Some(Update { name, entry, postings, growth: after.combined(before, u64::wrapping_sub) })
     }
 
     pub(crate) fn apply(&mut self, Update { name, entry, postings: [old, new], growth }: Update) {
-        match (self.entries.find(&name), entry) {
-            (Ok(place), Some(entry)) => self.entries.replace(place, (&name, &entry)),
-            (Err(place), Some(entry)) => self.entries.insert(place, (&name, &entry)),
-            (Ok(place), None) => self.entries.remove(place),
-            (Err(_), None) => unreachable!("such an update is not planned"),
-        }
+        let found @ (Ok(at) | Err(at)) = self.entries.find(&name);
+        let (put, leaf_bytes_max) =
+            (entry.as_deref().map(|entry| (&*name, entry)), self.head.leaf_bytes_max());
+        self.entries.change(&Change { at, removes: found.is_ok(), put, leaf_bytes_max });
         for posting in difference(&old, &new) {
             self.postings.remove(self.postings.find(&posting).expect("the postings of an entry exist"));
         }
@@ -204,8 +214,8 @@ impl Index {
         // Whether a database without keys has key tables differs from server to server.
         let tables =
             source.database.key_tables.iter().take(if source.database.keys == 0 { 0 } else { KEY_TABLES });
-        let cursor = self.cursor;
-        let ahead = (0..).step_by(POSITIONS as usize).zip(tables).skip((cursor / POSITIONS) as usize);
+        let (cursor, passed) = (self.cursor, self.cursor / POSITIONS);
+        let ahead = (passed * POSITIONS..).step_by(POSITIONS as usize).zip(tables.skip(passed as usize));
         let ahead = ahead.filter(|(_, table)| charge_ns(KEY_TABLE_NS) && !table.is_empty());
         let keys = ahead.flat_map(move |(first, table): (u64, _)| {
             table
@@ -215,11 +225,11 @@ impl Index {
         keys.take_while(|(_, record)| charge_for(SORTED_KEY_NS, record.key.len()))
     }
 
-    /// The next slice of the build, which ends when its entries have `bytes_max`. `None` if the budget is
-    /// exhausted.
-    pub(crate) fn plan_slice(&self, source: Source<'_>, bytes_max: u64) -> Option<Slice> {
+    /// The next slice of the build, which ends after `work_ns`, or when its entries have `bytes_max`. `None`
+    /// if the budget is exhausted.
+    pub(crate) fn plan_slice(&self, source: Source<'_>, work_ns: u64, bytes_max: u64) -> Option<Slice> {
         let (mut slice, mut bytes, mut last) = (Slice { updates: Vec::new(), cursor: CURSOR_END }, 0, None);
-        let end_ns = charged_ns() + SLICE_NS;
+        let end_ns = charged_ns() + work_ns;
         for (position, record) in self.keys_ahead(source) {
             // A cursor cannot stand between two keys with the same position.
             if last.replace(position).is_some_and(|last| last < position)
@@ -246,13 +256,13 @@ impl Index {
 
     /// Computes all entries from these keys and their hashes, which is faster than adding each.
     pub(super) fn fill(&mut self, source: Source<'_>, mut records: Vec<(u64, Record<'_>)>) {
-        records.sort_unstable_by_key(|(hash, record)| (*hash, record.key));
+        records.sort_unstable_by_key(|(hash, record)| (in_build_order(*hash), record.key));
         let (mut entries, mut postings, mut totals) = (TreeBuilder::default(), Vec::new(), Totals::default());
         for (hash, record) in records {
             let (name, entry) = (name_of(hash, record.key), entry_of(self.definition(), record, source.seed));
             postings.extend(Entry(&entry).postings(self.definition(), source.hasher, hash));
             totals = totals.combined(Entry(&entry).totals(&name, self.definition()), u64::wrapping_add);
-            entries.add(|out| put(out, (&name, &entry)));
+            entries.add_within(self.head.leaf_bytes_max(), |out| put(out, (&name, &entry)));
         }
         postings.sort_unstable();
         let mut sorted = TreeBuilder::default();

@@ -65,11 +65,8 @@ impl Index {
                 .hashes(plan)?
                 .into_iter()
                 .flat_map(|it| self.entries_of(it))
-                .try_for_each(|it| run.add_entry(it))?,
-            None => self.entries.try_each(&mut |entry, upcoming| {
-                run.collector.upcoming = upcoming;
-                run.add_entry(entry)
-            })?,
+                .try_for_each(|it| run.add_entry(it, &[]))?,
+            None => self.entries.try_each(&mut |entry, upcoming| run.add_entry(entry, upcoming))?,
         }
         if !self.is_built() {
             let mut ahead = self.keys_ahead(source).filter(|(_, record)| self.includes(*record));
@@ -148,7 +145,8 @@ struct Run<'a, 'b> {
 }
 
 impl<'a> Run<'a, '_> {
-    fn add_entry(&mut self, (name, entry): Pair<'a>) -> Result<(), SearchError> {
+    #[inline(always)]
+    fn add_entry(&mut self, (name, entry): Pair<'a>, upcoming: &[u8]) -> Result<(), SearchError> {
         within_budget(charge_ns(NEXT_ENTRY_NS as u64))?;
         let (key, entry) = (key_in(name), Entry(entry));
         match entry.document() {
@@ -156,7 +154,7 @@ impl<'a> Run<'a, '_> {
             _ if entry.outdated_from_ms() <= self.now_ms => self.add_key(
                 self.source.database.find(self.source.hasher.hash(key), key).expect("each entry has its key"),
             ),
-            Ok(document) => self.collector.add(key, entry.meta().version, document),
+            Ok(document) => self.collector.add(document, upcoming, key, entry.meta().version),
             Err(_) => Ok(()),
         }
     }
@@ -178,7 +176,7 @@ impl<'a> Run<'a, '_> {
             Err(_) => Err(Unindexed::OverBudget),
         });
         match extracted {
-            Some(Ok(true)) => self.collector.add(record.key, record.meta.version, Document(&document)),
+            Some(Ok(true)) => self.collector.add(Document(&document), &[], record.key, record.meta.version),
             Some(Ok(false) | Err(Unindexed::WrongType(_))) => Ok(()),
             Some(Err(Unindexed::OverBudget)) | None => Err(SearchError::OverBudget),
         }

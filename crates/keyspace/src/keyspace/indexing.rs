@@ -19,6 +19,9 @@ use crate::view::{FULL_DISK, Limits};
 
 /// A slice of a build runs in the first log entry of each such period of the replicated time.
 const SLICE_EVERY_MS: u64 = 8;
+/// The work of such a slice. Even a slow server must finish it well within the period, or writes would queue
+/// up behind the slices.
+const SLICE_NS: u64 = 750_000;
 /// The bounds of [`build_reserve`]: in bytes, and as a fraction (1/n) of the limit.
 const RESERVE_BYTES_MAX: u64 = 16 << 20;
 const RESERVE_PART: u64 = 16;
@@ -181,7 +184,8 @@ impl Keyspace {
             let mut indexes = self.database(database).all_indexes().iter().enumerate();
             let (place, index) =
                 indexes.find(|(_, index)| !index.is_built()).expect("the database is building");
-            let slice = index.plan_slice(self.source(database), bytes_max).expect("the budget is endless");
+            let slice =
+                index.plan_slice(self.source(database), SLICE_NS, bytes_max).expect("the budget is endless");
             self.indexes_mut(database).change(place, |index| index.apply_slice(slice));
             self.count_index_bytes();
         })

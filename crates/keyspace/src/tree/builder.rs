@@ -16,9 +16,15 @@ impl TreeBuilder {
     /// Appends one pair, which `write` encodes as [`put`] does.
     #[inline]
     pub(crate) fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.add_within(LEAF_BYTES_MAX, write);
+    }
+
+    /// Like [`TreeBuilder::add`], with another size of the leaves.
+    #[inline]
+    pub(crate) fn add_within(&mut self, leaf_bytes_max: usize, write: impl FnOnce(&mut Vec<u8>)) {
         let before = self.leaf.len();
         write(&mut self.leaf);
-        if self.leaf.len() > LEAF_BYTES_MAX && self.pairs > 0 {
+        if self.leaf.len() > leaf_bytes_max && self.pairs > 0 {
             self.add_node(0, Node::leaf(&self.leaf[..before], self.pairs));
             self.leaf.drain(..before);
             self.pairs = 0;

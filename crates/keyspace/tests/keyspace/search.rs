@@ -1,6 +1,6 @@
 //! Search indexes: the language of queries, the replies, and the limits.
 
-use quorate_keyspace::indexes::{INDEXES_MAX, INDEXES_OF_KEY_MAX};
+use quorate_keyspace::indexes::{INDEXES_MAX, INDEXES_OF_KEY_MAX, IndexHeads};
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 
@@ -317,6 +317,48 @@ fn a_short_write_is_undone_if_indexing_exceeds_its_budget() {
     ]);
 }
 
+/// A search skips a part of the computation for vectors that are too far. Many of these have equal distances.
+#[test]
+fn the_nearest_by_cosine_are_the_first_of_all_sorted_vectors() {
+    let mut store = Store::with(&[
+        "ft.create i on json schema $ as v vector flat 6 type int8 dim 2 distance_metric cosine",
+    ]);
+    (0..900).for_each(|at| drop(store.run(&format!("json.set k{at} $ [{},{}]", at / 30 - 15, at % 30 - 15))));
+    for (vector, count) in
+        ["aa", "0z", "z!"].into_iter().flat_map(|it| [1, 10, 200, 440].map(|count| (it, count)))
+    {
+        let [few, all] = [count, 900].map(|nearest| {
+            let options = format!("params 2 v {vector} return 1 d limit 0 {count}");
+            store.search(&format!("*=>[KNN {nearest} @v $v AS d]"), &options)
+        });
+        assert_eq!(few.strip_prefix(&format!("[{count} ")).unwrap(), all.strip_prefix("[900 ").unwrap());
+    }
+    store.finds("params 2 v aa limit 0 0", &[("@v:[VECTOR_RANGE 0 $v]", "[14]")]);
+}
+
+#[test]
+fn a_frozen_view_keeps_its_vectors_while_they_are_replaced_and_deleted() {
+    const COUNT: usize = 600;
+    let vector = |at: usize| format!("{at:04}").repeat(400);
+    let mut store =
+        Store::with(&["ft.create i schema v vector flat 6 type uint8 dim 1600 distance_metric l2"]);
+    (0..COUNT).for_each(|at| drop(store.run(&format!("hset k{at} v {} n {at}", vector(at)))));
+    let mut frozen = Store(store.0.frozen());
+    for at in (0..COUNT).step_by(2) {
+        store.run(&format!("del k{at}; hset k{} v {} n new", at + 1, vector(at)));
+    }
+    let mut loaded = Store(store.0.clone());
+    loaded.0.load_indexes(IndexHeads::parse(&store.0.snapshot().indexes).unwrap(), true);
+    assert_eq!(loaded.0.digest(), store.0.digest());
+    for at in (0..COUNT).step_by(2) {
+        let options = format!("params 2 v {} return 1 n", vector(at));
+        let found =
+            [&mut frozen, &mut store, &mut loaded].map(|it| it.search("@v:[VECTOR_RANGE 0 $v]", &options));
+        let new = format!("[1 k{} {{n new}}]", at + 1);
+        assert_eq!(found, [format!("[1 k{at} {{n {at}}}]"), new.clone(), new]);
+    }
+}
+
 #[test]
 fn a_build_waits_for_memory_and_searches_are_complete_or_fail() {
     let mut store = Store::with(&[]);
@@ -330,7 +372,7 @@ fn a_build_waits_for_memory_and_searches_are_complete_or_fail() {
     store.finds("limit 0 0", &[("@n>=1000", "[4000]")]);
     let hurried = store.0.read(&command("ft.search i *"), &Context::new(LIMITS, 0, 1).within(1));
     assert!(text(&hurried).contains("% built"), "{hurried:?}");
-    (0..20).for_each(|_| store.pass(10, 0, &LIMITS));
+    (0..80).for_each(|_| store.pass(10, 0, &LIMITS));
     store.answers(&[("ft.info i", "+num_docs 5000"), ("ft.info i", "+indexing 0"), ("ft.dropindex i", "OK")]);
     assert_eq!(store.0.bytes_of(0), without_index);
 }

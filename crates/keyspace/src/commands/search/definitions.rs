@@ -14,6 +14,9 @@ use crate::indexes::{ALIASES_MAX, Indexes, NAME_BYTES_MAX};
 use crate::reply::Reply;
 use crate::spec::Access;
 
+/// The work of the slice that runs within the command.
+const FIRST_SLICE_NS: u64 = 4_000_000;
+
 type List = Vec<Arc<Index>>;
 
 fn list_to_change(edit: &Edit<'_>) -> SearchResult<List> {
@@ -53,7 +56,7 @@ fn begin_index(edit: &Edit<'_>, request: Request<'_>, head: Arc<IndexHead>) -> S
     request.check_access(&view, index.definition(), Access::READ)?;
     edit.check_memory_of(edit.database)?;
     if let Some(bytes_max) = view.state()?.room_to_build(edit.database, &edit.context.limits) {
-        let slice = index.plan_slice(view.state()?.source(edit.database), bytes_max);
+        let slice = index.plan_slice(view.state()?.source(edit.database), FIRST_SLICE_NS, bytes_max);
         index.apply_slice(slice.ok_or(ErrorText::TooMuchWork)?);
     }
     Ok(Arc::new(index))
