@@ -20,7 +20,7 @@ const ARC_BYTES: usize = 2 * size_of::<usize>();
 /// `APPENDED_BYTES_MAX` are size classes of jemalloc, so they waste no memory.
 pub(crate) const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
 /// The most bytes of a leaf in a tree whose large pairs are all read again and again. If each pair had a leaf
-/// of its own somewhere in memory, that would take twice as long.
+/// of its own somewhere in memory, that would take a third longer.
 pub(crate) const WIDE_LEAF_BYTES_MAX: usize = 14_336 - ARC_BYTES;
 /// The last leaf can grow to this size if pairs are appended, which saves memory.
 const APPENDED_BYTES_MAX: usize = 2_560 - ARC_BYTES;
