@@ -5,12 +5,13 @@ use std::cmp::Ordering;
 
 use quorate_json::Meter;
 
-use crate::condition::Candidate;
+use crate::condition::{Candidate, is_near};
 use crate::document::Document;
 use crate::error::{SearchError, allocate, charge};
 use crate::field::{FieldFlag, FieldType};
 use crate::search::{Order, Search};
 use crate::text::{Frequencies, folded, reading_ns};
+use crate::vector::Probe;
 
 /// The usual constants of BM25: how soon repeating a word stops counting, and how much a text's length
 /// counts.
@@ -19,7 +20,7 @@ const B: f64 = 0.75;
 /// The cost of comparing two hits.
 const COMPARISON_NS: usize = 25;
 /// The hits beyond the last page are dropped when there are at least this many.
-const SPARE_HITS_MIN: usize = 64;
+const SPARE_HITS_MIN: usize = 8;
 
 /// A document that matches.
 #[derive(Debug)]
@@ -48,8 +49,13 @@ pub struct Collector<'a, 'b> {
     search: &'b Search<'b>,
     hits: Vec<Hit<'a>>,
     total: usize,
+    /// The documents that the filter has rejected.
+    rejected: usize,
     /// After the first hits were dropped: the place of the worst hit that has stayed.
     worst: Option<usize>,
+    /// The vector of `KNN`, and the distance of that worst hit. It is set only if the filter rejects few
+    /// documents: then it is quicker to test the distance first.
+    cutoff: Option<(&'b Probe<'b>, f64)>,
     /// For BM25, among the documents that match the filter: their number, that of their words, and how many
     /// documents have each phrase.
     documents: usize,
@@ -62,15 +68,41 @@ impl<'a, 'b> Collector<'a, 'b> {
     /// Begins a search.
     pub fn new(search: &'b Search<'b>, meter: Meter) -> Self {
         let with_phrase = vec![0; search.query.phrases.len()];
-        Self { search, hits: Vec::new(), total: 0, worst: None, documents: 0, words: 0, with_phrase, meter }
+        Self {
+            search,
+            hits: Vec::new(),
+            total: 0,
+            rejected: 0,
+            worst: None,
+            cutoff: None,
+            documents: 0,
+            words: 0,
+            with_phrase,
+            meter,
+        }
     }
 
     /// Tests the document of a key. Each key may come only once. `version` is higher for a later write.
-    /// `upcoming` is the memory of the next document, if the caller knows it; it only makes distances faster.
+    /// `upcoming` is the memory of a later document, if the caller knows it; it only makes distances faster.
     ///
     /// # Errors
     /// If the budget is exhausted.
+    #[inline(always)]
     pub fn add(
+        &mut self,
+        document: Document<'_>,
+        upcoming: &[u8],
+        key: &'a [u8],
+        version: u64,
+    ) -> Result<(), SearchError> {
+        match self.cutoff {
+            // The total needs no change, because it has already reached the count of `KNN`.
+            Some(cutoff) if !is_near((document, upcoming), cutoff, self.meter)? => Ok(()),
+            _ => self.test(document, upcoming, key, version),
+        }
+    }
+
+    fn test(
         &mut self,
         document: Document<'_>,
         upcoming: &[u8],
@@ -79,7 +111,8 @@ impl<'a, 'b> Collector<'a, 'b> {
     ) -> Result<(), SearchError> {
         let Search { definition, query, keys, .. } = self.search;
         let mut candidate = Candidate::new(definition, document, upcoming, self.meter);
-        if !candidate.passes(&query.filter)? || keys.as_ref().is_some_and(|keys| !keys.contains(key)) {
+        if !candidate.matches(&query.filter)? || keys.as_ref().is_some_and(|keys| !keys.contains(key)) {
+            self.rejected += 1;
             return Ok(());
         }
         if !query.phrases.is_empty() {
@@ -97,7 +130,6 @@ impl<'a, 'b> Collector<'a, 'b> {
             return Ok(());
         }
         self.total += 1;
-        // Most documents of `KNN` end here.
         if distance > Some(wanted_max) {
             return Ok(());
         }
@@ -169,6 +201,12 @@ impl<'a, 'b> Collector<'a, 'b> {
             self.hits.select_nth_unstable_by(count - 1, |one, other| choosing(self.search, one, other));
             self.hits.truncate(count);
             self.worst = Some(count - 1);
+            let query = &self.search.query;
+            // BM25 must count the words of far documents, too.
+            if query.nearest.is_some() && query.phrases.is_empty() && self.rejected <= self.total / 4 {
+                self.cutoff =
+                    query.distance.as_ref().map(|(probe, _)| probe).zip(self.hits[count - 1].distance);
+            }
         }
     }
 

@@ -85,15 +85,6 @@ impl<'a> Candidate<'a> {
         Self { definition, document, upcoming, frequencies: Frequencies::default(), condition_ns, meter }
     }
 
-    /// Like [`Candidate::matches`], but faster for a query without conditions.
-    #[inline]
-    pub(crate) fn passes(&self, filter: &Condition<'_>) -> Result<bool, SearchError> {
-        if matches!(filter, Condition::And(all) if all.is_empty()) {
-            return charge(self.meter, self.condition_ns).map(|()| true);
-        }
-        self.matches(filter)
-    }
-
     pub(crate) fn matches(&self, condition: &Condition<'_>) -> Result<bool, SearchError> {
         charge(self.meter, self.condition_ns)?;
         Ok(match condition {
@@ -104,7 +95,9 @@ impl<'a> Candidate<'a> {
             Condition::Range(field, range) => self.document.numbers(*field).any(|it| range.contains(&it)),
             Condition::Missing(field) => self.document.entries().all(|(number, _)| number != *field),
             Condition::Phrase(number) => self.frequencies.of_phrases[*number].is_some(),
-            Condition::Near(probe, radius) => self.distance(probe, *radius)?.is_some_and(|it| it <= *radius),
+            Condition::Near(probe, radius) => {
+                is_near((self.document, self.upcoming), (probe, *radius), self.meter)?
+            }
         })
     }
 
@@ -131,12 +124,30 @@ impl<'a> Candidate<'a> {
     pub(crate) fn distance(&self, probe: &Probe<'_>, wanted_max: f64) -> Result<Option<f64>, SearchError> {
         let mut nearest: Option<f64> = None;
         for vector in self.document.values(probe.field) {
-            charge(self.meter, TAG_NS + probe.vector_type.distance_ns())?;
+            charge(self.meter, TAG_NS + probe.distance_ns)?;
             nearest =
                 Some(probe.distance(vector, self.upcoming, wanted_max).min(nearest.unwrap_or(f64::INFINITY)));
         }
         Ok(nearest)
     }
+}
+
+/// Whether the document has a vector at this distance or nearer. This is quicker than a [`Candidate`].
+#[inline(always)]
+pub(crate) fn is_near(
+    (document, upcoming): (Document<'_>, &[u8]),
+    (probe, distance): (&Probe<'_>, f64),
+    meter: Meter,
+) -> Result<bool, SearchError> {
+    let mut work_ns = CONDITION_NS;
+    let is_near = document.entries().any(|(field, value)| {
+        work_ns += VALUE_NS;
+        value.filter(|_| field == probe.field).is_some_and(|vector| {
+            work_ns += TAG_NS + probe.distance_ns;
+            probe.distance(vector, upcoming, distance) <= distance
+        })
+    });
+    charge(meter, work_ns).map(|()| is_near)
 }
 
 fn any<T>(

@@ -226,8 +226,7 @@ impl<'a> Search<'a> {
 
     /// An estimate of the work for each document, in nanoseconds.
     pub fn document_ns(&self) -> usize {
-        let distance_ns =
-            self.query.distance.as_ref().map_or(0, |(probe, _)| probe.vector_type.distance_ns());
+        let distance_ns = self.query.distance.as_ref().map_or(0, |(probe, _)| probe.distance_ns);
         DOCUMENT_NS + distance_ns + if self.query.phrases.is_empty() { 0 } else { TEXT_NS }
     }
 }

@@ -6,6 +6,7 @@
 use std::ops::{Add, Mul, Sub};
 
 use half::{bf16, f16};
+use multiversion::multiversion;
 
 use crate::DIMENSIONS_MAX;
 use crate::error::{SearchError, lack, refuse};
@@ -14,6 +15,8 @@ use crate::words::{Words, upper};
 /// The number of independent sums, which the compiler turns into vector instructions.
 const LANES: usize = 16;
 const CACHE_LINE_BYTES: usize = 64;
+/// The cache lines that are fetched for the key and the other fields of a document.
+const FURTHER_LINES: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Element {
@@ -202,9 +205,10 @@ fn sums_of<const BYTES: usize, F: Float>(
     sums.map(F::into)
 }
 
+/// A processor with AVX2 runs a second copy of this function, which does the same operations in each lane.
 /// Small changes can keep the compiler from using vector instructions here, such as returning both arrays
 /// together. Measure them with `scripts/search costs`.
-#[inline(never)]
+#[multiversion(targets("x86_64+avx2"), attrs(inline(never)))]
 fn fill_lanes<const BYTES: usize, F: Float>(
     [ones, others]: [&[[[u8; BYTES]; LANES]]; 2],
     upcoming: &[u8],
@@ -213,14 +217,18 @@ fn fill_lanes<const BYTES: usize, F: Float>(
     second_sums: &mut [F; LANES],
 ) {
     let [mut firsts, mut seconds] = [[F::default(); LANES]; 2];
-    prefetch(upcoming.get(CACHE_LINE_BYTES));
-    prefetch(upcoming.get(2 * CACHE_LINE_BYTES));
-    for (round, (one, other)) in ones.iter().zip(others).enumerate() {
-        prefetch(upcoming.get(3 * CACHE_LINE_BYTES + round * LANES * BYTES));
+    // With a slice of the same length, the loop needs no further check.
+    let (fetched, _) = upcoming.as_chunks::<BYTES>().0.as_chunks::<LANES>();
+    let fetched = fetched.get(..others.len()).unwrap_or(others);
+    for ((one, other), fetched) in ones.iter().zip(others).zip(fetched) {
+        prefetch(fetched[0].first());
         for lane in 0..LANES {
             let [first, second] = terms(one[lane], other[lane]);
             (firsts[lane], seconds[lane]) = (firsts[lane] + first, seconds[lane] + second);
         }
+    }
+    for line in 0..FURTHER_LINES {
+        prefetch(upcoming.get(size_of_val(others) + line * CACHE_LINE_BYTES));
     }
     (*first_sums, *second_sums) = (firsts, seconds);
 }
@@ -235,6 +243,7 @@ fn total<F: Float>(lanes: &[F; LANES]) -> F {
 
 /// Whether the cosine distance certainly exceeds `distance`. For most vectors of a search, this saves the
 /// root and the division. `squares` is the product of the squared lengths.
+#[inline]
 fn is_beyond(product: f64, squares: f64, distance: f64) -> bool {
     /// More than any rounding of a distance.
     const MARGIN: f64 = 1e-6;
@@ -246,7 +255,9 @@ fn is_beyond(product: f64, squares: f64, distance: f64) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub struct Probe<'a> {
     pub(crate) field: u8,
-    pub(crate) vector_type: &'a VectorType,
+    /// The cost of one distance.
+    pub(crate) distance_ns: usize,
+    vector_type: &'a VectorType,
     vector: &'a [u8],
     squared_length: f64,
 }
@@ -259,7 +270,8 @@ impl<'a> Probe<'a> {
                 "query vector blob size ({given}) does not match index's expected size ({expected}): check its TYPE and DIM"
             ));
         }
-        Ok(Self { field, vector_type, vector, squared_length: vector_type.sums([vector, vector, &[]])[1] })
+        let [_, squared_length] = vector_type.sums([vector, vector, &[]]);
+        Ok(Self { field, distance_ns: vector_type.distance_ns(), vector_type, vector, squared_length })
     }
 
     /// The distance to a stored vector. A result that is no number counts as infinitely far, and so may

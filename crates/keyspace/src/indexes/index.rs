@@ -54,7 +54,7 @@ impl IndexHead {
         let (definition, encoded) = (parsed.ok_or_else(too_complex)??, encode_head(names, words));
         let (checksum, bytes) = (crc32c::crc32c(&encoded), bytes + 2 * encoded.len() as u64);
         charge_bytes(bytes as usize);
-        let has_long_vectors = definition.fields.iter().any(|it| matches!(it.field_type, FieldType::Vector(vector) if vector.dimensions >= LONG_VECTOR_DIMENSIONS));
+        let has_long_vectors = definition.fields.iter().any(|field| is_long_vector(&field.field_type));
         Ok(Arc::new(Self {
             names: names.iter().copied().map(Box::from).collect(),
             definition,
@@ -74,6 +74,10 @@ impl IndexHead {
     pub(crate) fn listed_bytes(&self) -> usize {
         self.definition.prefixes.iter().map(|prefix| PREFIX_BYTES + prefix.len()).sum()
     }
+}
+
+fn is_long_vector(field_type: &FieldType) -> bool {
+    matches!(field_type, FieldType::Vector(vector) if vector.dimensions >= LONG_VECTOR_DIMENSIONS)
 }
 
 /// A search index. Clones share their memory.

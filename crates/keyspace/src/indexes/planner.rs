@@ -26,6 +26,8 @@ const AHEAD_NS: f64 = 1_000.0;
 /// A search moves to the thread for long reads with this fraction (1/n) of the work of other reads, because
 /// many clients search at the same time, and writes would wait for all of them.
 const QUICK_PART: u64 = 4;
+/// The entries of this many keys are looked up together.
+const HASHES_AT_ONCE: usize = 128;
 
 /// Places in the tree of postings.
 type Plan = Vec<Range<usize>>;
@@ -61,11 +63,9 @@ impl Index {
 
         let mut run = Run { index: self, view, source, now_ms, collector: Collector::new(search, METER) };
         match plan {
-            Some(plan) => self
-                .hashes(plan)?
-                .into_iter()
-                .flat_map(|it| self.entries_of(it))
-                .try_for_each(|it| run.add_entry(it, &[]))?,
+            Some(plan) => {
+                self.hashes(plan)?.chunks(HASHES_AT_ONCE).try_for_each(|it| run.add_entries_of(it))?;
+            }
             None => self.entries.try_each(&mut |entry, upcoming| run.add_entry(entry, upcoming))?,
         }
         if !self.is_built() {
@@ -117,16 +117,10 @@ impl Index {
         Ok(hashes)
     }
 
-    fn entries_of(&self, hash: u64) -> impl Iterator<Item = Pair<'_>> {
-        let hash = hash.to_be_bytes();
-        let (Ok(first) | Err(first)) = self.entries.find(&hash);
-        self.entries.between(first..self.entries.len()).take_while(move |(name, _)| name.starts_with(&hash))
-    }
-
     /// One of the keys with a value of the wrong type, and the number of that field.
     pub(crate) fn failure(&self) -> Option<(&[u8], u8)> {
         let (posting, _) = self.postings.between(self.places(OF_FAILURES, 0..=0)).next()?;
-        let mut entries = self.entries_of(u64::from_be_bytes(*posting.last_chunk()?));
+        let mut entries = self.entries.with_heads(&[u64::from_be_bytes(*posting.last_chunk()?)]).into_iter();
         entries.find_map(|(name, entry)| Some((key_in(name), Entry(entry).document().err()?)))
     }
 
@@ -145,6 +139,12 @@ struct Run<'a, 'b> {
 }
 
 impl<'a> Run<'a, '_> {
+    fn add_entries_of(&mut self, hashes: &[u64]) -> Result<(), SearchError> {
+        let entries = self.index.entries.with_heads(hashes);
+        let after_next = |place: usize| entries.get(place + 2).map_or(&[][..], |(_, entry)| entry);
+        entries.iter().enumerate().try_for_each(|(place, entry)| self.add_entry(*entry, after_next(place)))
+    }
+
     #[inline(always)]
     fn add_entry(&mut self, (name, entry): Pair<'a>, upcoming: &[u8]) -> Result<(), SearchError> {
         within_budget(charge_ns(NEXT_ENTRY_NS as u64))?;

@@ -1,14 +1,13 @@
-//! Reads all pairs of a tree quickly. The leaves lie anywhere in memory, so the processor cannot foresee
+//! Reads many pairs of a tree quickly. The leaves lie anywhere in memory, so the processor cannot foresee
 //! which bytes come next.
 
 use quorate_search::prefetch;
 
-use super::{Below, Node, Pair, Pairs, Tree, WIDE_LEAF_BYTES_MAX};
+use super::{Below, Node, Pair, Pairs, Tree, head_of};
 
-/// The size of a page of virtual memory.
-const PAGE_BYTES: usize = 4_096;
-/// The number of leaves whose pages are looked up together.
-const LEAVES_AHEAD: usize = 8;
+/// The visit of a pair of up to this many bytes is too short to hide the wait for memory. So the visitor
+/// fetches the pair after the next one.
+const QUICK_PAIR_BYTES_MAX: usize = 2_560;
 
 impl Tree {
     /// Passes all pairs to `visit` in their order, until it fails. The second argument has bytes that are
@@ -19,21 +18,47 @@ impl Tree {
     ) -> Result<(), E> {
         self.0.try_each(&[], visit)
     }
+
+    /// Among sorted keys: the pairs whose keys begin with one of these big-endian numbers, in any order. The
+    /// searches advance in turn, so that their waits for memory overlap.
+    pub(crate) fn with_heads(&self, heads: &[u64]) -> Vec<Pair<'_>> {
+        let (mut searches, mut found) =
+            (Vec::with_capacity(2 * heads.len()), Vec::with_capacity(heads.len()));
+        heads.iter().for_each(|head| self.0.begin_searches(*head, &mut searches));
+        while !searches.is_empty() {
+            // In a short loop, the processor can look for several pages of memory at once.
+            searches.iter().for_each(|(_, rest)| prefetch(rest.0.first()));
+            searches.retain_mut(|(head, rest)| {
+                let Some(pair) = rest.next().filter(|(key, _)| head_of(key) <= *head) else { return false };
+                if head_of(pair.0) == *head {
+                    found.push(pair);
+                }
+                !rest.0.is_empty()
+            });
+        }
+        found
+    }
 }
 
 impl Node {
+    /// Adds each leaf that can have keys with this head.
+    fn begin_searches<'a>(&'a self, head: u64, searches: &mut Vec<(u64, Pairs<'a>)>) {
+        match self.below() {
+            Below::Leaf(leaf) => searches.push((head, Pairs(leaf))),
+            Below::Branch(children) => {
+                // A binary search would wait for memory in each step.
+                let first = children.iter().take_while(|child| child.head < head).count().saturating_sub(1);
+                let possible = children[first..].iter().take_while(|child| child.head <= head);
+                possible.for_each(|child| child.begin_searches(head, searches));
+            }
+        }
+    }
+
     fn first_leaf(&self) -> &[u8] {
         match self.below() {
             Below::Leaf(leaf) => leaf,
             Below::Branch(children) => children.first().map_or(&[], Self::first_leaf),
         }
-    }
-
-    /// Finding a page of memory can take longer than reading it. The processor can look for several at once.
-    fn prefetch_pages(&self) {
-        let leaf = self.first_leaf();
-        leaf.iter().take(WIDE_LEAF_BYTES_MAX).step_by(PAGE_BYTES).for_each(|byte| prefetch(Some(byte)));
-        prefetch(leaf.last());
     }
 
     fn try_each<'a, E>(
@@ -44,17 +69,27 @@ impl Node {
         match self.below() {
             Below::Leaf(leaf) => {
                 let mut rest = Pairs(leaf);
-                while let Some(pair) = rest.next() {
-                    visit(pair, if rest.0.is_empty() { next_leaf } else { rest.0 })?;
+                while let (bytes_before, Some(pair)) = (rest.0.len(), rest.next()) {
+                    visit(pair, upcoming(bytes_before - rest.0.len(), rest.0, next_leaf))?;
                 }
                 Ok(())
             }
             Below::Branch(children) => children.iter().enumerate().try_for_each(|(place, child)| {
-                if place % LEAVES_AHEAD == 0 {
-                    children.iter().skip(place + 1).take(LEAVES_AHEAD).for_each(Self::prefetch_pages);
-                }
                 child.try_each(children.get(place + 1).map_or(next_leaf, Self::first_leaf), visit)
             }),
         }
+    }
+}
+
+/// The bytes to fetch while a pair is visited. This guesses that the next pair has the same size, because
+/// reading its size would wait for memory. A wrong guess only costs time.
+#[inline]
+fn upcoming<'a>(pair_bytes: usize, rest_of_leaf: &'a [u8], next_leaf: &'a [u8]) -> &'a [u8] {
+    let skipped = if pair_bytes <= QUICK_PAIR_BYTES_MAX { pair_bytes } else { 0 };
+    match rest_of_leaf.len() {
+        0 => next_leaf.get(skipped..).unwrap_or(next_leaf),
+        // Only one more pair fits.
+        left if left <= skipped + skipped / 2 => next_leaf,
+        _ => &rest_of_leaf[skipped..],
     }
 }

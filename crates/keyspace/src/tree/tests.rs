@@ -5,12 +5,12 @@ use super::*;
 type Model = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Checks what each node knows about the nodes below it. Returns the height.
-fn check(node: &Node, is_root: bool) -> usize {
+fn check(node: &Node, is_root: bool, leaf_bytes_max: usize) -> usize {
     match node.below() {
         Below::Leaf(leaf) => {
             let mut pairs = Pairs(leaf);
             assert_eq!(pairs.by_ref().count(), node.pairs);
-            assert!(pairs.0.is_empty() && (leaf.len() <= APPENDED_BYTES_MAX || node.pairs == 1));
+            assert!(pairs.0.is_empty() && (leaf.len() <= leaf_bytes_max || node.pairs == 1));
             assert_eq!(node.head, head_of(node.first_key()));
             let Content::Leaf(allocated) = &node.content else { return 0 };
             assert_eq!(allocated.len(), room_for(node.bytes));
@@ -19,7 +19,8 @@ fn check(node: &Node, is_root: bool) -> usize {
         }
         Below::Branch(children) => {
             assert!(children.len() <= CHILDREN_MAX && children.len() > usize::from(is_root));
-            let heights: Vec<usize> = children.iter().map(|child| check(child, false)).collect();
+            let heights: Vec<usize> =
+                children.iter().map(|child| check(child, false, leaf_bytes_max)).collect();
             assert!(heights.iter().all(|height| *height == heights[0]));
             assert_eq!(node.pairs, children.iter().map(|child| child.pairs).sum::<usize>());
             assert_eq!(node.bytes, children.iter().map(|child| child.bytes).sum::<usize>());
@@ -30,9 +31,16 @@ fn check(node: &Node, is_root: bool) -> usize {
 }
 
 fn same(tree: &Tree, model: &Model) {
-    check(&tree.0, true);
+    same_within(tree, model, APPENDED_BYTES_MAX);
+}
+
+fn same_within(tree: &Tree, model: &Model, leaf_bytes_max: usize) {
+    check(&tree.0, true, leaf_bytes_max);
     let pairs: Vec<Pair<'_>> = model.iter().map(|(key, value)| (&key[..], &value[..])).collect();
     assert!(tree.between(0..tree.len()).eq(pairs.iter().copied()));
+    let mut unvisited = pairs.iter();
+    let visited = tree.try_each(&mut |pair, _| (unvisited.next() == Some(&pair)).then_some(()).ok_or(()));
+    assert!(visited.is_ok() && unvisited.next().is_none());
     let mut bytes = Vec::new();
     pairs.iter().for_each(|pair| put(&mut bytes, *pair));
     let mut read = Vec::new();
@@ -46,27 +54,31 @@ proptest! {
     #[test]
     fn places_work_like_those_of_a_vector(
         steps in proptest::collection::vec((any::<u16>(), 0..10u8, 0..400usize), 1..600),
+        (leaf_bytes_max, scale) in prop_oneof![
+            2 => Just((LEAF_BYTES_MAX, 1)),
+            1 => (Just(WIDE_LEAF_BYTES_MAX), 1..40usize),
+        ],
     ) {
         let (mut tree, mut model, mut clone) = (Tree::default(), Model::new(), None);
         for (number, (at, kind, size)) in steps.into_iter().enumerate() {
             // Some are larger than a leaf.
-            let size = if size > 390 { size * 10 } else { size / 8 };
+            let size = scale * if size > 390 { size * 10 } else { size / 8 };
             let (key, value) = (number.to_le_bytes().to_vec(), vec![number as u8; size]);
             let at = usize::from(at) % (model.len() + 1);
             match kind {
                 0..=5 => {
                     // Often at the ends.
                     let at = [at, at, at, 0, model.len(), model.len()][usize::from(kind)];
-                    tree.insert(at, (&key, &value));
+                    tree.change(&Change { at, removes: false, put: Some((&key, &value)), leaf_bytes_max });
                     model.insert(at, (key, value));
                 }
                 6 if at < model.len() => {
-                    tree.replace(at, (&key, &value));
+                    tree.change(&Change { at, removes: true, put: Some((&key, &value)), leaf_bytes_max });
                     model[at] = (key, value);
                 }
                 7..=8 if at < model.len() => {
                     let at = if kind == 8 { 0 } else { at };
-                    tree.remove(at);
+                    tree.change(&Change { at, removes: true, put: None, leaf_bytes_max });
                     model.remove(at);
                 }
                 _ => clone = Some((tree.clone(), model.clone())),
@@ -74,11 +86,28 @@ proptest! {
             let expected = model.get(at).map(|(key, value)| (&key[..], &value[..]));
             prop_assert_eq!(tree.get(at), expected);
         }
-        same(&tree, &model);
+        let leaf_bytes_max = leaf_bytes_max.max(APPENDED_BYTES_MAX);
+        same_within(&tree, &model, leaf_bytes_max);
         same(&Tree::of(tree.between(0..tree.len())), &model);
         if let Some((tree, model)) = clone {
-            same(&tree, &model);
+            same_within(&tree, &model, leaf_bytes_max);
         }
+    }
+
+    /// The keys with one head can fill several leaves and branches.
+    #[test]
+    fn all_keys_with_some_heads_are_found(
+        counts in proptest::collection::vec(prop_oneof![0..3u8, 0..150u8], 0..20),
+        heads in proptest::collection::btree_set(0..22u64, 0..12),
+    ) {
+        let key = |head: u64, last| [&head.to_be_bytes()[..], &[last]].concat();
+        let keys = (1..).zip(counts).flat_map(|(head, count)| (0..count).map(move |last| key(head, last)));
+        let (keys, value) = (Vec::from_iter(keys), [0; 400]);
+        let pairs = keys.iter().map(|key| (&key[..], &value[..]));
+        let tree = Tree::of(pairs.clone());
+        let mut found = tree.with_heads(&Vec::from_iter(heads.clone()));
+        found.sort_unstable();
+        prop_assert!(pairs.filter(|(key, _)| heads.contains(&head_of(key))).eq(found));
     }
 
     #[test]
@@ -114,7 +143,7 @@ fn sorted_input_fills_the_leaves() {
             let at = if is_ascending { tree.len() } else { 0 };
             tree.insert(at, (&number.to_be_bytes(), b"some value"));
         }
-        check(&tree.0, true);
+        check(&tree.0, true, APPENDED_BYTES_MAX);
         let mut leaves = 0;
         let mut offset = 0;
         while offset < tree.bytes() {

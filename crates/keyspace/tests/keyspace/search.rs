@@ -336,6 +336,60 @@ fn the_nearest_by_cosine_are_the_first_of_all_sorted_vectors() {
     store.finds("params 2 v aa limit 0 0", &[("@v:[VECTOR_RANGE 0 $v]", "[14]")]);
 }
 
+/// Once it has enough hits, `KNN` can look at the vectors of a document before its other fields.
+#[test]
+fn the_nearest_are_found_among_documents_with_several_vectors_or_none() {
+    let vector = "vector flat 6 type uint8 dim 1 distance_metric l2";
+    let mut store = Store::with(&[&format!(
+        "ft.create i on json schema $.other as other {vector} $.all[*] as v {vector} $.n as n numeric"
+    )]);
+    for at in 0..900 {
+        let all = if at % 3 == 0 { String::new() } else { format!("[255],[{}],[254]", at % 200) };
+        store.run(&format!(r#"json.set k{at} $ {{"n":{at},"other":[0],"all":[{all}]}}"#));
+    }
+    store.finds(
+        "params 2 v a nocontent",
+        &[
+            ("*=>[KNN 7 @v $v]", "[7 k97 k497 k697 k98 k296 k298 k496]"),
+            ("@n>97=>[KNN 3 @v $v]", "[3 k497 k697 k98]"),
+            ("@n:[98 297]=>[KNN 3 @v $v]", "[3 k98 k296 k295]"),
+        ],
+    );
+}
+
+/// The expected distances were computed with SSE2. Another order of the additions changes their last digits.
+#[test]
+fn distances_have_the_same_bits_on_this_processor() {
+    let vector = |step: i32| {
+        Vec::from_iter((0..1_000).flat_map(|at| ((at * step % 1_009 - 504) as f32 / 7.0).to_le_bytes()))
+    };
+    let with_vector = |line: &str, step| {
+        let vector = vector(step);
+        Command::of(&Vec::from_iter(line.split(',').map(str::as_bytes).chain([&*vector]))).unwrap()
+    };
+    for (metric, expected) in [
+        ("l2", "[3 17 {d 3460535.5} 101 {d 3485616.25} 3 {d 3545589.25}]"),
+        ("ip", "[3 17 {d 5815.35302734} 101 {d 8224.36816406} 3 {d 54020.890625}]"),
+        ("cosine", "[3 17 {d 1.00337171555} 101 {d 1.00474083424} 3 {d 1.03143060207}]"),
+    ] {
+        let mut store = Store::with(&[&format!(
+            "ft.create i schema v vector flat 6 type float32 dim 1000 distance_metric {metric}"
+        )]);
+        for step in [3, 17, 101] {
+            store.reply(&with_vector(&format!("hset,{step},v"), step));
+        }
+        let search = with_vector("ft.search,i,*=>[KNN 3 @v $v AS d],return,1,d,params,2,v", 59);
+        assert_eq!(store.shown(&search), expected);
+    }
+}
+
+#[test]
+fn a_pattern_inside_a_word_is_charged_for_each_place() {
+    let mut store = Store::with(&["ft.create i schema t text", &format!("hset k t {}", "a".repeat(900_000))]);
+    let part = format!("{}b", "a".repeat(400_000));
+    store.finds("limit 0 0", &[(&format!("{part}*"), "[0]"), (&format!("*{part}*"), "too much time")]);
+}
+
 #[test]
 fn a_frozen_view_keeps_its_vectors_while_they_are_replaced_and_deleted() {
     const COUNT: usize = 600;
