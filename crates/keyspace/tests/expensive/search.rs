@@ -31,6 +31,11 @@ pub(crate) const CASES: &[Case] = &[
         store.run(&["hset", "k", "g", &"Ä".repeat(500_000)]);
         transaction(numbers(1_000).map(|it| command(&["copy", "k", &it])))
     }),
+    Case("copies of a hash with the shortest vector that has wide leaves", |store| {
+        create(store, 8, "schema v vector flat 6 type int8 dim 128 distance_metric l2");
+        store.run(&["hset", "k", "v", &"v".repeat(128)]);
+        transaction(numbers(3_000).map(|it| command(&["copy", "k", &it])))
+    }),
     Case("EXPIRE of a large document in the most indexes", |store| {
         store.run(&["json.set", "k", "$", &format!("[{}1]", "{\"a\":[]},".repeat(500_000))]);
         create(store, INDEXES_OF_KEY_MAX, "on json schema $..b as g tag $..c as h tag");
