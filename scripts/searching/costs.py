@@ -3,6 +3,7 @@
 import argparse
 import math
 import operator
+import random
 import statistics
 
 from harness.client import encode
@@ -40,9 +41,12 @@ def run(options: argparse.Namespace) -> None:
             servers.append(Redis(scope, "appendonly yes", "appendfsync always", *(f"loadmodule {it}" for it in options.module)).start().leader())
         for server in servers:
             server.send_all([encode(*data.CREATE), encode(*data.CREATE_VECTORS)])
-            server.send_all(encode("HSET", f"v:{at}", "v", data.packed(it)) for at, it in enumerate(vectors))
         row("command", "Quorate", *(["Redis", "ratio"] if options.module else []))
         compare("JSON.SET of 1 KB with five indexed fields", servers, list(data.documents(range(count), STATE_BYTES)), 100)
         compare(f"{data.OF_THREAD} of {count:,} documents by a tag, sorted", servers, data.queries(5_000, count), 10)
+        compare("HSET of two tags and a vector", servers, list(data.hashes(vectors)), 100)
+        for field in ("user", "batch"):
+            conditions = (f"@{field}:{{t{it // data.OF_TAG}}}" for it in random.choices(range(len(vectors)), k=5_000))
+            compare(f"KNN among the {data.OF_TAG} vectors of a {field}", servers, [encode(*data.nearest(data.vector(), it)) for it in conditions], 10)
         compare(f"KNN among {len(vectors):,} vectors", servers, [encode(*data.nearest(data.vector())) for _ in range(200)], 1)
         check_recall(servers[0], vectors)

@@ -1,5 +1,6 @@
 """The documents, vectors and queries of the measurements."""
 
+import math
 import random
 import struct
 from collections.abc import Iterable, Iterator
@@ -9,11 +10,12 @@ from harness.processes import processor_seconds
 from harness.servers import Server
 
 OF_THREAD = 20
+OF_TAG = 100
 DIMENSIONS = 384
 NEAREST = 10
 TAGS = " ".join(f"$.{name} AS {name} TAG" for name in ("thread", "id", "parent", "source"))
 CREATE = f"FT.CREATE documents ON JSON PREFIX 1 d: SCHEMA {TAGS} $.step AS step NUMERIC".split()
-CREATE_VECTORS = f"FT.CREATE vectors PREFIX 1 v: SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE".split()
+CREATE_VECTORS = f"FT.CREATE vectors PREFIX 1 v: SCHEMA user TAG batch TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE".split()
 
 
 def documents(numbers: range, state_bytes: int) -> Iterator[bytes]:
@@ -37,8 +39,15 @@ def packed(elements: list[int]) -> bytes:
     return struct.pack(f"<{DIMENSIONS}f", *elements)
 
 
-def nearest(elements: list[int]) -> list[object]:
-    return ["FT.SEARCH", "vectors", f"*=>[KNN {NEAREST} @v $v AS d]", "PARAMS", 2, "v", packed(elements), "SORTBY", "d", "NOCONTENT", "DIALECT", 2]
+def hashes(vectors: list[list[int]]) -> Iterator[bytes]:
+    """Commands that set a hash for each vector. Users write in turn, and a batch is written at once: Redis's speed depends on that order."""
+    users = math.ceil(len(vectors) / OF_TAG)
+    return (encode("HSET", f"v:{at}", "user", f"t{at % users}", "batch", f"t{at // OF_TAG}", "v", packed(it)) for at, it in enumerate(vectors))
+
+
+def nearest(elements: list[int], condition: str = "*") -> list[object]:
+    query = f"{condition}=>[KNN {NEAREST} @v $v AS d]"
+    return ["FT.SEARCH", "vectors", query, "PARAMS", 2, "v", packed(elements), "SORTBY", "d", "NOCONTENT", "DIALECT", 2]
 
 
 def microseconds(server: Server, commands: Iterable[bytes], depth: int) -> float:

@@ -86,7 +86,7 @@ def load(options: argparse.Namespace) -> None:
         cluster = Quorate(scope).start()
         leader, query = cluster.leader(), data.nearest(data.vector())
         leader.call(*data.CREATE_VECTORS)
-        leader.send_all(encode("HSET", f"v:{at}", "v", data.packed(data.vector())) for at in range(options.vectors))
+        leader.send_all(data.hashes([data.vector() for _ in range(options.vectors)]))
         rest(cluster)
         begun = time.monotonic()
         with writing(leader, f"beside {SEARCHERS} clients with KNN") as writer, contextlib.ExitStack() as stack:
