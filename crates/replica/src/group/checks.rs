@@ -18,10 +18,15 @@ impl Group {
         matches!(self.checks.agreement(), Agreement::Diverged { .. })
     }
 
-    /// Whether the state may be wrong, or has stopped at a quarantined write. Clients and other servers must
-    /// not see such a state.
+    /// Whether the state may be wrong. Other servers must not copy such a state.
+    pub(super) fn may_be_wrong(&self) -> bool {
+        *self.checks.agreement() != Agreement::Sound
+    }
+
+    /// Whether the state may be wrong, or has stopped at a quarantined write. Clients must not see such a
+    /// state, and no snapshot of it is taken.
     pub(crate) fn is_in_doubt(&self) -> bool {
-        *self.checks.agreement() != Agreement::Sound || self.is_holding()
+        self.may_be_wrong() || self.is_holding()
     }
 
     pub(super) fn not_serving(&self) -> ReplyError {

@@ -33,7 +33,9 @@ impl Group {
     /// Serves another server's request for a piece of a snapshot. If this leader's log no longer reaches back
     /// to that snapshot, the other server is told at once, because the snapshot would be of no use.
     pub(super) fn serve_snapshot(&mut self, to: NodeId, last: Position, offset: u64, out: &mut Outbox) {
-        if self.is_in_doubt() {
+        // A leader that has stopped at a quarantined write still sends its snapshot, which ends before that
+        // write. The follower may be the only server that can run the write.
+        if self.may_be_wrong() {
             return out.send(to, no_snapshot(last, offset));
         }
         let needs_log = self.is_leader() && !self.has_stopped(to);
@@ -77,7 +79,7 @@ impl Group {
                     self.compact(last, out);
                 }
             }
-            SnapshotNews::Read { to, last, offset, .. } if self.is_in_doubt() => {
+            SnapshotNews::Read { to, last, offset, .. } if self.may_be_wrong() => {
                 self.transfers.served(to, offset);
                 out.send(to, no_snapshot(last, offset));
             }

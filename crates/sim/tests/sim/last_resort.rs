@@ -124,6 +124,17 @@ fn the_servers_take_over_data_in_spite_of_crashes() {
     });
 }
 
+/// The only server that can run the write is behind the start of the others' logs. It cannot promise
+/// anything, because it has lost power.
+#[test]
+fn a_leader_that_has_stopped_at_a_write_sends_its_snapshot() {
+    let (_, _, snapshots) = passes_with(&[1_417_000_006], |options, poison, prng| {
+        trouble(options, poison, prng);
+        poison.spares_from = 3;
+    });
+    assert!(snapshots >= 3.0, "{snapshots} snapshots");
+}
+
 /// A server of an older version cannot promise anything. When it is upgraded, the other servers copy the
 /// result of what it has run.
 #[test]
