@@ -55,7 +55,7 @@ check_tests() {
 
     step "instructions of SET and GET; order, limits, TLS and shutdown with socket threads"
     # The count mostly waits, and does not depend on other load.
-    scripts/instructions &
+    scripts/instructions --keep "$target/logs/instructions" &
     local counting=$!
     QUORATE_SOCKET_THREADS=2 run_tests \
         'binary(server) & test(/(bad_input|basics|client_tls|leaving|capacity|long_writes|subscribers|users|blocking)::/) - test(disk)'
