@@ -21,7 +21,8 @@ STATE_BYTES = 900
 
 
 def compare(name: str, servers: list[Server], commands: list[bytes], depth: int) -> None:
-    rounds = [[data.microseconds(server, commands[at::ROUNDS], depth) for server in servers] for at in range(ROUNDS)]
+    parts = [commands[at * len(commands) // ROUNDS : (at + 1) * len(commands) // ROUNDS] for at in range(ROUNDS)]
+    rounds = [[data.microseconds(server, part, depth) for server in servers] for part in parts]
     ratio = [f"{statistics.median(ours / theirs for ours, theirs in rounds):.2f}"] if len(servers) > 1 else []
     row(name, *(f"{statistics.median(times):,.0f} µs" for times in zip(*rounds, strict=True)), *ratio)
 
