@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use quorate_json::Meter;
 
-use crate::condition::{Candidate, is_near};
+use crate::condition::{Candidate, distance_of};
 use crate::document::Document;
 use crate::error::{SearchError, allocate, charge};
 use crate::field::{FieldFlag, FieldType};
@@ -21,6 +21,8 @@ const B: f64 = 0.75;
 const COMPARISON_NS: usize = 25;
 /// The hits beyond the last page are dropped when there are at least this many.
 const SPARE_HITS_MIN: usize = 8;
+/// The default page has 10 hits, and as many spare ones are collected.
+const USUAL_HITS: usize = 20;
 
 /// A document that matches.
 #[derive(Debug)]
@@ -70,7 +72,7 @@ impl<'a, 'b> Collector<'a, 'b> {
         let with_phrase = vec![0; search.query.phrases.len()];
         Self {
             search,
-            hits: Vec::new(),
+            hits: Vec::with_capacity(USUAL_HITS),
             total: 0,
             rejected: 0,
             worst: None,
@@ -95,10 +97,15 @@ impl<'a, 'b> Collector<'a, 'b> {
         key: &'a [u8],
         version: u64,
     ) -> Result<(), SearchError> {
-        match self.cutoff {
+        let Some((probe, farthest)) = self.cutoff else {
+            return self.test(document, upcoming, key, version, None);
+        };
+        match distance_of((document, upcoming), (probe, farthest), self.meter)? {
+            Some(distance) if distance <= farthest => {
+                self.test(document, upcoming, key, version, Some(distance))
+            }
             // The total needs no change, because it has already reached the count of `KNN`.
-            Some(cutoff) if !is_near((document, upcoming), cutoff, self.meter)? => Ok(()),
-            _ => self.test(document, upcoming, key, version),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -108,6 +115,7 @@ impl<'a, 'b> Collector<'a, 'b> {
         upcoming: &[u8],
         key: &'a [u8],
         version: u64,
+        known_distance: Option<f64>,
     ) -> Result<(), SearchError> {
         let Search { definition, query, keys, .. } = self.search;
         let mut candidate = Candidate::new(definition, document, upcoming, self.meter);
@@ -124,8 +132,10 @@ impl<'a, 'b> Collector<'a, 'b> {
         }
         let farthest = query.nearest.and(self.worst).and_then(|worst| self.hits[worst].distance);
         let wanted_max = farthest.unwrap_or(f64::INFINITY);
-        let distance =
-            query.distance.as_ref().map_or(Ok(None), |(probe, _)| candidate.distance(probe, wanted_max))?;
+        let distance = match (&query.distance, known_distance) {
+            (Some((probe, _)), None) => distance_of((document, upcoming), (probe, wanted_max), self.meter)?,
+            _ => known_distance,
+        };
         if query.nearest.is_some() && distance.is_none() {
             return Ok(());
         }

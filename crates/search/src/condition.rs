@@ -96,7 +96,8 @@ impl<'a> Candidate<'a> {
             Condition::Missing(field) => self.document.entries().all(|(number, _)| number != *field),
             Condition::Phrase(number) => self.frequencies.of_phrases[*number].is_some(),
             Condition::Near(probe, radius) => {
-                is_near((self.document, self.upcoming), (probe, *radius), self.meter)?
+                distance_of((self.document, self.upcoming), (probe, *radius), self.meter)?
+                    .is_some_and(|distance| distance <= *radius)
             }
         })
     }
@@ -118,36 +119,25 @@ impl<'a> Candidate<'a> {
             })
         })
     }
-
-    /// The distance to the nearest vector of the document. It is exact up to `wanted_max`.
-    #[inline(always)]
-    pub(crate) fn distance(&self, probe: &Probe<'_>, wanted_max: f64) -> Result<Option<f64>, SearchError> {
-        let mut nearest: Option<f64> = None;
-        for vector in self.document.values(probe.field) {
-            charge(self.meter, TAG_NS + probe.distance_ns)?;
-            nearest =
-                Some(probe.distance(vector, self.upcoming, wanted_max).min(nearest.unwrap_or(f64::INFINITY)));
-        }
-        Ok(nearest)
-    }
 }
 
-/// Whether the document has a vector at this distance or nearer. This is quicker than a [`Candidate`].
+/// The distance to the nearest vector of the document, if it has one. It is exact up to `wanted_max`.
 #[inline(always)]
-pub(crate) fn is_near(
+pub(crate) fn distance_of(
     (document, upcoming): (Document<'_>, &[u8]),
-    (probe, distance): (&Probe<'_>, f64),
+    (probe, wanted_max): (&Probe<'_>, f64),
     meter: Meter,
-) -> Result<bool, SearchError> {
-    let mut work_ns = CONDITION_NS;
-    let is_near = document.entries().any(|(field, value)| {
+) -> Result<Option<f64>, SearchError> {
+    let (mut nearest, mut work_ns) = (None, CONDITION_NS);
+    for (field, value) in document.entries() {
         work_ns += VALUE_NS;
-        value.filter(|_| field == probe.field).is_some_and(|vector| {
+        if let Some(vector) = value.filter(|_| field == probe.field) {
             work_ns += TAG_NS + probe.distance_ns;
-            probe.distance(vector, upcoming, distance) <= distance
-        })
-    });
-    charge(meter, work_ns).map(|()| is_near)
+            let distance = probe.distance(vector, upcoming, wanted_max);
+            nearest = Some(nearest.map_or(distance, |other| distance.min(other)));
+        }
+    }
+    charge(meter, work_ns).map(|()| nearest)
 }
 
 fn any<T>(

@@ -1,8 +1,12 @@
 //! Search indexes: the language of queries, the replies, and the limits.
 
+use std::cell::Cell;
+
+use quorate_json::Meter;
 use quorate_keyspace::indexes::{INDEXES_MAX, INDEXES_OF_KEY_MAX, IndexHeads};
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
+use quorate_search::{Collector, Definition, Document, Search};
 
 use crate::checked::{LIMITS, command, of_words, transaction};
 use crate::common::text;
@@ -355,6 +359,30 @@ fn the_nearest_are_found_among_documents_with_several_vectors_or_none() {
             ("@n:[98 297]=>[KNN 3 @v $v]", "[3 k98 k296 k295]"),
         ],
     );
+}
+
+/// With equal vectors, each document is as near as the worst hit. One distance costs 4,000 ns here.
+#[test]
+fn the_nearest_among_equal_vectors_need_one_distance_for_each_document() {
+    thread_local!(static WORK_NS: Cell<u64> = const { Cell::new(0) });
+    let work = |work_ns| {
+        WORK_NS.set(WORK_NS.get() + work_ns);
+        true
+    };
+    let (meter, vector, mut document) = (Meter { work, ..Meter::FREE }, [1; 4_000], Vec::new());
+    let schema = "schema v vector flat 6 type int8 dim 4000 distance_metric l2".split(' ').map(str::as_bytes);
+    let definition = Definition::parse(&Vec::from_iter(schema), meter).unwrap();
+    definition.extract_hash(&|_| Some(&vector), &mut document, meter).unwrap();
+    let arguments = [&b"*=>[KNN 1 @v $v]"[..], b"params", b"2", b"v", &vector];
+    let search = Search::parse(&definition, &arguments, meter).unwrap();
+    let keys = Vec::from_iter((0..100).map(|at| [at]));
+    let mut collector = Collector::new(&search, meter);
+    let costs_ns = Vec::from_iter(keys.iter().map(|key| {
+        WORK_NS.set(0);
+        collector.add(Document(&document), &[], key, 1).unwrap();
+        WORK_NS.get()
+    }));
+    assert!(costs_ns.iter().all(|it| (4_000..5_000).contains(it)), "{costs_ns:?}");
 }
 
 /// The expected distances were computed with SSE2. Another order of the additions changes their last digits.
