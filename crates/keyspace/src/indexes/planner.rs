@@ -109,9 +109,9 @@ impl Index {
     /// The distinct hashes of the keys in these postings.
     fn hashes(&self, plan: Plan) -> Result<Vec<u64>, SearchError> {
         within_budget(charge_ns((size_of_plan(&plan) * FOUND_ENTRY_NS) as u64))?;
+        let mut hashes = Vec::with_capacity(size_of_plan(&plan));
         let postings = plan.into_iter().flat_map(|places| self.postings.between(places));
-        let mut hashes: Vec<u64> =
-            postings.filter_map(|(it, _)| it.last_chunk().copied().map(u64::from_be_bytes)).collect();
+        hashes.extend(postings.filter_map(|(it, _)| it.last_chunk().copied().map(u64::from_be_bytes)));
         hashes.sort_unstable();
         hashes.dedup();
         Ok(hashes)

@@ -1,9 +1,11 @@
 //! Reads many pairs of a tree quickly. The leaves lie anywhere in memory, so the processor cannot foresee
 //! which bytes come next.
 
+use std::hint::select_unpredictable;
+
 use quorate_search::prefetch;
 
-use super::{Below, Node, Pair, Pairs, Tree, head_of};
+use super::{Below, CHILDREN_MAX, Node, Pair, Pairs, Tree, head_of};
 
 /// The visit of a pair of up to this many bytes is too short to hide the wait for memory. So the visitor
 /// fetches the pair after the next one.
@@ -22,9 +24,7 @@ impl Tree {
     /// Among sorted keys: the pairs whose keys begin with one of these big-endian numbers, in any order. The
     /// searches advance in turn, so that their waits for memory overlap.
     pub(crate) fn with_heads(&self, heads: &[u64]) -> Vec<Pair<'_>> {
-        let (mut searches, mut found) =
-            (Vec::with_capacity(2 * heads.len()), Vec::with_capacity(heads.len()));
-        heads.iter().for_each(|head| self.0.begin_searches(*head, &mut searches));
+        let (mut searches, mut found) = (self.leaves_for(heads), Vec::with_capacity(heads.len()));
         while !searches.is_empty() {
             // In a short loop, the processor can look for several pages of memory at once.
             searches.iter().for_each(|(_, rest)| prefetch(rest.0.first()));
@@ -38,22 +38,37 @@ impl Tree {
         }
         found
     }
+
+    /// For each head, the leaves that can have keys with it. All searches descend together, level by level.
+    fn leaves_for(&self, heads: &[u64]) -> Vec<(u64, Pairs<'_>)> {
+        let mut nodes = Vec::from_iter(heads.iter().map(|head| (*head, &self.0)));
+        let (mut branches, mut leaves) =
+            (Vec::with_capacity(heads.len()), Vec::with_capacity(2 * heads.len()));
+        while !nodes.is_empty() {
+            for (head, node) in nodes.drain(..) {
+                match node.below() {
+                    Below::Leaf(leaf) => leaves.push((head, Pairs(leaf))),
+                    Below::Branch([]) => {}
+                    Below::Branch(children) => branches.push((head, children, 0)),
+                }
+            }
+            // One step of each binary search in turn. No jump depends on a comparison.
+            for step in (0..CHILDREN_MAX.ilog2()).rev().map(|bit| 1 << bit) {
+                for (head, children, first) in &mut branches {
+                    let tried = (*first + step).min(children.len() - 1);
+                    *first = select_unpredictable(children[tried].head < *head, tried, *first);
+                }
+            }
+            for (head, children, first) in branches.drain(..) {
+                let possible = children[first..].iter().take_while(|child| child.head <= head);
+                possible.for_each(|child| nodes.push((head, child)));
+            }
+        }
+        leaves
+    }
 }
 
 impl Node {
-    /// Adds each leaf that can have keys with this head.
-    fn begin_searches<'a>(&'a self, head: u64, searches: &mut Vec<(u64, Pairs<'a>)>) {
-        match self.below() {
-            Below::Leaf(leaf) => searches.push((head, Pairs(leaf))),
-            Below::Branch(children) => {
-                // A binary search would wait for memory in each step.
-                let first = children.iter().take_while(|child| child.head < head).count().saturating_sub(1);
-                let possible = children[first..].iter().take_while(|child| child.head <= head);
-                possible.for_each(|child| child.begin_searches(head, searches));
-            }
-        }
-    }
-
     fn first_leaf(&self) -> &[u8] {
         match self.below() {
             Below::Leaf(leaf) => leaf,

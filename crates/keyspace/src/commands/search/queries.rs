@@ -29,18 +29,26 @@ pub(super) fn search(view: &View<'_>, request: Request<'_>) -> SearchResult {
     });
     let search = Search::parse(index.definition(), &request.args[1..], METER)?;
     let (total, hits) = index.search((view, state.source(view.database), state.now_ms()), &search)?;
-    let (mut flat, mut results) = (vec![Reply::count(total)], Vec::with_capacity(hits.len()));
+    let parts_of_hit = 1 + usize::from(search.has_scores) + usize::from(search.content.is_some());
+    let (mut flat, mut results) =
+        (Vec::with_capacity(1 + hits.len() * parts_of_hit), Vec::with_capacity(hits.len()));
+    flat.push(Reply::count(total));
     for hit in &hits {
         charged(charge_for(HIT_NS, 0) && charge_bytes(HIT_BYTES))?;
-        let mut parts = Vec::with_capacity(4);
-        parts.push(("id", Reply::bytes(hit.key)));
-        parts.extend(search.has_scores.then(|| ("score", Reply::double(hit.score))));
-        if let Some(content) = &search.content {
-            parts.push(("extra_attributes", content_of(view, hit, content)?));
+        let mut pairs = Vec::with_capacity(2 * (parts_of_hit + 1));
+        let mut add = |name: &str, part: Reply| {
+            flat.push(part.clone());
+            pairs.extend([Reply::other_status(name), part]);
+        };
+        add("id", Reply::bytes(hit.key));
+        if search.has_scores {
+            add("score", Reply::double(hit.score));
         }
-        flat.extend(parts.iter().map(|(_, part)| part.clone()));
-        parts.push(("values", Reply::Array(Vec::new())));
-        results.push(named(parts));
+        if let Some(content) = &search.content {
+            add("extra_attributes", content_of(view, hit, content)?);
+        }
+        pairs.extend([Reply::other_status("values"), Reply::Array(Vec::new())]);
+        results.push(Reply::Pairs(pairs));
     }
     let in_resp3 = named(vec![
         ("attributes", Reply::Array(Vec::new())),
