@@ -17,6 +17,10 @@ const BYTE_NS: usize = 4;
 const WORD_NS: usize = 60;
 pub(crate) const COMPARISON_NS: usize = 8;
 pub(crate) const STEM_NS: usize = 500;
+/// The cost of a word includes looking it up among a few stop words. Each time their number doubles, the
+/// lookup costs [`STOP_WORDS_NS`] more.
+const FEW_STOP_WORDS: usize = 64;
+const STOP_WORDS_NS: usize = 25;
 /// The cost of a byte in a text that is not ASCII, for finding its lower case.
 const UNICODE_BYTE_NS: usize = 20;
 
@@ -198,9 +202,11 @@ pub(crate) fn searched_words<'a>(
     /// The memory for fewer words is not charged, because the next text uses it again.
     const FEW_WORDS: usize = 1 << 20;
     charge(meter, reading_ns(text))?;
+    let word_ns =
+        WORD_NS + STOP_WORDS_NS * (definition.stop_words.len() / FEW_STOP_WORDS + 1).ilog2() as usize;
     let mut words = Vec::new();
     for word in words_of(text) {
-        charge(meter, WORD_NS)?;
+        charge(meter, word_ns)?;
         if words.len() > FEW_WORDS {
             allocate(meter, 4 * size_of_val(&word))?;
         }

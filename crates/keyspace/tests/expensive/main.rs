@@ -17,6 +17,7 @@ mod issue;
 mod json;
 mod largest;
 mod measure;
+mod queries;
 mod scripts;
 mod search;
 mod store;
@@ -35,6 +36,10 @@ static MEMORY: PeakAlloc = PeakAlloc;
 /// The most processor time of one command on each server: twice its budget, because machines differ in speed.
 /// So the test does not find a cost that is only a little too low.
 const TIME_MAX: Duration = Duration::from_millis(1_200);
+/// A read outside of the log has this many times the budget of a write.
+const READ_FACTOR: u32 = 2;
+/// A search that is charged less than this was probably refused for a mistake in its case.
+const QUERY_WORK_MIN: u64 = 1_000_000;
 /// Memory that a command may use while it runs: that of a script, and what [`quorate_keyspace`] allows for
 /// copies and for undoing.
 const MEMORY_MAX: u64 = SCRIPT_MEMORY_MAX + 256 * MIB;
@@ -48,14 +53,24 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         .chain(commands::CASES)
         .chain(bloom_filters::CASES)
         .chain(search::CASES)
+        .chain(queries::CASES)
         .chain(json::CASES)
         .chain(largest::CASES)
         .chain(extensions::CASES)
         .chain(backlogs::CASES)
 }
 
+fn is_query(name: &str) -> bool {
+    queries::CASES.iter().any(|case| case.0 == name)
+}
+
 /// Why the cost of a case is not acceptable.
 fn fault_of_case(name: &str, cost: &Cost) -> Option<&'static str> {
+    if is_query(name) {
+        let is_refused = cost.work < QUERY_WORK_MIN;
+        return fault(&Cost { time: cost.time / READ_FACTOR, ..cost.clone() })
+            .or(is_refused.then_some("ends too early to show anything"));
+    }
     let is_script = scripts::CASES.iter().any(|case| case.0 == name);
     match fault(cost) {
         None if is_script && cost.memory > SCRIPT_MEMORY_MAX => Some("needs too much memory for a script"),
@@ -93,9 +108,9 @@ fn one_case() {
     let cost = || {
         let mut store = Store::new();
         let command = (case.1)(&mut store);
-        store.cost(&command)
+        Store { is_outside_log: is_query(&name), ..store }.cost(&command)
     };
-    let cost = measure::least(cost, |cost| fault(cost).is_some());
+    let cost = measure::least(cost, |cost| fault_of_case(&name, cost).is_some());
     measure::report(&cost);
     assert!(!cost.reply.is_empty() && cost.work > 0);
 }

@@ -1,12 +1,11 @@
-//! Writes that change many entries of search indexes, and the commands that define indexes. A search never
-//! runs in the log.
+//! Writes that change many entries of search indexes, and the commands that define indexes.
 
 use quorate_keyspace::indexes::INDEXES_OF_KEY_MAX;
 
 use crate::commands::{numbers, times};
 use crate::store::{Case, Store, command, transaction, words};
 
-fn create(store: &mut Store, count: usize, definition: &str) {
+pub(crate) fn create(store: &mut Store, count: usize, definition: &str) {
     for name in numbers(count) {
         store.run(&words(&["ft.create", &name], definition.split(' ').map(str::to_owned)));
     }

@@ -25,11 +25,13 @@ pub(crate) struct Store {
     pub(crate) keyspace: Keyspace,
     /// The keys that scripts may use.
     pub(crate) keys: Option<Arc<KeysLike>>,
+    /// The commands are reads outside of the log, which have a larger budget.
+    pub(crate) is_outside_log: bool,
 }
 
 impl Store {
     pub(crate) fn new() -> Self {
-        Self { keyspace: Keyspace::new(7), keys: None }
+        Self { keyspace: Keyspace::new(7), keys: None, is_outside_log: false }
     }
 
     /// With many libraries of one function each, as a snapshot has them. Loading one after the other would
@@ -45,7 +47,8 @@ impl Store {
 
     fn context(&self) -> Context {
         let permissions = self.keys.clone().map(|keys| keys as Arc<dyn Permissions>);
-        Context::new(LIMITS, 1_700_000_000_000, 1).at_level(LEVEL_MAX).permitted(permissions)
+        let context = Context::new(LIMITS, 1_700_000_000_000, 1).permitted(permissions);
+        if self.is_outside_log { context.in_group_at(LEVEL_MAX) } else { context.at_level(LEVEL_MAX) }
     }
 
     /// Runs a command that prepares data.
