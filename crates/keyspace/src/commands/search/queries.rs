@@ -29,12 +29,12 @@ pub(super) fn search(view: &View<'_>, request: Request<'_>) -> SearchResult {
     });
     let search = Search::parse(index.definition(), &request.args[1..], METER)?;
     let (total, hits) = index.search((view, state.source(view.database), state.now_ms()), &search)?;
+    charged(charge_for(hits.len() as u64 * HIT_NS, 0) && charge_bytes(hits.len() * HIT_BYTES))?;
     let parts_of_hit = 1 + usize::from(search.has_scores) + usize::from(search.content.is_some());
     let (mut flat, mut results) =
         (Vec::with_capacity(1 + hits.len() * parts_of_hit), Vec::with_capacity(hits.len()));
     flat.push(Reply::count(total));
     for hit in &hits {
-        charged(charge_for(HIT_NS, 0) && charge_bytes(HIT_BYTES))?;
         let mut pairs = Vec::with_capacity(2 * (parts_of_hit + 1));
         let mut add = |name: &str, part: Reply| {
             flat.push(part.clone());
