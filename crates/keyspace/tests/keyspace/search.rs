@@ -361,6 +361,22 @@ fn the_nearest_are_found_among_documents_with_several_vectors_or_none() {
     );
 }
 
+#[test]
+fn the_scores_of_the_nearest_count_the_words_of_far_documents() {
+    let mut store = Store::with(&[
+        "ft.create i on json schema $.t as t text $.v as v vector flat 6 type uint8 dim 1 distance_metric l2",
+    ]);
+    for at in 0..200 {
+        let text = if at % 2 == 1 { "fox" } else { "dog,dog" };
+        store.run(&format!(r#"json.set k{at} $ {{"t":"{text}","v":[{at}]}}"#));
+    }
+    let [one, all] = [1, 200].map(|count| {
+        store.search(&format!("fox=>[KNN {count} @v $v]"), "params 2 v a nocontent withscores limit 0 1")
+    });
+    assert!(one.starts_with("[1 k97 "), "{one}");
+    assert_eq!(one.strip_prefix("[1 "), all.strip_prefix("[100 "));
+}
+
 /// With equal vectors, each document is as near as the worst hit. One distance costs 4,000 ns here.
 #[test]
 fn the_nearest_among_equal_vectors_need_one_distance_for_each_document() {

@@ -3,6 +3,8 @@
 //!
 //! `QUORATE_SEARCH_QUERIES` sets the number of queries.
 
+use std::collections::BTreeMap;
+
 use quorate_keyspace::indexes::IndexHeads;
 use quorate_keyspace::{Reply, mix};
 
@@ -169,4 +171,41 @@ fn random_queries_equal_a_plain_scan() {
         (queries / 10..queries * 9 / 10).contains(&during_build),
         "{during_build} queries ran during a build"
     );
+}
+
+/// The entries fill a tree with several levels and wide leaves, and a filter leaves more candidates than are
+/// looked up at once.
+#[test]
+fn the_nearest_among_many_long_vectors_equal_a_plain_scan() {
+    const VECTOR_KEYS: u64 = 4_000;
+    let mut store =
+        Store::with(&["ft.create i schema n numeric v vector flat 6 type uint8 dim 512 distance_metric l2"]);
+    let (mut dice, mut stored) = (Dice(0), BTreeMap::new());
+    let vector =
+        |dice: &mut Dice| String::from_iter((0..512).map(|_| char::from(b'a' + dice.below(2) as u8)));
+    for write in 0..2 * VECTOR_KEYS {
+        let (key, number, vector) =
+            (format!("d{}", dice.below(VECTOR_KEYS)), dice.number(), vector(&mut dice));
+        if dice.below(8) == 0 {
+            store.run(&format!("del {key}"));
+            stored.remove(&key);
+        } else {
+            store.run(&format!("hset {key} n {number} v {vector}"));
+            stored.insert(key, (write, number, vector));
+        }
+    }
+    for (width, count) in [0, 3, 20].into_iter().flat_map(|it| [1, 10, 100, 4_000].map(|count| (it, count))) {
+        let (low, wanted) = (dice.number() - width / 2, vector(&mut dice));
+        let distance = |vector: &str| vector.bytes().zip(wanted.bytes()).filter(|(a, b)| a != b).count();
+        let hits = stored.iter().filter(|(_, (_, number, _))| (low..=low + width).contains(number));
+        let mut hits = Vec::from_iter(hits.map(|(key, (write, _, vector))| (distance(vector), write, key)));
+        hits.sort_unstable();
+        hits.truncate(count);
+        let shown =
+            String::from_iter(hits.iter().map(|(distance, _, key)| format!(" {key} {{d {distance}}}")));
+        let query = format!("@n:[{low} {}]=>[KNN {count} @v $v AS d]", low + width);
+        let found = store.search(&query, &format!("params 2 v {wanted} return 1 d limit 0 {count}"));
+        assert!(!hits.is_empty());
+        assert_eq!(found, format!("[{}{shown}]", hits.len()), "{query}");
+    }
 }
