@@ -246,7 +246,7 @@ impl Group {
     pub(crate) fn tick_log(&mut self, out: &mut Outbox) {
         self.snapshot_after_damage();
         self.tick_catch_ups();
-        if !self.is_in_doubt() && self.transfers.is_due(self.uptime_ms, self.log_max()) {
+        if !self.may_be_wrong() && self.transfers.is_due(self.uptime_ms, self.log_max()) {
             self.take_snapshot(out);
         }
         self.trim(out);

@@ -95,6 +95,16 @@ pub(crate) fn tick_held(group: &mut Group, out: &Outbox) -> Option<()> {
     None
 }
 
+/// Treats a state that has stopped at a quarantined write as wrong, so no other server gets its snapshot.
+pub(crate) fn may_be_wrong(group: &Group) -> Option<bool> {
+    (is_on("stopped-leader-keeps-snapshot") && group.is_holding()).then_some(true)
+}
+
+/// Keeps a damaged snapshot while the state has stopped at a quarantined write.
+pub(crate) fn replace_snapshot(group: &Group) -> Option<()> {
+    (is_on("stopped-leader-keeps-damage") && group.is_holding()).then_some(())
+}
+
 /// Believes that a server still has the clients that it had before a quick restart.
 pub(crate) fn meet_again() -> Option<()> {
     is_on("restart-unnoticed").then_some(())

@@ -197,10 +197,6 @@ impl Group {
     /// Whether a follower that asks for the snapshot at this index must wait for a newer snapshot, which is
     /// then requested. A follower waits for at most one snapshot, and not for a snapshot that has failed.
     pub(super) fn awaits_new_snapshot(&mut self, id: NodeId, snapshot: Index) -> bool {
-        // A leader that has stopped at a quarantined write takes no snapshot.
-        if self.is_holding() {
-            return false;
-        }
         let next = self.transfers.taking().unwrap_or(self.machine.applied());
         let wanted = if self.is_snapshot_too_old() { next } else { Index::ZERO };
         let Some(follower) = self.catch_ups.followers.get_mut(&id) else { return false };

@@ -18,13 +18,17 @@ impl Group {
         matches!(self.checks.agreement(), Agreement::Diverged { .. })
     }
 
-    /// Whether the state may be wrong. Other servers must not copy such a state.
+    /// Whether the state may be wrong. No snapshot of such a state is taken or sent.
+    ///
+    /// A state that has only stopped at a quarantined write is right. Its snapshot may be needed by the only
+    /// server that can run the write.
     pub(super) fn may_be_wrong(&self) -> bool {
+        sabotage!(may_be_wrong(self));
         *self.checks.agreement() != Agreement::Sound
     }
 
     /// Whether the state may be wrong, or has stopped at a quarantined write. Clients must not see such a
-    /// state, and no snapshot of it is taken.
+    /// state.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.may_be_wrong() || self.is_holding()
     }

@@ -25,7 +25,8 @@ impl Group {
     /// which this cluster was restored. If nothing was applied since, the new file replaces the old one. If
     /// the snapshot is damaged, the server cannot restart until the new file is written.
     pub(crate) fn replace_snapshot(&mut self, out: &mut Outbox) {
-        if self.transfers.may_take(self.uptime_ms) && !self.is_in_doubt() {
+        sabotage!(replace_snapshot(self));
+        if self.transfers.may_take(self.uptime_ms) && !self.may_be_wrong() {
             self.transfers.take(self.machine.snapshot(), out);
         }
     }
@@ -33,8 +34,6 @@ impl Group {
     /// Serves another server's request for a piece of a snapshot. If this leader's log no longer reaches back
     /// to that snapshot, the other server is told at once, because the snapshot would be of no use.
     pub(super) fn serve_snapshot(&mut self, to: NodeId, last: Position, offset: u64, out: &mut Outbox) {
-        // A leader that has stopped at a quarantined write still sends its snapshot, which ends before that
-        // write. The follower may be the only server that can run the write.
         if self.may_be_wrong() {
             return out.send(to, no_snapshot(last, offset));
         }

@@ -39,6 +39,24 @@ pub(super) fn poison_and_old_program(options: &mut Options, prng: &mut Prng) {
     options.faults.flags.poison.iter_mut().for_each(|poison| poison.old_program_on = Some(3));
 }
 
+/// Like [`poison_for_some`], with short logs and long losses of power. So the server with enough memory can
+/// need a snapshot, and cannot promise to skip a write.
+pub(super) fn poison_and_short_logs(options: &mut Options, prng: &mut Prng) {
+    poison_for_some(options, prng);
+    (options.faults.process_crash, options.faults.leader_crash) = (None, None);
+    (options.faults.power_crash, options.faults_last) = (Some(4 * SECOND), 8 * SECOND);
+    (options.faults.lasts_min, options.faults.lasts_max) = (3 * SECOND, 5 * SECOND);
+    (options.host.log_bytes_max, options.host.log_tail_bytes, options.network.loss) = (2_000, 0, 0.0);
+    options.faults.flags.poison.iter_mut().for_each(|it| (it.from, it.to, it.every) = (200, 204, 2));
+}
+
+/// Like [`poison_and_short_logs`], and a bit flips in the snapshot of the leader.
+pub(super) fn poison_and_damage(options: &mut Options, prng: &mut Prng) {
+    poison_and_short_logs(options, prng);
+    (options.faults.rot, options.faults.flags.rot_hits_leader) = (Some(100 * MS), true);
+    options.faults.flags.log_grows = prng.chance(0.5);
+}
+
 /// Some writes crash every server, and one server never returns, so the operator must decide to skip those
 /// writes.
 pub(super) fn poison_and_loss(options: &mut Options, prng: &mut Prng) {

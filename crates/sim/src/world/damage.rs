@@ -150,7 +150,7 @@ impl World {
     /// (Damage to the very last write of a log looks like a torn write; the storage documentation states this
     /// limit.)
     pub(crate) fn flip_bit(&mut self, host: HostIndex) {
-        if !self.may_be_lost(host) {
+        if !self.may_be_lost(host) || !self.may_rot_beside_poison(host) {
             return;
         }
         let Host { disk, process, .. } = &self.hosts[host];

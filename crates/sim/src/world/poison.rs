@@ -49,6 +49,11 @@ impl Poison {
         POISON.set(poison);
     }
 
+    /// Whether this server survives the poison writes.
+    fn spares(self, host: HostIndex) -> bool {
+        host as u64 + 1 >= self.spares_from
+    }
+
     fn place_in(self, index: Index) -> Option<WritePlace> {
         let is_hit =
             (self.from..=self.to).contains(&index.0) && (index.0 - self.from).is_multiple_of(self.every);
@@ -128,8 +133,7 @@ impl World {
         config: &mut Config,
         directory: &DataDirectory,
     ) -> Life {
-        let spares_from = |poison: &Poison| host as u64 + 1 < poison.spares_from;
-        let poison = self.options.faults.flags.poison.filter(spares_from);
+        let poison = self.options.faults.flags.poison.filter(|poison| !poison.spares(host));
         let is_old = self.options.faults.flags.poison.is_some_and(|poison| {
             poison.old_program_on == Some(host as u64 + 1) && self.phase == Phase::Faulty
         });
@@ -199,10 +203,22 @@ impl World {
         Ok(())
     }
 
+    /// In a run with poison writes, bits flip only on a server that has stopped at such a write. An earlier
+    /// flip would show at the restart after the write, and only keep the server away. Servers that survive
+    /// the write get no flip, because without them the others must wait for the operator.
+    pub(crate) fn may_rot_beside_poison(&self, host: HostIndex) -> bool {
+        self.options.faults.flags.poison.is_none_or(|it| !it.spares(host) && self.held_write(host).is_some())
+    }
+
+    /// The write at which this server has stopped.
+    fn held_write(&self, host: HostIndex) -> Option<WritePlace> {
+        self.hosts[host].process.as_ref()?.replica.held_write()
+    }
+
     /// Acts as the operator when the servers cannot agree to skip a poison write, because one of them is
     /// gone, has an older version, or cannot tell whether it has run the write. The operator upgrades the
-    /// older server. If the write crashes every server, skipping it is safe, so the operator also sends
-    /// `quorate skip` to one server.
+    /// older server. If each server that could run the write has stopped before it, skipping it is safe, so
+    /// the operator also sends `quorate skip` to one server.
     pub(crate) fn decide_to_skip(&mut self, host: HostIndex) {
         if self.phase != Phase::Faulty && self.hosts[host].has_old_program {
             self.mark(Some(host), format!("n{} is upgraded", host + 1));
@@ -210,11 +226,11 @@ impl World {
             self.schedule.after(100 * MS, SimEvent::Start { host });
             return;
         }
-        let is_for_all =
-            self.options.faults.flags.poison.is_some_and(|poison| poison.spares_from == u64::MAX);
-        let held = self.hosts[host].process.as_ref().and_then(|process| process.replica.held_write());
-        let has_time = self.phase != Phase::Faulty;
-        let Some(place) = held.filter(|_| is_for_all && has_time) else { return };
+        let Some(poison) = self.options.faults.flags.poison else { return };
+        let Some(place) = self.held_write(host).filter(|_| self.phase != Phase::Faulty) else { return };
+        if (0..self.hosts.len()).any(|other| poison.spares(other) && self.held_write(other) != Some(place)) {
+            return;
+        }
         let told = self.operator.skipped_on.entry(place).or_insert(host);
         if self.hosts[*told].is_lost {
             *told = host;

@@ -4,6 +4,7 @@
 use quorate_sim::report::trace::Trace;
 use quorate_sim::run::options::{FaultOptions, Options};
 use quorate_sim::run::run_with;
+use quorate_sim::sabotage::Sabotage;
 use quorate_sim::world::poison::Poison;
 use quorate_sim::world::prng::Prng;
 use quorate_sim::world::schedule::{MS, SECOND};
@@ -133,6 +134,15 @@ fn a_leader_that_has_stopped_at_a_write_sends_its_snapshot() {
         poison.spares_from = 3;
     });
     assert!(snapshots >= 3.0, "{snapshots} snapshots");
+}
+
+/// The deliberate bug of this name shows that its conditions reach such a leader.
+#[test]
+fn a_leader_that_has_stopped_at_a_write_replaces_its_damaged_snapshot() {
+    let conditions = Sabotage::named("stopped-leader-keeps-damage").expect("the catalogue has this bug");
+    for seed in numbered(1..=20).into_iter().chain(fresh_seeds()) {
+        assert_eq!(conditions.violation(seed), None, "seed {seed}");
+    }
 }
 
 /// A server of an older version cannot promise anything. When it is upgraded, the other servers copy the

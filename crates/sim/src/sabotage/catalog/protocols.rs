@@ -15,6 +15,10 @@ bugs! {
     "first-write-blamed": Clusters(costly_writes::poison_for_all), seed 2;
     /// the operator lets one server skip a write, and the others do not hear of it
     "verdict-kept-secret": Clusters(costly_writes::poison_and_loss), seed 1;
+    /// a leader that has stopped at a write which crashes servers does not send its snapshot
+    "stopped-leader-keeps-snapshot": Clusters(costly_writes::poison_and_short_logs), seed 5;
+    /// a leader that has stopped at a write which crashes servers does not replace its damaged snapshot
+    "stopped-leader-keeps-damage": Clusters(costly_writes::poison_and_damage), seed 11;
     /// an entry of an old term is committed by counting copies (figure 8 of the paper)
     "commit-old-term": Clusters(conditions::figure_eight);
     /// a vote is sent before it is durable (NodeDB#161)
