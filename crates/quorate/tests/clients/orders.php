@@ -11,6 +11,8 @@ $parameters = ['timeout' => 2, 'read_write_timeout' => 2];
 $options = ['replication' => 'sentinel', 'service' => $argv[1], 'parameters' => $parameters];
 for ($number = 0; ; ) {
     $db = new Predis\Client($sentinels, $options);
+    // Otherwise Predis sends an order again if its reply is lost, and the order is stored twice.
+    $db->getConnection()->setRetryLimit(0);
     try {
         while (true) {
             $number++;
