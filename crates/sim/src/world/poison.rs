@@ -217,8 +217,8 @@ impl World {
 
     /// Acts as the operator when the servers cannot agree to skip a poison write, because one of them is
     /// gone, has an older version, or cannot tell whether it has run the write. The operator upgrades the
-    /// older server. If each server that could run the write has stopped before it, skipping it is safe, so
-    /// the operator also sends `quorate skip` to one server.
+    /// older server. If no server can run the write, skipping it is safe, so the operator also sends
+    /// `quorate skip` to one server.
     pub(crate) fn decide_to_skip(&mut self, host: HostIndex) {
         if self.phase != Phase::Faulty && self.hosts[host].has_old_program {
             self.mark(Some(host), format!("n{} is upgraded", host + 1));
@@ -228,7 +228,11 @@ impl World {
         }
         let Some(poison) = self.options.faults.flags.poison else { return };
         let Some(place) = self.held_write(host).filter(|_| self.phase != Phase::Faulty) else { return };
-        if (0..self.hosts.len()).any(|other| poison.spares(other) && self.held_write(other) != Some(place)) {
+        // A server that has promised not to run the write stays stopped for good only if another server is
+        // lost. Otherwise, the servers must agree without the operator.
+        let is_one_lost = self.hosts.iter().any(|host| host.is_lost);
+        let stays_stopped = |other| is_one_lost && self.held_write(other) == Some(place);
+        if (0..self.hosts.len()).any(|other| poison.spares(other) && !stays_stopped(other)) {
             return;
         }
         let told = self.operator.skipped_on.entry(place).or_insert(host);

@@ -136,7 +136,8 @@ fn a_leader_that_has_stopped_at_a_write_sends_its_snapshot() {
     assert!(snapshots >= 3.0, "{snapshots} snapshots");
 }
 
-/// The deliberate bug of this name shows that its conditions reach such a leader.
+/// Runs the correct code under the conditions of a deliberate bug. That the simulator finds the bug shows
+/// that these conditions damage the snapshot of such a leader.
 #[test]
 fn a_leader_that_has_stopped_at_a_write_replaces_its_damaged_snapshot() {
     let conditions = Sabotage::named("stopped-leader-keeps-damage").expect("the catalogue has this bug");
