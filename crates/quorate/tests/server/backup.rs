@@ -5,4 +5,3 @@ pub(crate) mod archive_remembered;
 pub(crate) mod archive_troubles;
 mod roles;
 pub(crate) mod series;
-pub(crate) mod single;

@@ -6,7 +6,6 @@ pub(crate) mod bloom_filters;
 pub(crate) mod differential;
 pub(crate) mod dumps;
 pub(crate) mod extensions;
-pub(crate) mod golden_scripts;
 pub(crate) mod introspection;
 pub(crate) mod json;
 pub(crate) mod search;

@@ -3,7 +3,6 @@
 pub(crate) mod data_directories;
 pub(crate) mod degraded_servers;
 pub(crate) mod diagnosis;
-pub(crate) mod failover;
 pub(crate) mod quarantine;
 pub(crate) mod rebuilt;
 pub(crate) mod recover;

@@ -4,6 +4,5 @@ pub(crate) mod console;
 pub(crate) mod demo;
 pub(crate) mod http;
 pub(crate) mod installed;
-pub(crate) mod reference;
 pub(crate) mod settings;
 pub(crate) mod setup_mistakes;

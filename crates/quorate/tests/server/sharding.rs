@@ -1,4 +1,6 @@
 //! Sharding: the groups behind proxies are one database.
+//!
+//! With two groups, `b` and database 2 are in the first one, and `a`, `d` and database 1 in the second.
 
 mod backups;
 mod clients;
@@ -13,38 +15,17 @@ mod parallel_groups;
 mod plain_port;
 mod relays;
 mod router;
-mod splitting;
 mod tools;
 mod whole_database_0;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_harness::{
-    Client, Machines, Over, Plan, Server, bulk, eventually, ok, run, succeeds, text, words,
-};
+use quorate_harness::{Client, Machines, Over, Plan, Server, bulk, eventually, ok, run, succeeds, text};
 use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
-/// With two groups, `b` and database 2 are in the first one, and `a`, `d` and database 1 in the second.
-pub(crate) fn call(client: &mut Client, line: &str) -> Frame {
-    client.call(&words(line))
-}
-
-/// Sends lines at once, and compares the beginning of each answer as it is sent.
-#[track_caller]
-pub(crate) fn answers(client: &mut Client, lines: &[(&str, &str)]) {
-    client.send_raw(lines.iter().flat_map(|(line, _)| [line, "\r\n"]).collect::<String>().as_bytes());
-    for (line, expected) in lines {
-        let answer = String::from_utf8(client.receive_raw().unwrap().1).unwrap().replace("\r\n", " ");
-        assert!(answer.starts_with(expected), "{line}: {answer}");
-    }
-}
-
-fn items(frame: Frame) -> Vec<Frame> {
-    let (Frame::Array(items) | Frame::Push(items)) = frame else { panic!("no list: {frame:?}") };
-    items
-}
+use crate::support::lines::{answers, call, items};
 
 #[test]
 fn a_proxy_begins_with_the_leaders() {

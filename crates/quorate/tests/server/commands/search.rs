@@ -4,7 +4,7 @@ use quorate_harness::{Client, Cluster, Machines, Redis, Server, assert_says, bul
 use quorate_resp::Frame;
 
 use crate::migration::live::start_import;
-use crate::sharding::answers;
+use crate::support::lines::answers;
 
 const CREATE: (&str, &str) = ("ft.create i prefix 1 d: schema g tag n numeric", "+OK");
 

@@ -12,7 +12,10 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tempfile::TempDir;
 
 use crate::backup::archive_remembered::add;
-use crate::backup::single::path;
+
+fn path(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
 
 /// The word after `before`.
 #[track_caller]

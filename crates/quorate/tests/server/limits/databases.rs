@@ -11,7 +11,7 @@ use quorate_harness::{Client, Cluster, Redis, assert_says, eventually, ok, run_m
 use quorate_resp::Frame;
 use serde_json::Value;
 
-use crate::sharding::answers;
+use crate::support::lines::answers;
 
 fn tool(cluster: &Cluster, line: &str) -> (i32, String) {
     let servers = cluster.addresses();

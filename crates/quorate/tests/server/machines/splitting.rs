@@ -9,7 +9,7 @@ use quorate_resp::Frame;
 use rustix::process::Signal;
 
 use super::{Shop, payments};
-use crate::sharding::{answers, call};
+use crate::support::lines::{answers, call};
 
 const KEYS: usize = 200;
 

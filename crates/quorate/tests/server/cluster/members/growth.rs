@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorate_harness::{Client, Cluster, Over, Plan, eventually, ok};
 
 use super::cases::{VOTE, column, join, members};
-use crate::failures::failover::{append_until, each_append_is_there_once};
+use crate::support::appends::{append_until, each_append_is_there_once};
 
 const CLERKS: usize = 16;
 const KEYS: usize = 10;

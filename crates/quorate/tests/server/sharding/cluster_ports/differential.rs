@@ -12,7 +12,7 @@ use quorate_resp::Frame;
 
 use super::scenarios::{LIBRARY, READS, SCRIPT, WRITES, combine, sorted};
 use super::{Nodes, field_of, integer, lone_proxy, one_group, with_proxies};
-use crate::sharding::{answers, call, items};
+use crate::support::lines::{answers, call, items};
 use crate::support::programs::package;
 
 /// The keys in each cluster. All masters have some.

@@ -6,7 +6,7 @@ use quorate_harness::text;
 use quorate_resp::Frame;
 
 use super::{Nodes, field_of, integer};
-use crate::sharding::items;
+use crate::support::lines::items;
 
 /// The library of functions, and the script, that all nodes have.
 pub(super) const LIBRARY: &str = "#!lua name=sizes\nredis.register_function{function_name='size', flags={'no-writes'}, \

@@ -5,6 +5,8 @@
 //! `QUORATE_RELAY_SEEDS` says how many scenarios there are, and `QUORATE_RELAY_SEEDS_FROM` names the first
 //! seed.
 
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
 mod application;
 mod dice;
 mod scenario;
@@ -33,7 +35,7 @@ fn seeds() -> impl Iterator<Item = u64> {
 fn replay(program: &str, script: &str, package: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut child = Command::new(program)
-        .arg(root.join("tests/client/same_relays").join(script))
+        .arg(root.join("tests/same_relays").join(script))
         .arg(root.join("../../clients").join(package))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -11,7 +11,7 @@ use quorate_harness::{
 };
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
-use super::{answers, call, items};
+use crate::lines::{answers, call, items};
 
 /// With two groups, these keys are in group 1, except for `a`. Its split moves `c` and `g` to group 3.
 const COUNTERS: [&str; 4] = ["b", "c", "a", "g"];

@@ -1,14 +1,14 @@
 //! Servers are killed, paused and restarted: no acknowledged write is lost, nothing runs twice, and clients
 //! of the other servers hardly notice.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use quorate_client::blocking::Clerk;
-use quorate_harness::{Client, Cluster, Over, Plan, bulk, eventually, ok, text};
+use quorate_harness::{Cluster, Over, Plan, bulk, eventually, ok, text};
 use quorate_resp::Frame;
 use rustix::process::Signal;
+
+use crate::appends::{append_until, each_append_is_there_once};
 
 #[test]
 fn a_plain_connection_to_a_survivor_sees_no_error_while_the_leader_dies() {
@@ -126,54 +126,4 @@ fn sixteen_clerks_append_while_leaders_die() {
     let all = each_append_is_there_once(&mut cluster.server(0).client(), &acknowledged, KEYS);
     println!("{all} acknowledged appends, each there once");
     assert!(all > CLERKS * KILLS, "too few appends to prove anything: {all}");
-}
-
-/// Checks that each acknowledged append is there exactly once, and those of one Clerk to one key in order.
-/// Returns how many there are.
-#[track_caller]
-pub(crate) fn each_append_is_there_once(
-    client: &mut Client,
-    acknowledged: &[Vec<(usize, String)>],
-    keys: usize,
-) -> usize {
-    let mut all = 0;
-    for key in 0..keys {
-        let value = text(&client.call(&["GET", &format!("key{key}")]));
-        let mut places: BTreeMap<&str, usize> = BTreeMap::new();
-        for (place, word) in value.split_terminator(',').enumerate() {
-            assert_eq!(places.insert(word, place), None, "{word} was appended twice to key {key}");
-        }
-        for words in acknowledged {
-            let own: Vec<usize> = words
-                .iter()
-                .filter(|(at, _)| *at == key)
-                .map(|(_, word)| *places.get(word.as_str()).unwrap_or_else(|| panic!("{word} is lost")))
-                .collect();
-            assert!(own.is_sorted(), "a Clerk's appends to key {key} stand out of order");
-            all += own.len();
-        }
-    }
-    all
-}
-
-/// Appends until `over` is set, and returns the acknowledged appends.
-pub(crate) fn append_until(
-    clerk: usize,
-    servers: &[String],
-    over: &AtomicBool,
-    keys: usize,
-) -> Vec<(usize, String)> {
-    let connection = Clerk::connect(servers.iter().cloned()).unwrap();
-    let mut acknowledged = Vec::new();
-    let mut number = 0;
-    while !over.load(Ordering::Relaxed) {
-        number += 1;
-        let key = (clerk + number) % keys;
-        let word = format!("c{clerk}n{number}");
-        match connection.append(format!("key{key}"), format!("{word},"), Duration::from_secs(60)) {
-            Ok(_) => acknowledged.push((key, word)),
-            Err(failure) => panic!("Clerk {clerk} gave up: {failure}"),
-        }
-    }
-    acknowledged
 }

@@ -10,9 +10,9 @@ use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, SESSION_TTL_MS};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
 
-use crate::same_relays::application::Application;
-use crate::same_relays::dice::Dice;
-use crate::same_relays::server::{Cluster, Connection};
+use crate::application::Application;
+use crate::dice::Dice;
+use crate::server::{Cluster, Connection};
 
 /// The number of random steps while faults occur.
 const TURNS: u64 = 150;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::same_relays::dice::Dice;
+use crate::dice::Dice;
 
 const DATA: &[&str] = &[
     "INCR n#",

@@ -8,6 +8,12 @@
     clippy::zombie_processes,
     reason = "the test has a clock"
 )]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+#[path = "lua/common.rs"]
+mod common;
+#[path = "lua/generator.rs"]
+mod generator;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

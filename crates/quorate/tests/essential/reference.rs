@@ -1,7 +1,7 @@
 //! Generates `docs/reference/metrics.md` from a real server, proxy and machine, and compares `info.md` with a
 //! real reply. A test in `crates/tidy` finds the metrics and fields that these states do not show.
 
-#[path = "../../../src/cli/reference/page.rs"]
+#[path = "../../src/cli/reference/page.rs"]
 mod page;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,7 +95,7 @@ fn the_page_of_metrics_is_current() {
 
 #[test]
 fn the_page_of_info_has_each_field_in_its_section() {
-    let page = include_str!("../../../../../docs/reference/info.md");
+    let page = include_str!("../../../../docs/reference/info.md");
     let server = Server::alone(&[]);
     let mut client = server.client();
     assert_eq!(client.call(&["SET", "k", "v"]), ok());

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::same_relays::dice::Dice;
+use crate::dice::Dice;
 
 const OK: &str = "+OK^";
 const EXPIRED: &str = "-SESSIONEXPIRED the session has ended^";

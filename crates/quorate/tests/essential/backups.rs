@@ -45,7 +45,7 @@ fn back_up(servers: &str, out: &Path) -> String {
     said
 }
 
-pub(crate) fn path(path: &Path) -> &str {
+fn path(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
