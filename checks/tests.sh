@@ -27,8 +27,7 @@ find_lacking() {
     lacking=()
     if [ "${CI:-}" = true ]; then return; fi
     [ "$(id -u)" = 0 ] || lacking+=(_needs_root)
-    unshare --mount mount -t tmpfs tmpfs /tmp 2>/dev/null || lacking+=(_needs_mounts)
-    [ -n "$(ip -4 -o address show up scope global)" ] || lacking+=(_needs_network)
+    unshare --mount mount -t tmpfs tmpfs /tmp 2>/dev/null || lacking+=(_needs_namespaces)
     if [ ${#lacking[@]} != 0 ]; then
         echo "This machine cannot run the tests whose names end in these words, so they are skipped: ${lacking[*]}"
     fi

@@ -53,7 +53,7 @@ fn with(operations: &[Operation], at: usize, outcome: Outcome) -> Refusals {
 }
 
 #[test]
-fn every_damaged_copy_of_a_recording_is_refused_needs_mounts() {
+fn every_damaged_copy_of_a_recording_is_refused_needs_namespaces() {
     let operations = recording();
 
     // The last read of a key, with one append removed, duplicated or moved.

@@ -3,7 +3,7 @@
 use crate::program::Program;
 
 #[test]
-fn quorate_passes_with_each_kind_of_client_needs_mounts() {
+fn quorate_passes_with_each_kind_of_client_needs_namespaces() {
     let mut program = Program::new();
     for name in ["quorate", "quorate-proxy", "quorate-sharded"] {
         program.write_setup(name, "");
@@ -17,7 +17,7 @@ fn quorate_passes_with_each_kind_of_client_needs_mounts() {
 /// Timing decides whether a run finds the bug of `quorate-with-bug`. These servers, which neither replicate
 /// nor store their data, lose writes in every run.
 #[test]
-fn a_cluster_that_forgets_its_data_is_found_needs_mounts() {
+fn a_cluster_that_forgets_its_data_is_found_needs_namespaces() {
     let program = Program::new();
     let setup = r#"
         base = "quorate"
@@ -36,7 +36,7 @@ fn a_cluster_that_forgets_its_data_is_found_needs_mounts() {
 }
 
 #[test]
-fn a_run_that_cannot_begin_is_an_error_needs_mounts() {
+fn a_run_that_cannot_begin_is_an_error_needs_namespaces() {
     let program = Program::new();
     for (setup, named) in [
         ("program = 'no-such-server'", "needs no-such-server"),

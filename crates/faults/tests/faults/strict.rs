@@ -7,7 +7,7 @@ use crate::program::Program;
 const SECONDS: usize = 45;
 
 #[test]
-fn histories_with_killed_disconnected_and_paused_servers_are_linearizable_needs_mounts() {
+fn histories_with_killed_disconnected_and_paused_servers_are_linearizable_needs_namespaces() {
     let mut program = Program::new();
     program.write_setup("quorate-strict", &format!("schedule = {{ kind = 'dense', seconds = {SECONDS} }}"));
     println!("{}", program.pass(&["quorate-strict.toml", "--keep", "--branches-max=5000000"]));

@@ -93,7 +93,7 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
 }
 
 #[test]
-fn nothing_is_lost_while_the_disk_of_the_archiver_is_full_needs_mounts() {
+fn nothing_is_lost_while_the_disk_of_the_archiver_is_full_needs_namespaces() {
     let (directory, archive) = directory();
     let disk = Mounted::new(&directory.path().join("spool"), 1 << 20);
     let cluster = Cluster::start(1);
@@ -125,7 +125,7 @@ fn nothing_is_lost_while_the_disk_of_the_archiver_is_full_needs_mounts() {
 }
 
 #[test]
-fn nothing_is_lost_while_the_disk_of_the_archive_is_full_needs_mounts() {
+fn nothing_is_lost_while_the_disk_of_the_archive_is_full_needs_namespaces() {
     let (directory, archive) = directory();
     let disk = Mounted::new(Path::new(&archive), 1 << 20);
     let cluster = Cluster::start(1);

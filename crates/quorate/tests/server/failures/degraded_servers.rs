@@ -80,7 +80,7 @@ fn a_server_whose_clock_is_years_behind_takes_part_needs_preloading() {
 }
 
 #[test]
-fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_mounts() {
+fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_namespaces() {
     let directory = TempDir::new().unwrap();
     let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
     let mut cluster = Cluster::plan(3, &["--log-max", "4MiB", "--disk-reserve", "8MiB"]);

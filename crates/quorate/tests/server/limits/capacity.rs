@@ -260,7 +260,7 @@ fn wait_for_refusal(client: &mut Client, disks: &[(&Mounted, u64)], key: &str) -
 }
 
 #[test]
-fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
+fn a_full_disk_is_reported_and_the_server_recovers_needs_namespaces() {
     let directory = TempDir::new().unwrap();
     let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
     let plan =
@@ -310,7 +310,7 @@ fn a_full_disk_is_reported_and_the_server_recovers_needs_mounts() {
 
 /// There is a lot of space, but no room for the name of another file.
 #[test]
-fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
+fn a_file_system_without_room_for_files_is_reported_needs_namespaces() {
     const FILES_MAX: u64 = 60;
     let directory = TempDir::new().unwrap();
     let options = format!("size=64m,nr_inodes={FILES_MAX}");
@@ -335,7 +335,7 @@ fn a_file_system_without_room_for_files_is_reported_needs_mounts() {
 }
 
 #[test]
-fn a_server_starts_again_and_again_without_a_free_byte_needs_mounts() {
+fn a_server_starts_again_and_again_without_a_free_byte_needs_namespaces() {
     let directory = TempDir::new().unwrap();
     let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
     let plan =
@@ -402,7 +402,7 @@ fn write_a_megabyte(client: &mut Client, prefix: &str) {
 }
 
 #[test]
-fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_mounts() {
+fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_namespaces() {
     let small = SmallDisks::start();
     let leader = small.cluster.leader();
     let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
@@ -443,7 +443,7 @@ fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_mounts() {
 }
 
 #[test]
-fn the_leader_dies_while_all_disks_are_full_needs_mounts() {
+fn the_leader_dies_while_all_disks_are_full_needs_namespaces() {
     let mut small = SmallDisks::start();
     let leader = small.cluster.leader();
     let other = small.cluster.other(leader);

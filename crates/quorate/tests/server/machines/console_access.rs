@@ -20,7 +20,7 @@ fn alone(fleet: &Fleet, host: &str, flags: &[&str]) -> Server {
 }
 
 #[test]
-fn one_login_opens_each_group_with_the_permissions_of_the_user_needs_network() {
+fn one_login_opens_each_group_with_the_permissions_of_the_user_needs_namespaces() {
     let (fleet, outer) = (Fleet::plan(2), outer_address().to_string());
     let (file, http) = (fleet.path("etc/admin-password"), fleet.ports[2]);
     let machine =
@@ -46,7 +46,7 @@ fn one_login_opens_each_group_with_the_permissions_of_the_user_needs_network() {
 
 /// The servers would take the supervisor for a local client, who needs no password.
 #[test]
-fn other_machines_see_no_group_whose_servers_trust_this_machine_needs_network() {
+fn other_machines_see_no_group_whose_servers_trust_this_machine_needs_namespaces() {
     let fleet = Fleet::plan(2);
     let (_machine, http) = (alone(&fleet, "127.0.0.1", &["--plain-clients"]), fleet.ports[2]);
     eventually("the keys", || ask(http, KEYS).0 == 200);

@@ -69,7 +69,7 @@ fn no_group_is_created_on_or_moved_to_a_machine_that_cannot_take_it() {
 }
 
 #[test]
-fn a_machine_with_a_full_disk_is_replaced_and_gets_no_group_needs_mounts() {
+fn a_machine_with_a_full_disk_is_replaced_and_gets_no_group_needs_namespaces() {
     let disks = [3, 5].map(|number| (number, SmallDisk::new()));
     let mut fleet = Fleet::plan(2);
     disks.iter().for_each(|(number, disk)| disk.attach(&fleet, *number));

@@ -193,7 +193,7 @@ fn a_trial_restore_with_the_same_key_never_stops_the_cluster() {
 }
 
 #[test]
-fn a_disk_without_room_for_both_takes_the_backup_only_if_the_old_data_is_given_up_needs_mounts() {
+fn a_disk_without_room_for_both_takes_the_backup_only_if_the_old_data_is_given_up_needs_namespaces() {
     let disk = super::mistakes::SmallDisk::new();
     let fleet = Fleet::plan(1);
     disk.attach(&fleet, 3);

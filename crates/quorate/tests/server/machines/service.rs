@@ -139,7 +139,7 @@ fn the_proxy_enforces_tls_and_client_certificates() {
 
 /// The proxy reaches the servers through a loopback address, as with Debian's line for the host name.
 #[test]
-fn the_clients_of_a_proxy_that_other_machines_can_reach_are_not_local() {
+fn the_clients_of_a_proxy_that_other_machines_can_reach_are_not_local_needs_namespaces() {
     let fleet = Fleet::plan(2);
     let [listen, peer, _] = fleet.ports;
     let mut command = quorate();

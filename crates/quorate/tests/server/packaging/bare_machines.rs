@@ -32,13 +32,13 @@ fn release(directory: &Path, program: &str) {
 }
 
 #[test]
-fn the_manual_works_word_for_word_on_bare_machines_needs_mounts() {
+fn the_manual_works_word_for_word_on_bare_machines_needs_root() {
     follow_on_bare_machines(&blocks(SECURED, "sh")[0], "Healthy: 3 of 3 servers are up, 1 may fail.");
 }
 
 /// `scripts/machines` follows the rest of that page, with the Debian package.
 #[test]
-fn the_page_about_groups_works_word_for_word_on_bare_machines_needs_mounts() {
+fn the_page_about_groups_works_word_for_word_on_bare_machines_needs_root() {
     let [commands] = &blocks_of("sharding.md", "Install three machines", "sh")[..] else {
         panic!("one block")
     };

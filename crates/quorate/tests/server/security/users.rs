@@ -334,7 +334,7 @@ fn many_clients_log_in_at_once() {
 }
 
 #[test]
-fn clients_on_other_machines_need_tls_and_a_password_needs_network() {
+fn clients_on_other_machines_need_tls_and_a_password_needs_namespaces() {
     let address = outer_address();
     let directory = TempDir::new().unwrap();
     let answer = |flags: &[&str]| {
@@ -370,7 +370,7 @@ fn clients_on_other_machines_need_tls_and_a_password_needs_network() {
 /// From nothing to three servers that other machines can use, with TLS and a password: one command for the
 /// key, one for each server, and one for the password.
 #[test]
-fn five_commands_start_a_secure_cluster_needs_network() {
+fn five_commands_start_a_secure_cluster_needs_namespaces() {
     let address = outer_address();
     let cluster = Cluster::plan(3, &[]);
     let directory = TempDir::new().unwrap();

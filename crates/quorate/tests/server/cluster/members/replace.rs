@@ -73,7 +73,7 @@ fn on_a_terminal(arguments: &[&str]) -> (i32, String) {
 }
 
 #[test]
-fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause_needs_mounts() {
+fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause_needs_namespaces() {
     let flags = ["--log-tail", "0", "--disk-reserve", "1MiB", "--log-max", "4MiB"];
     let mut cluster = Cluster::start_with(3, &flags);
     let leader = cluster.leader();
