@@ -17,6 +17,7 @@
 //! | `process` | any program as a child process, with its log |
 //! | `client` | a raw connection, without a client library |
 //! | `http` | requests to an HTTP port |
+//! | `namespaces` | a test's own mounts and network |
 //! | `ports` | ports that no other test uses |
 //! | `waits` | waiting for a condition |
 
@@ -28,6 +29,7 @@ mod cluster;
 mod fleet;
 mod http;
 mod machines;
+mod namespaces;
 mod outcome;
 mod ports;
 mod preload;
@@ -44,6 +46,7 @@ pub use cluster::Cluster;
 pub use fleet::{Fleet, host};
 pub use http::{ask, ask_at, ask_with};
 pub use machines::Machines;
+pub use namespaces::{assert_in_namespaces, in_namespaces, outer_address};
 pub use outcome::{Outcome, assert_says};
 pub use ports::{free_port, free_ports, port_for};
 pub use preload::Preload;

@@ -1,6 +1,5 @@
-//! Mock servers, and programs in other languages. `quorate_harness` starts the real servers.
+//! Mock servers, workloads, and programs in other languages. `quorate_harness` starts the real servers.
 
-pub(crate) mod abilities;
 pub(crate) mod appends;
 pub(crate) mod disguised_redis;
 pub(crate) mod greetings;

@@ -5,7 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use quorate_harness::{Client, Cluster, Outcome, eventually, ok, quorate, run, run_merged, wait_for};
+use quorate_harness::{
+    Client, Cluster, Outcome, eventually, in_namespaces, ok, quorate, run, run_merged, wait_for,
+};
 use tempfile::TempDir;
 
 use crate::backup::archive::{Keeper, directory, files, history, position};
@@ -94,71 +96,78 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
 
 #[test]
 fn nothing_is_lost_while_the_disk_of_the_archiver_is_full_needs_namespaces() {
-    let (directory, archive) = directory();
-    let disk = Mounted::new(&directory.path().join("spool"), 1 << 20);
-    let cluster = Cluster::start(1);
-    let mut client = cluster.server(0).client();
-    let keeper = Keeper::start(directory.path(), &cluster.addresses());
-    set(&mut client, "before");
-    history(&archive, &["--key", "before"]);
+    in_namespaces(|| {
+        let (directory, archive) = directory();
+        let disk = Mounted::new(&directory.path().join("spool"), 1 << 20);
+        let cluster = Cluster::start(1);
+        let mut client = cluster.server(0).client();
+        let keeper = Keeper::start(directory.path(), &cluster.addresses());
+        set(&mut client, "before");
+        history(&archive, &["--key", "before"]);
 
-    // The archive itself has room.
-    disk.fill_but(0);
-    set(&mut client, "meanwhile");
-    history(&archive, &["--key", "meanwhile"]);
-    drop(keeper);
-    let _keeper = Keeper::start(directory.path(), &cluster.addresses());
-    set(&mut client, "after a restart");
-    history(&archive, &["--key", "after a restart"]);
+        // The archive itself has room.
+        disk.fill_but(0);
+        set(&mut client, "meanwhile");
+        history(&archive, &["--key", "meanwhile"]);
+        drop(keeper);
+        let _keeper = Keeper::start(directory.path(), &cluster.addresses());
+        set(&mut client, "after a restart");
+        history(&archive, &["--key", "after a restart"]);
 
-    // The spool has no room, and the archive cannot be reached.
-    let away = directory.path().join("away");
-    fs::rename(&archive, &away).unwrap();
-    set(&mut client, "last");
-    has_said(&directory, "No space left on device (os error 28); the log is not read until there is room");
-    disk.make_room();
-    fs::rename(&away, &archive).unwrap();
-    history(&archive, &["--key", "last"]);
-    let (status, out, err) = run(&["verify", &archive], b"");
-    assert!(status == 0 && !out.contains("missing"), "{out}{err}");
-    assert!(!fs::read_to_string(directory.path().join("said")).unwrap().contains("gap"));
+        // The spool has no room, and the archive cannot be reached.
+        let away = directory.path().join("away");
+        fs::rename(&archive, &away).unwrap();
+        set(&mut client, "last");
+        has_said(
+            &directory,
+            "No space left on device (os error 28); the log is not read until there is room",
+        );
+        disk.make_room();
+        fs::rename(&away, &archive).unwrap();
+        history(&archive, &["--key", "last"]);
+        let (status, out, err) = run(&["verify", &archive], b"");
+        assert!(status == 0 && !out.contains("missing"), "{out}{err}");
+        assert!(!fs::read_to_string(directory.path().join("said")).unwrap().contains("gap"));
+    });
 }
 
 #[test]
 fn nothing_is_lost_while_the_disk_of_the_archive_is_full_needs_namespaces() {
-    let (directory, archive) = directory();
-    let disk = Mounted::new(Path::new(&archive), 1 << 20);
-    let cluster = Cluster::start(1);
-    let mut client = cluster.server(0).client();
-    let keeper = Keeper::start(directory.path(), &cluster.addresses());
-    set(&mut client, "before");
-    history(&archive, &["--key", "before"]);
-    disk.fill_but(0);
-    set(&mut client, "meanwhile");
-    has_said(&directory, "cannot be written: ");
-    has_said(&directory, "No space left on device (os error 28); files are kept in ");
-    let (status, out, err) = run(&["verify", &archive], b"");
-    assert!(status == 0 && files(&archive, "part").is_empty(), "{out}{err}");
-    disk.make_room();
-    let meanwhile = history(&archive, &["--key", "meanwhile"]);
+    in_namespaces(|| {
+        let (directory, archive) = directory();
+        let disk = Mounted::new(Path::new(&archive), 1 << 20);
+        let cluster = Cluster::start(1);
+        let mut client = cluster.server(0).client();
+        let keeper = Keeper::start(directory.path(), &cluster.addresses());
+        set(&mut client, "before");
+        history(&archive, &["--key", "before"]);
+        disk.fill_but(0);
+        set(&mut client, "meanwhile");
+        has_said(&directory, "cannot be written: ");
+        has_said(&directory, "No space left on device (os error 28); files are kept in ");
+        let (status, out, err) = run(&["verify", &archive], b"");
+        assert!(status == 0 && files(&archive, "part").is_empty(), "{out}{err}");
+        disk.make_room();
+        let meanwhile = history(&archive, &["--key", "meanwhile"]);
 
-    // With a second snapshot, the first one is not needed any more, and its room is enough to go on.
-    drop(keeper);
-    let first = files(&archive, "snap").remove(0);
-    let kept = directory.path().join("first");
-    fs::copy(&first, &kept).unwrap();
-    fs::remove_file(&first).unwrap();
-    let keeper = Keeper::start(directory.path(), &cluster.addresses());
-    wait_for("the second snapshot", || files(&archive, "snap").pop());
-    drop(keeper);
-    fs::copy(&kept, &first).unwrap();
-    disk.fill_but(0);
-    let _keeper = Keeper::start_with(directory.path(), &cluster.addresses(), &["--keep", "1s"]);
-    set(&mut client, "last");
-    history(&archive, &["--key", "last"]);
-    assert!(!first.exists());
-    restore(&archive, directory.path(), &["--before", &position(&meanwhile)])
-        .failed_with("choose a later point in time");
+        // With a second snapshot, the first one is not needed any more, and its room is enough to go on.
+        drop(keeper);
+        let first = files(&archive, "snap").remove(0);
+        let kept = directory.path().join("first");
+        fs::copy(&first, &kept).unwrap();
+        fs::remove_file(&first).unwrap();
+        let keeper = Keeper::start(directory.path(), &cluster.addresses());
+        wait_for("the second snapshot", || files(&archive, "snap").pop());
+        drop(keeper);
+        fs::copy(&kept, &first).unwrap();
+        disk.fill_but(0);
+        let _keeper = Keeper::start_with(directory.path(), &cluster.addresses(), &["--keep", "1s"]);
+        set(&mut client, "last");
+        history(&archive, &["--key", "last"]);
+        assert!(!first.exists());
+        restore(&archive, directory.path(), &["--before", &position(&meanwhile)])
+            .failed_with("choose a later point in time");
+    });
 }
 
 /// An empty directory then stands in the place of the archive.

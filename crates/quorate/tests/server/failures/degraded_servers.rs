@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use quorate_harness::{
-    Client, Cluster, Plan, Preload, Server, eventually, free_port, ok, run, text, wait_for,
+    Client, Cluster, Plan, Preload, Server, eventually, free_port, in_namespaces, ok, run, text, wait_for,
 };
 use quorate_resp::Frame;
 use rustix::fs::{OFlags, fcntl_setfl};
@@ -81,34 +81,36 @@ fn a_server_whose_clock_is_years_behind_takes_part_needs_preloading() {
 
 #[test]
 fn writes_go_on_if_one_disk_is_full_and_another_server_restarts_needs_namespaces() {
-    let directory = TempDir::new().unwrap();
-    let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
-    let mut cluster = Cluster::plan(3, &["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
-    cluster.plans[0].data = mounted.0.join("data");
-    cluster.start_all();
-    cluster.leader();
-    mounted.fill_but(0);
-    eventually("the full disk", || cluster.server(0).info("quorate_disk_full") == "1");
-    for is_orderly in [true, false, true] {
-        lead(&cluster, 2);
-        // The leader prefers a server that has said that it has caught up.
-        eventually("the reports", || {
-            let servers = text(&cluster.server(2).client().call(&["SERVERS"]));
-            !servers.contains("\"is_replaying\":true")
-        });
-        let leader = cluster.take(2);
-        if is_orderly {
-            leader.stop();
-            assert_eq!(cluster.leader(), 1, "the server with free space");
-        } else {
-            leader.kill();
+    in_namespaces(|| {
+        let directory = TempDir::new().unwrap();
+        let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
+        let mut cluster = Cluster::plan(3, &["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
+        cluster.plans[0].data = mounted.0.join("data");
+        cluster.start_all();
+        cluster.leader();
+        mounted.fill_but(0);
+        eventually("the full disk", || cluster.server(0).info("quorate_disk_full") == "1");
+        for is_orderly in [true, false, true] {
+            lead(&cluster, 2);
+            // The leader prefers a server that has said that it has caught up.
+            eventually("the reports", || {
+                let servers = text(&cluster.server(2).client().call(&["SERVERS"]));
+                !servers.contains("\"is_replaying\":true")
+            });
+            let leader = cluster.take(2);
+            if is_orderly {
+                leader.stop();
+                assert_eq!(cluster.leader(), 1, "the server with free space");
+            } else {
+                leader.kill();
+            }
+            cluster.restart(2);
+            for at in [1, 2] {
+                let mut client = cluster.server(at).client();
+                eventually("a write", || matches!(client.call(&["APPEND", "k", "v"]), Frame::Integer(_)));
+            }
         }
-        cluster.restart(2);
-        for at in [1, 2] {
-            let mut client = cluster.server(at).client();
-            eventually("a write", || matches!(client.call(&["APPEND", "k", "v"]), Frame::Integer(_)));
-        }
-    }
+    });
 }
 
 #[test]

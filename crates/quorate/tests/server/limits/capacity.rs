@@ -8,12 +8,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_harness::{
-    Client, Cluster, Plan, Server, bulk, eventually, ok, run, succeeds, text, wait_closely, wait_for,
+    Client, Cluster, Plan, Server, assert_in_namespaces, bulk, eventually, in_namespaces, ok, run, succeeds,
+    text, wait_closely, wait_for,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
-
-use crate::support::abilities::NEEDS_MOUNTS;
 
 #[test]
 fn above_the_memory_limit_only_commands_that_may_add_data_are_refused() {
@@ -198,10 +197,11 @@ impl Mounted {
     }
 
     fn with(directory: &Path, options: &str) -> Self {
+        assert_in_namespaces();
         std::fs::create_dir_all(directory).unwrap();
         let mut mount = Command::new("mount");
         let status = mount.args(["-t", "tmpfs", "-o", options, "quorate-test"]).arg(directory).status();
-        assert!(status.is_ok_and(|status| status.success()), "{NEEDS_MOUNTS}");
+        assert!(status.unwrap().success(), "{mount:?}");
         Self(directory.to_owned())
     }
 
@@ -261,94 +261,100 @@ fn wait_for_refusal(client: &mut Client, disks: &[(&Mounted, u64)], key: &str) -
 
 #[test]
 fn a_full_disk_is_reported_and_the_server_recovers_needs_namespaces() {
-    let directory = TempDir::new().unwrap();
-    let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
-    let plan =
-        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
-    let server = plan.start_serving();
-    let mut client = server.client();
-    let value = "x".repeat(1 << 20);
-    let mut keys = 0;
-    let refused = loop {
-        match set(&mut client, &format!("k{keys}"), &value) {
-            // A snapshot may fill the disk before the server notices.
-            answer if answer == "OK" || answer.starts_with("INDOUBT ") => keys += 1,
-            answer => break answer,
+    in_namespaces(|| {
+        let directory = TempDir::new().unwrap();
+        let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
+        let plan =
+            Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
+        let server = plan.start_serving();
+        let mut client = server.client();
+        let value = "x".repeat(1 << 20);
+        let mut keys = 0;
+        let refused = loop {
+            match set(&mut client, &format!("k{keys}"), &value) {
+                // A snapshot may fill the disk before the server notices.
+                answer if answer == "OK" || answer.starts_with("INDOUBT ") => keys += 1,
+                answer => break answer,
+            }
+            assert!(keys < 64, "more than the disk can hold");
+        };
+        println!("after {keys} MiB: {refused}");
+        assert!(refused.starts_with("OOM disk full: ") && refused.contains("of server 1"), "{refused}");
+        assert!(refused.contains(&mounted.0.join("data").display().to_string()), "{refused}");
+        assert!(refused.contains("--disk-reserve is 8388608 bytes"), "{refused}");
+        assert_eq!(client.call(&["GET", "k0"]), bulk(&value));
+        // Deletes are enough to make room: after a snapshot of the remaining keys, the old log is deleted.
+        for key in 0..keys {
+            let answer = client.call(&["DEL", &format!("k{key}")]);
+            assert!(matches!(answer, Frame::Integer(_)), "{answer:?}");
         }
-        assert!(keys < 64, "more than the disk can hold");
-    };
-    println!("after {keys} MiB: {refused}");
-    assert!(refused.starts_with("OOM disk full: ") && refused.contains("of server 1"), "{refused}");
-    assert!(refused.contains(&mounted.0.join("data").display().to_string()), "{refused}");
-    assert!(refused.contains("--disk-reserve is 8388608 bytes"), "{refused}");
-    assert_eq!(client.call(&["GET", "k0"]), bulk(&value));
-    // Deletes are enough to make room: after a snapshot of the remaining keys, the old log is deleted.
-    for key in 0..keys {
-        let answer = client.call(&["DEL", &format!("k{key}")]);
-        assert!(matches!(answer, Frame::Integer(_)), "{answer:?}");
-    }
-    wait_for_service(&mut client, "after", &value);
-    // Now there is no room at all, not even for the log.
-    wait_for_refusal(&mut client, &[(&mounted, 0)], "grows");
-    assert_eq!(client.call(&["GET", "after"]), bulk(&value));
-    // Until now, the end of a snapshot could make room at any time.
-    assert_eq!(server.info("quorate_disk_full"), "1");
-    let free = server.number("quorate_disk_free_bytes");
-    assert!(free < 8 << 20, "{free}");
-    let (status, table, _) = run(&["status", "--servers", &plan.address()], b"");
-    assert!(status == 0 && table.contains("DISK-FREE") && table.contains("disk full: "), "{table}");
-    mounted.make_room();
-    wait_for_service(&mut client, "again", "v");
-    assert_eq!(server.info("quorate_disk_full"), "0");
-    // Everything is there after a restart.
-    server.kill();
-    let server = plan.start_serving();
-    let mut client = server.client();
-    assert_eq!(client.call(&["GET", "after"]), bulk(&value));
-    assert_eq!(client.call(&["GET", "again"]), bulk("v"));
+        wait_for_service(&mut client, "after", &value);
+        // Now there is no room at all, not even for the log.
+        wait_for_refusal(&mut client, &[(&mounted, 0)], "grows");
+        assert_eq!(client.call(&["GET", "after"]), bulk(&value));
+        // Until now, the end of a snapshot could make room at any time.
+        assert_eq!(server.info("quorate_disk_full"), "1");
+        let free = server.number("quorate_disk_free_bytes");
+        assert!(free < 8 << 20, "{free}");
+        let (status, table, _) = run(&["status", "--servers", &plan.address()], b"");
+        assert!(status == 0 && table.contains("DISK-FREE") && table.contains("disk full: "), "{table}");
+        mounted.make_room();
+        wait_for_service(&mut client, "again", "v");
+        assert_eq!(server.info("quorate_disk_full"), "0");
+        // Everything is there after a restart.
+        server.kill();
+        let server = plan.start_serving();
+        let mut client = server.client();
+        assert_eq!(client.call(&["GET", "after"]), bulk(&value));
+        assert_eq!(client.call(&["GET", "again"]), bulk("v"));
+    });
 }
 
 /// There is a lot of space, but no room for the name of another file.
 #[test]
 fn a_file_system_without_room_for_files_is_reported_needs_namespaces() {
-    const FILES_MAX: u64 = 60;
-    let directory = TempDir::new().unwrap();
-    let options = format!("size=64m,nr_inodes={FILES_MAX}");
-    let mounted = Mounted::with(&directory.path().join("m"), &options);
-    let plan =
-        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
-    let server = plan.start_serving();
-    let problem = |name: &str| server.has_problem(name, "");
-    assert!(problem("disk-low").contains(" more files (`df -i`)"));
-    let mut number = 0;
-    while File::create(mounted.0.join(format!("f{number}"))).is_ok() {
-        number += 1;
-    }
-    let mut client = server.client();
-    wait_closely("a refusal", || {
-        let answer = set(&mut client, "k", &"v".repeat(100_000));
-        answer.starts_with("OOM disk").then_some(())
+    in_namespaces(|| {
+        const FILES_MAX: u64 = 60;
+        let directory = TempDir::new().unwrap();
+        let options = format!("size=64m,nr_inodes={FILES_MAX}");
+        let mounted = Mounted::with(&directory.path().join("m"), &options);
+        let plan =
+            Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "1MiB", "--disk-reserve", "8MiB"]);
+        let server = plan.start_serving();
+        let problem = |name: &str| server.has_problem(name, "");
+        assert!(problem("disk-low").contains(" more files (`df -i`)"));
+        let mut number = 0;
+        while File::create(mounted.0.join(format!("f{number}"))).is_ok() {
+            number += 1;
+        }
+        let mut client = server.client();
+        wait_closely("a refusal", || {
+            let answer = set(&mut client, "k", &"v".repeat(100_000));
+            answer.starts_with("OOM disk").then_some(())
+        });
+        assert!(problem("disk-full").contains("cannot have more files"));
+        (0..number).for_each(|number| std::fs::remove_file(mounted.0.join(format!("f{number}"))).unwrap());
+        wait_for_service(&mut client, "k", "v");
     });
-    assert!(problem("disk-full").contains("cannot have more files"));
-    (0..number).for_each(|number| std::fs::remove_file(mounted.0.join(format!("f{number}"))).unwrap());
-    wait_for_service(&mut client, "k", "v");
 }
 
 #[test]
 fn a_server_starts_again_and_again_without_a_free_byte_needs_namespaces() {
-    let directory = TempDir::new().unwrap();
-    let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
-    let plan =
-        Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
-    let mut server = plan.start_serving();
-    assert_eq!(set(&mut server.client(), "k", "v"), "OK");
-    for _ in 0..3 {
-        mounted.fill_but(0);
-        server.kill();
-        mounted.fill_but(0);
-        server = plan.start_serving();
-        assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
-    }
+    in_namespaces(|| {
+        let directory = TempDir::new().unwrap();
+        let mounted = Mounted::new(&directory.path().join("m"), 64 << 20);
+        let plan =
+            Plan::alone(&mounted.0.join("data")).with_flags(&["--log-max", "4MiB", "--disk-reserve", "8MiB"]);
+        let mut server = plan.start_serving();
+        assert_eq!(set(&mut server.client(), "k", "v"), "OK");
+        for _ in 0..3 {
+            mounted.fill_but(0);
+            server.kill();
+            mounted.fill_but(0);
+            server = plan.start_serving();
+            assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
+        }
+    });
 }
 
 /// Three servers, each with its own small disk.
@@ -403,66 +409,70 @@ fn write_a_megabyte(client: &mut Client, prefix: &str) {
 
 #[test]
 fn one_full_disk_does_not_affect_clients_and_two_are_reported_needs_namespaces() {
-    let small = SmallDisks::start();
-    let leader = small.cluster.leader();
-    let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
-    let mut clients = [0, 1, 2].map(|at| small.client(at));
+    in_namespaces(|| {
+        let small = SmallDisks::start();
+        let leader = small.cluster.leader();
+        let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
+        let mut clients = [0, 1, 2].map(|at| small.client(at));
 
-    small.disks[one].fill_but(0);
-    write_a_megabyte(&mut clients[other], "a");
-    write_a_megabyte(&mut clients[one], "b");
-    assert_eq!(clients[one].call(&["GET", "a99"]), clients[leader].call(&["GET", "a99"]));
-    eventually("the shortage", || clients[one].info("quorate_disk_full") == "1");
-    assert_ne!(clients[one].info("quorate_disk_held_bytes"), "0");
+        small.disks[one].fill_but(0);
+        write_a_megabyte(&mut clients[other], "a");
+        write_a_megabyte(&mut clients[one], "b");
+        assert_eq!(clients[one].call(&["GET", "a99"]), clients[leader].call(&["GET", "a99"]));
+        eventually("the shortage", || clients[one].info("quorate_disk_full") == "1");
+        assert_ne!(clients[one].info("quorate_disk_held_bytes"), "0");
 
-    // With two full disks, there is no majority with room.
-    for at in [leader, one, other] {
-        let full = [(&small.disks[one], 0), (&small.disks[other], 1 << 20)];
-        let refused = wait_for_refusal(&mut clients[at], &full, &format!("c{at}"));
-        let names = [one, other].map(|at| format!("of server {}", at + 1));
-        assert!(names.iter().any(|name| refused.contains(name)), "{refused}");
-        assert_eq!(clients[at].call(&["EXISTS", "a0"]), Frame::Integer(1));
-        assert_eq!(clients[at].call(&["DEL", &format!("b{at}")]), Frame::Integer(1));
-    }
-    small.disks[other].make_room();
-    wait_for_service(&mut clients[leader], "d", "v");
-    small.disks[one].make_room();
-    small.converge();
+        // With two full disks, there is no majority with room.
+        for at in [leader, one, other] {
+            let full = [(&small.disks[one], 0), (&small.disks[other], 1 << 20)];
+            let refused = wait_for_refusal(&mut clients[at], &full, &format!("c{at}"));
+            let names = [one, other].map(|at| format!("of server {}", at + 1));
+            assert!(names.iter().any(|name| refused.contains(name)), "{refused}");
+            assert_eq!(clients[at].call(&["EXISTS", "a0"]), Frame::Integer(1));
+            assert_eq!(clients[at].call(&["DEL", &format!("b{at}")]), Frame::Integer(1));
+        }
+        small.disks[other].make_room();
+        wait_for_service(&mut clients[leader], "d", "v");
+        small.disks[one].make_room();
+        small.converge();
 
-    // If only the leader's disk is full, a server with room takes over.
-    let full = small.cluster.leader();
-    small.disks[full].fill_but(0);
-    eventually("another leader", || small.cluster.leader() != full);
-    for client in &mut clients {
-        wait_for_service(client, "e", &"x".repeat(10_000));
-        write_a_megabyte(client, "f");
-    }
-    assert_ne!(small.cluster.leader(), full);
-    small.disks[full].make_room();
-    small.converge();
+        // If only the leader's disk is full, a server with room takes over.
+        let full = small.cluster.leader();
+        small.disks[full].fill_but(0);
+        eventually("another leader", || small.cluster.leader() != full);
+        for client in &mut clients {
+            wait_for_service(client, "e", &"x".repeat(10_000));
+            write_a_megabyte(client, "f");
+        }
+        assert_ne!(small.cluster.leader(), full);
+        small.disks[full].make_room();
+        small.converge();
+    });
 }
 
 #[test]
 fn the_leader_dies_while_all_disks_are_full_needs_namespaces() {
-    let mut small = SmallDisks::start();
-    let leader = small.cluster.leader();
-    let other = small.cluster.other(leader);
-    let mut client = small.client(other);
-    write_a_megabyte(&mut client, "a");
-    let full: Vec<_> = small.disks.iter().map(|disk| (disk, 0)).collect();
-    wait_for_refusal(&mut client, &full, "b");
-    assert_eq!(client.call(&["DEL", "a0"]), Frame::Integer(1));
-    small.cluster.take(leader).kill();
-    let answer = wait_for("a leader", || {
-        let answer = text(&client.call(&["GET", "a1"]));
-        (!answer.starts_with("CLUSTERDOWN")).then_some(answer)
+    in_namespaces(|| {
+        let mut small = SmallDisks::start();
+        let leader = small.cluster.leader();
+        let other = small.cluster.other(leader);
+        let mut client = small.client(other);
+        write_a_megabyte(&mut client, "a");
+        let full: Vec<_> = small.disks.iter().map(|disk| (disk, 0)).collect();
+        wait_for_refusal(&mut client, &full, "b");
+        assert_eq!(client.call(&["DEL", "a0"]), Frame::Integer(1));
+        small.cluster.take(leader).kill();
+        let answer = wait_for("a leader", || {
+            let answer = text(&client.call(&["GET", "a1"]));
+            (!answer.starts_with("CLUSTERDOWN")).then_some(answer)
+        });
+        assert_eq!(answer.len(), 10_000);
+        small.disks.iter().for_each(Mounted::make_room);
+        eventually("service", || set(&mut client, "b", "w") == "OK");
+        small.cluster.restart(leader);
+        small.converge();
+        assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(100));
     });
-    assert_eq!(answer.len(), 10_000);
-    small.disks.iter().for_each(Mounted::make_room);
-    eventually("service", || set(&mut client, "b", "w") == "OK");
-    small.cluster.restart(leader);
-    small.converge();
-    assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(100));
 }
 
 #[test]

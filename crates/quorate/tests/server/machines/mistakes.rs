@@ -4,7 +4,7 @@ use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
-use quorate_harness::{Client, Fleet, Outcome, Server, host, wait_closely};
+use quorate_harness::{Client, Fleet, Outcome, Server, host, in_namespaces, wait_closely};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -70,19 +70,23 @@ fn no_group_is_created_on_or_moved_to_a_machine_that_cannot_take_it() {
 
 #[test]
 fn a_machine_with_a_full_disk_is_replaced_and_gets_no_group_needs_namespaces() {
-    let disks = [3, 5].map(|number| (number, SmallDisk::new()));
-    let mut fleet = Fleet::plan(2);
-    disks.iter().for_each(|(number, disk)| disk.attach(&fleet, *number));
-    fleet = fleet.founded();
-    let shop = Shop::open(fleet.proxy(1, &[]));
-    fleet.start([4, 5]);
-    disks.iter().for_each(|(_, disk)| disk.0.fill_but(0));
-    fleet.run(1, "machines replace #3 #5 --yes").failed_with("127.0.1.5: its disk is full");
-    assert!(fleet.succeeds(1, "machines replace #3 #4 --yes").contains("127.0.1.3 holds no group any more"));
-    // When the command ends, the new servers have applied their logs.
-    let status: Value = serde_json::from_str(&fleet.succeeds(1, "status --json")).unwrap();
-    assert!(!status.to_string().contains("replaying"), "{status}");
-    shop.close();
+    in_namespaces(|| {
+        let disks = [3, 5].map(|number| (number, SmallDisk::new()));
+        let mut fleet = Fleet::plan(2);
+        disks.iter().for_each(|(number, disk)| disk.attach(&fleet, *number));
+        fleet = fleet.founded();
+        let shop = Shop::open(fleet.proxy(1, &[]));
+        fleet.start([4, 5]);
+        disks.iter().for_each(|(_, disk)| disk.0.fill_but(0));
+        fleet.run(1, "machines replace #3 #5 --yes").failed_with("127.0.1.5: its disk is full");
+        assert!(
+            fleet.succeeds(1, "machines replace #3 #4 --yes").contains("127.0.1.3 holds no group any more")
+        );
+        // When the command ends, the new servers have applied their logs.
+        let status: Value = serde_json::from_str(&fleet.succeeds(1, "status --json")).unwrap();
+        assert!(!status.to_string().contains("replaying"), "{status}");
+        shop.close();
+    });
 }
 
 #[test]

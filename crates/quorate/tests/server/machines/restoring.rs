@@ -4,7 +4,9 @@ use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 
-use quorate_harness::{Client, Fleet, Outcome, Preload, SOON, eventually, host, ok, text, try_for};
+use quorate_harness::{
+    Client, Fleet, Outcome, Preload, SOON, eventually, host, in_namespaces, ok, text, try_for,
+};
 use rustix::process::Signal;
 
 const RESTORE: &str = "machines restore --from backup.snap --yes";
@@ -194,46 +196,50 @@ fn a_trial_restore_with_the_same_key_never_stops_the_cluster() {
 
 #[test]
 fn a_disk_without_room_for_both_takes_the_backup_only_if_the_old_data_is_given_up_needs_namespaces() {
-    let disk = super::mistakes::SmallDisk::new();
-    let fleet = Fleet::plan(1);
-    disk.attach(&fleet, 3);
-    let fleet = fleet.founded();
-    fleet.succeeds(1, "put a saved");
-    fleet.succeeds(1, "backup --out backup.snap");
-    // These values begin the third segment of the log, so the old data is larger than a restored directory.
-    let (mut client, value) = (fleet.client(1), "x".repeat(1 << 20));
-    (0..13).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), ok()));
-    fleet.succeeds(1, "put a later");
-    eventually("the third segment", || {
-        fleet.data(3).join("log-0000000003").metadata().is_ok_and(|it| it.len() >= 16 << 20)
-    });
-    has(&fleet, 3, "later");
-    // The backup alone would fit, but not the log that its server needs.
-    disk.0.fill_but(1 << 20);
-    fleet.run(1, RESTORE).failed_with("127.0.1.3: its disk has");
-    disk.0.fill_but(0);
-    let (code, said) = fleet.run(1, RESTORE);
-    assert!(
-        code == 1 && said.contains("127.0.1.3: its disk has") && said.contains("--delete-old-data"),
-        "{said}"
-    );
-    has(&fleet, 1, "later");
+    in_namespaces(|| {
+        let disk = super::mistakes::SmallDisk::new();
+        let fleet = Fleet::plan(1);
+        disk.attach(&fleet, 3);
+        let fleet = fleet.founded();
+        fleet.succeeds(1, "put a saved");
+        fleet.succeeds(1, "backup --out backup.snap");
+        // These values begin the third segment of the log, so the old data is larger than a restored
+        // directory.
+        let (mut client, value) = (fleet.client(1), "x".repeat(1 << 20));
+        (0..13).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), ok()));
+        fleet.succeeds(1, "put a later");
+        eventually("the third segment", || {
+            fleet.data(3).join("log-0000000003").metadata().is_ok_and(|it| it.len() >= 16 << 20)
+        });
+        has(&fleet, 3, "later");
+        // The backup alone would fit, but not the log that its server needs.
+        disk.0.fill_but(1 << 20);
+        fleet.run(1, RESTORE).failed_with("127.0.1.3: its disk has");
+        disk.0.fill_but(0);
+        let (code, said) = fleet.run(1, RESTORE);
+        assert!(
+            code == 1 && said.contains("127.0.1.3: its disk has") && said.contains("--delete-old-data"),
+            "{said}"
+        );
+        has(&fleet, 1, "later");
 
-    // With this obstacle, the supervisor cannot store the decision even when it has made room. That
-    // interrupts the restore.
-    let (obstacle, notes) = (fleet.data(3).join("machine/state.json.new"), fleet.data(2).join("notes.txt"));
-    eventually("the obstacle", || std::fs::create_dir(&obstacle).is_ok());
-    std::fs::write(notes, "of the operator").unwrap();
-    let (code, said) = fleet.run(1, &format!("{RESTORE} --delete-old-data"));
-    assert!(said.contains("lose their data before the backup is sent"), "{said}");
-    assert!(code == 3 && said.contains("state.json cannot be written"), "{said}");
-    assert!(!fleet.data(3).join("identity").exists());
-    std::fs::remove_dir(obstacle).unwrap();
-    fleet.succeeds(1, &advice(&fleet, "A restore has deleted the old data"));
-    has(&fleet, 3, "saved");
-    let set_aside = fleet.data(2).join("set-aside").read_dir().unwrap().next().unwrap().unwrap().path();
-    assert!(set_aside.join("notes.txt").exists(), "only the files of the server are deleted");
-    fleet.run(1, "machines restore --undo --yes").failed_with("needs its earlier data on a majority");
+        // With this obstacle, the supervisor cannot store the decision even when it has made room. That
+        // interrupts the restore.
+        let (obstacle, notes) =
+            (fleet.data(3).join("machine/state.json.new"), fleet.data(2).join("notes.txt"));
+        eventually("the obstacle", || std::fs::create_dir(&obstacle).is_ok());
+        std::fs::write(notes, "of the operator").unwrap();
+        let (code, said) = fleet.run(1, &format!("{RESTORE} --delete-old-data"));
+        assert!(said.contains("lose their data before the backup is sent"), "{said}");
+        assert!(code == 3 && said.contains("state.json cannot be written"), "{said}");
+        assert!(!fleet.data(3).join("identity").exists());
+        std::fs::remove_dir(obstacle).unwrap();
+        fleet.succeeds(1, &advice(&fleet, "A restore has deleted the old data"));
+        has(&fleet, 3, "saved");
+        let set_aside = fleet.data(2).join("set-aside").read_dir().unwrap().next().unwrap().unwrap().path();
+        assert!(set_aside.join("notes.txt").exists(), "only the files of the server are deleted");
+        fleet.run(1, "machines restore --undo --yes").failed_with("needs its earlier data on a majority");
+    });
 }
 
 #[test]

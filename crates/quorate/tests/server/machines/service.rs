@@ -7,7 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use quorate_harness::{
-    Client, Fleet, Process, SOON, Server, eventually, free_port, host, ok, quorate, succeeds, text, wait_for,
+    Client, Fleet, Process, SOON, Server, eventually, free_port, host, in_namespaces, ok, quorate, succeeds,
+    text, wait_for,
 };
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process, test_kill_process};
@@ -140,15 +141,17 @@ fn the_proxy_enforces_tls_and_client_certificates() {
 /// The proxy reaches the servers through a loopback address, as with Debian's line for the host name.
 #[test]
 fn the_clients_of_a_proxy_that_other_machines_can_reach_are_not_local_needs_namespaces() {
-    let fleet = Fleet::plan(2);
-    let [listen, peer, _] = fleet.ports;
-    let mut command = quorate();
-    command.args(["serve", "--id", "1", "--groups", "2", "--peers", &format!("1=127.0.0.1:{peer}")]);
-    let mut machine =
-        fleet.spawn(command.args(["--listen", &format!("0.0.0.0:{listen}"), "--data"]).arg(fleet.data(1)));
-    machine.ready_line();
-    let reply = text(&machine.client().call(&["SET", "a", "1"]));
-    assert!(reply.starts_with("NOAUTH"), "{reply}");
+    in_namespaces(|| {
+        let fleet = Fleet::plan(2);
+        let [listen, peer, _] = fleet.ports;
+        let mut command = quorate();
+        command.args(["serve", "--id", "1", "--groups", "2", "--peers", &format!("1=127.0.0.1:{peer}")]);
+        let mut machine = fleet
+            .spawn(command.args(["--listen", &format!("0.0.0.0:{listen}"), "--data"]).arg(fleet.data(1)));
+        machine.ready_line();
+        let reply = text(&machine.client().call(&["SET", "a", "1"]));
+        assert!(reply.starts_with("NOAUTH"), "{reply}");
+    });
 }
 
 /// The processes of one machine as `quorate@.service` and `quorate-proxy.service` run them.

@@ -4,7 +4,7 @@ use quorate_harness::{Cluster, Plan, ok};
 
 use crate::support::programs::{node, run};
 
-const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.11.0"];
+pub(crate) const BROWSER_PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.11.0"];
 /// Names of the browser on different systems.
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
@@ -13,7 +13,7 @@ pub(crate) fn browse(name: &str, arguments: &[String]) -> String {
     let paths = std::env::var_os("PATH").unwrap();
     let mut programs = std::env::split_paths(&paths).flat_map(|path| BROWSERS.map(|name| path.join(name)));
     let browser = programs.find(|program| program.is_file()).expect("a browser; ./check installs chromium");
-    run(node(&PACKAGES, name).arg(browser).args(arguments))
+    run(node(&BROWSER_PACKAGES, name).arg(browser).args(arguments))
 }
 
 #[test]

@@ -15,8 +15,6 @@ use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::abilities::NEEDS_ROOT;
-
 /// A text as editors on Windows save it: with a byte order mark.
 fn as_utf_8(text: &str) -> Vec<u8> {
     [&b"\xef\xbb\xbf"[..], text.replace('\n', "\r\n").as_bytes()].concat()
@@ -190,7 +188,10 @@ fn the_status_warns_before_new_clients_fail() {
 
 #[test]
 fn files_of_another_user_are_named_with_the_command_that_helps_needs_root() {
-    assert!(rustix::process::geteuid().is_root(), "{NEEDS_ROOT}");
+    assert!(
+        rustix::process::geteuid().is_root(),
+        "this test becomes another user: run it as root, or use --skip _needs_root"
+    );
     let directory = TempDir::new().unwrap();
     let key = directory.path().join("cluster.key").display().to_string();
     succeeds(&["certs", "init", &key]);

@@ -7,7 +7,6 @@ use quorate_harness::binary;
 use tempfile::TempDir;
 
 use crate::operation::installed::{blocks, blocks_of};
-use crate::support::abilities::NEEDS_MOUNTS;
 use crate::support::programs::installed;
 
 const SECURED: &str = "A secured cluster on three machines";
@@ -48,7 +47,7 @@ fn the_page_about_groups_works_word_for_word_on_bare_machines_needs_root() {
 
 /// Installs the release archive on three machines, and creates a cluster with these commands.
 fn follow_on_bare_machines(create: &str, verdict: &str) {
-    assert!(rustix::process::geteuid().is_root(), "{NEEDS_MOUNTS}");
+    assert!(rustix::process::geteuid().is_root(), "debootstrap needs root; or use --skip _needs_root");
     let debian = installed("debian-with-rsync", |directory| {
         let release = std::fs::read_to_string("/etc/os-release").unwrap();
         // The binary of these tests needs the C library of this machine.

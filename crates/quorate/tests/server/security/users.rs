@@ -5,14 +5,13 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use quorate_harness::{
-    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, run_merged, run_suggested,
-    succeeds, suggested, text, wait_for, words,
+    Client, Cluster, Outcome, Plan, Redis, Server, bulk, eventually, in_namespaces, ok, outer_address, run,
+    run_merged, run_suggested, succeeds, suggested, text, wait_for, words,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::commands::differential::Random;
-use crate::support::abilities::outer_address;
 
 #[track_caller]
 fn error(client: &mut Client, command: &str) -> String {
@@ -335,70 +334,75 @@ fn many_clients_log_in_at_once() {
 
 #[test]
 fn clients_on_other_machines_need_tls_and_a_password_needs_namespaces() {
-    let address = outer_address();
-    let directory = TempDir::new().unwrap();
-    let answer = |flags: &[&str]| {
-        let mut plan = Plan::alone(&directory.path().join(flags.join(""))).with_flags(flags);
-        plan.flags.extend(["--listen".to_owned(), format!("0.0.0.0:{}", plan.port)]);
-        let mut command = quorate_harness::quorate();
-        command
-            .arg("serve")
-            .args(["--id", "1", "--peers", &plan.peers, "--data"])
-            .arg(&plan.data)
-            .args(&plan.flags);
-        let mut server = Server::spawn(&mut command, plan.port);
-        server.ready_line();
-        server.serving();
-        let stream = TcpStream::connect((address, plan.port)).unwrap();
-        let mut client = Client::of(stream);
-        // The default user accepts every password. That must not help.
-        let login = client.call(&["AUTH", "default", "anything"]);
-        let answer = if login == ok() { client.call(&["GET", "k"]) } else { login };
-        (server, answer)
-    };
-    let (_server, refused) = answer(&[]);
-    assert!(text(&refused).contains("use TLS"), "{refused:?}");
-    let (server, refused) = answer(&["--plain-clients"]);
-    assert!(text(&refused).contains("`quorate users passwd admin --data"), "{refused:?}");
-    let log =
-        wait_for("the command in the log", || Some(server.log()).filter(|log| log.contains("no passwords")));
-    run_suggested(suggested(log.lines().last().unwrap()));
-    let (_server, found) = answer(&["--plain-clients", "--no-passwords"]);
-    assert_eq!(found, Frame::Null);
+    in_namespaces(|| {
+        let address = outer_address();
+        let directory = TempDir::new().unwrap();
+        let answer = |flags: &[&str]| {
+            let mut plan = Plan::alone(&directory.path().join(flags.join(""))).with_flags(flags);
+            plan.flags.extend(["--listen".to_owned(), format!("0.0.0.0:{}", plan.port)]);
+            let mut command = quorate_harness::quorate();
+            command
+                .arg("serve")
+                .args(["--id", "1", "--peers", &plan.peers, "--data"])
+                .arg(&plan.data)
+                .args(&plan.flags);
+            let mut server = Server::spawn(&mut command, plan.port);
+            server.ready_line();
+            server.serving();
+            let stream = TcpStream::connect((address, plan.port)).unwrap();
+            let mut client = Client::of(stream);
+            // The default user accepts every password. That must not help.
+            let login = client.call(&["AUTH", "default", "anything"]);
+            let answer = if login == ok() { client.call(&["GET", "k"]) } else { login };
+            (server, answer)
+        };
+        let (_server, refused) = answer(&[]);
+        assert!(text(&refused).contains("use TLS"), "{refused:?}");
+        let (server, refused) = answer(&["--plain-clients"]);
+        assert!(text(&refused).contains("`quorate users passwd admin --data"), "{refused:?}");
+        let log = wait_for("the command in the log", || {
+            Some(server.log()).filter(|log| log.contains("no passwords"))
+        });
+        run_suggested(suggested(log.lines().last().unwrap()));
+        let (_server, found) = answer(&["--plain-clients", "--no-passwords"]);
+        assert_eq!(found, Frame::Null);
+    });
 }
 
 /// From nothing to three servers that other machines can use, with TLS and a password: one command for the
 /// key, one for each server, and one for the password.
 #[test]
 fn five_commands_start_a_secure_cluster_needs_namespaces() {
-    let address = outer_address();
-    let cluster = Cluster::plan(3, &[]);
-    let directory = TempDir::new().unwrap();
-    let path = |name: &str| directory.path().join(name).display().to_string();
-    succeeds(&["certs", "init", &path("cluster.key")]);
-    let peers = cluster.plans[0].peers.replace("127.0.0.1", &address.to_string());
-    let start = |plan: &Plan| {
-        let (id, listen) = (plan.id.to_string(), format!("{address}:{}", plan.port));
-        let mut command = quorate_harness::quorate();
-        command
-            .args(["serve", "--id", &id, "--listen", &listen, "--peers", &peers])
-            .arg("--data")
-            .arg(&plan.data);
-        command.args(["--cluster-key", &path("cluster.key")]);
-        Server::spawn(&mut command, plan.port)
-    };
-    let mut servers: Vec<Server> = cluster.plans.iter().map(start).collect();
-    servers.iter_mut().for_each(|server| assert!(server.ready_line().starts_with("ready ")));
-    let data = cluster.plans[1].data.display().to_string();
-    let (status, password, _) = run(&["users", "passwd", "--data", &data], b"");
-    assert_eq!(status, 0, "{}", servers[1].log());
+    in_namespaces(|| {
+        let address = outer_address();
+        let cluster = Cluster::plan(3, &[]);
+        let directory = TempDir::new().unwrap();
+        let path = |name: &str| directory.path().join(name).display().to_string();
+        succeeds(&["certs", "init", &path("cluster.key")]);
+        let peers = cluster.plans[0].peers.replace("127.0.0.1", &address.to_string());
+        let start = |plan: &Plan| {
+            let (id, listen) = (plan.id.to_string(), format!("{address}:{}", plan.port));
+            let mut command = quorate_harness::quorate();
+            command
+                .args(["serve", "--id", &id, "--listen", &listen, "--peers", &peers])
+                .arg("--data")
+                .arg(&plan.data);
+            command.args(["--cluster-key", &path("cluster.key")]);
+            Server::spawn(&mut command, plan.port)
+        };
+        let mut servers: Vec<Server> = cluster.plans.iter().map(start).collect();
+        servers.iter_mut().for_each(|server| assert!(server.ready_line().starts_with("ready ")));
+        let data = cluster.plans[1].data.display().to_string();
+        let (status, password, _) = run(&["users", "passwd", "--data", &data], b"");
+        assert_eq!(status, 0, "{}", servers[1].log());
 
-    // An application needs the certificate of the authority, and the password.
-    std::fs::write(path("ca.crt"), run(&["certs", "ca", "--cluster-key", &path("cluster.key")], b"").1)
-        .unwrap();
-    std::fs::write(path("password"), password).unwrap();
-    let target = ["--servers", &format!("{address}:{}", cluster.plans[2].port), "--ca", &path("ca.crt")];
-    let login = ["--user", "admin", "--password-file", &path("password")];
-    succeeds(&[&["put", "k", "v"], &target[..], &login].concat());
-    run(&[&["get", "k", "--timeout", "1s"], &target[..]].concat(), b"").failed_with("NOAUTH");
+        // An application needs the certificate of the authority, and the password.
+        std::fs::write(path("ca.crt"), run(&["certs", "ca", "--cluster-key", &path("cluster.key")], b"").1)
+            .unwrap();
+        std::fs::write(path("password"), password).unwrap();
+        let target = ["--servers", &format!("{address}:{}", cluster.plans[2].port), "--ca", &path("ca.crt")];
+        let login = ["--user", "admin", "--password-file", &path("password")];
+        succeeds(&[&["put", "k", "v"], &target[..], &login].concat());
+        run(&[&["get", "k", "--timeout", "1s"], &target[..]].concat(), b"").failed_with("NOAUTH");
+    });
 }

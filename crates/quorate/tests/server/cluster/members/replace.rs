@@ -8,7 +8,7 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Instant;
 
-use quorate_harness::{Cluster, quorate, run, succeeds};
+use quorate_harness::{Cluster, in_namespaces, quorate, run, succeeds};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use super::cases::{VOTE, column, holds_all, join};
@@ -74,22 +74,24 @@ fn on_a_terminal(arguments: &[&str]) -> (i32, String) {
 
 #[test]
 fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause_needs_namespaces() {
-    let flags = ["--log-tail", "0", "--disk-reserve", "1MiB", "--log-max", "4MiB"];
-    let mut cluster = Cluster::start_with(3, &flags);
-    let leader = cluster.leader();
-    let mut client = cluster.server(leader).client();
-    let value = "x".repeat(1 << 20);
-    client.set_keys(24, &value);
-    let servers = cluster.addresses();
-    succeeds(&["snapshot", "--servers", &servers, "--timeout", "60s"]);
-    // The directory of the new server.
-    let directory = cluster.plans[0].data.with_file_name("joined-4");
-    let disk = Mounted::new(&directory, 16 << 20);
-    let new = join(&mut cluster, 4);
-    let (old, address) = ((cluster.other(leader) + 1).to_string(), cluster.plans[new].peer_address());
-    let (code, out, err) = run(&["members", "replace", &old, "4", &address, "--servers", &servers], b"");
-    cluster.take(new).kill();
-    drop(disk);
-    assert!(code == 3 && err.contains("server 4 cannot store the data: "), "{code} {out}{err}");
-    assert!(err.contains("No space left on device"), "{err}");
+    in_namespaces(|| {
+        let flags = ["--log-tail", "0", "--disk-reserve", "1MiB", "--log-max", "4MiB"];
+        let mut cluster = Cluster::start_with(3, &flags);
+        let leader = cluster.leader();
+        let mut client = cluster.server(leader).client();
+        let value = "x".repeat(1 << 20);
+        client.set_keys(24, &value);
+        let servers = cluster.addresses();
+        succeeds(&["snapshot", "--servers", &servers, "--timeout", "60s"]);
+        // The directory of the new server.
+        let directory = cluster.plans[0].data.with_file_name("joined-4");
+        let disk = Mounted::new(&directory, 16 << 20);
+        let new = join(&mut cluster, 4);
+        let (old, address) = ((cluster.other(leader) + 1).to_string(), cluster.plans[new].peer_address());
+        let (code, out, err) = run(&["members", "replace", &old, "4", &address, "--servers", &servers], b"");
+        cluster.take(new).kill();
+        drop(disk);
+        assert!(code == 3 && err.contains("server 4 cannot store the data: "), "{code} {out}{err}");
+        assert!(err.contains("No space left on device"), "{err}");
+    });
 }
