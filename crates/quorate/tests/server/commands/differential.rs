@@ -2,15 +2,15 @@
 //! connections alternate, two of them with RESP3, and another one listens to the key events. If the answers
 //! or events differ, the test looks for a short sequence that shows it.
 //!
-//! `QUORATE_DIFFERENTIAL_SEEDS=1000` runs more sequences than usual. With Redis 8.8 or Valkey 9.1 as the
-//! `redis-server` in `PATH`, the test compares their newer commands instead. These servers differ from
-//! Redis 7 in details of the older commands.
+//! `QUORATE_DIFFERENTIAL_SEEDS=1000` runs more sequences than usual. Redis 7.0 is the reference for its own
+//! commands, because later servers differ from it, and from each other, in details of these commands.
+//! `./check --long comparison` compares the newer commands with Redis 8.8 and Valkey 9.1.
 
 mod commands;
 mod extensions;
 
 use commands::{COLLECTIONS, COMMANDS, OTHERS, SCRIPTS, STREAMS, TIMES, UNORDERED};
-use extensions::{EXTENSIONS, STREAMS_OF_REDIS};
+use extensions::{OF_REDIS, OF_VALKEY, STREAMS_OF_REDIS};
 use quorate_harness::{Client, Redis, Server};
 use quorate_resp::Frame;
 
@@ -424,15 +424,29 @@ fn is_equal(expected: &Frame, found: &Frame) -> bool {
 
 #[test]
 fn redis_gives_the_same_answers() {
-    let quorate = Server::alone(&[]);
-    let pair = Pair { redis: Redis::start(), quorate };
+    compare_with("redis-server", "redis_version:7.0.", &[COMMANDS, COLLECTIONS, STREAMS, OTHERS]);
+}
+
+#[test]
+fn newer_commands_answer_as_in_redis_8() {
+    compare_with("redis-server-8.8", "redis_version:8.8.", &[OF_REDIS, STREAMS_OF_REDIS]);
+}
+
+#[test]
+fn newer_commands_answer_as_in_valkey() {
+    compare_with("valkey-server-9.1", "valkey_version:9.1.", &[OF_VALKEY]);
+}
+
+/// Each sequence draws its commands from one of the lists. `version` must be in the `INFO` of the program.
+fn compare_with(program: &str, version: &str, lists: &[&[&str]]) {
+    let redis = Redis::start_program(program);
+    let info = quorate_harness::text(&redis.client().call(&["INFO", "server"]));
+    assert!(
+        info.contains(version),
+        "this test needs a {program} with {version}x in PATH, but found:\n{info}"
+    );
+    let pair = Pair { redis, quorate: Server::alone(&[]) };
     let seeds = std::env::var("QUORATE_DIFFERENTIAL_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
-    let mut peer = Client::connect(pair.redis.port);
-    let known = EXTENSIONS.iter().filter(|(probe, _)| !matches!(peer.call(probe), Frame::Error(_)));
-    let mut lists: Vec<&[&str]> = known.map(|(_, commands)| *commands).collect();
-    if lists.is_empty() {
-        lists = vec![COMMANDS, COLLECTIONS, STREAMS, OTHERS];
-    }
     let mut differences = Vec::new();
     for seed in 1..=seeds {
         let mut random = Random(seed);

@@ -1,15 +1,7 @@
-//! The commands and options of newer servers. They are compared only if the `redis-server` in `PATH` has
-//! them.
-
-/// A command that succeeds only on a server that has all commands of the list, and that list.
-pub(super) const EXTENSIONS: [(&[&str], &[&str]); 3] = [
-    (&["increx", "a"], OF_REDIS),
-    (&["increx", "a"], STREAMS_OF_REDIS),
-    (&["hsetex", "b", "nx", "fields", "1", "f", "1"], OF_VALKEY),
-];
+//! The commands and options that Redis 7.0 lacks.
 
 /// Redis 8.8. C stands for a digest, and DECIMAL for a number that is exact in binary, too.
-const OF_REDIS: &[&str] = &[
+pub(super) const OF_REDIS: &[&str] = &[
     "set K N",
     "set K I",
     "set K N ifeq N [get]",
@@ -87,7 +79,7 @@ pub(super) const STREAMS_OF_REDIS: &[&str] = &[
 ];
 
 /// Valkey 9.1.
-const OF_VALKEY: &[&str] = &[
+pub(super) const OF_VALKEY: &[&str] = &[
     "hsetex K nx fields 1 N V",
     "hsetex K xx [fnx] fields 1 N V",
     "hsetex K [nx] [xx] [fxx] ex 100 fields 1 N V",
