@@ -22,10 +22,11 @@ const CLIENTS: u64 = 100_000;
 /// The number of clients whose writes share one entry.
 const CLIENTS_AN_ENTRY: u64 = 1_000;
 
-/// The memory of this process. This is a real measurement, so the same seed can give different values.
-fn resident_bytes() -> Option<u64> {
+/// The size of this process's heap and stack. This is a real measurement, so the same seed can give different
+/// values. The resident size would also count the pages of code that runs for the first time.
+fn data_bytes() -> Option<u64> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;
+    let pages: u64 = text.split_whitespace().nth(5)?.parse().ok()?;
     Some(pages * 4_096)
 }
 
@@ -75,7 +76,7 @@ pub(crate) fn many_clients(_: u64) -> Verdict {
     for entry in 0..CLIENTS / CLIENTS_AN_ENTRY {
         // The first entry allocates the buffers that later entries reuse.
         if entry == 1 {
-            before = resident_bytes();
+            before = data_bytes();
         }
         let opens = vec![LoggedWrite::OpenSession { ttl_ms: None }; CLIENTS_AN_ENTRY as usize];
         let index = server.write(gateway, &opens);
@@ -91,13 +92,13 @@ pub(crate) fn many_clients(_: u64) -> Verdict {
         let puts: Vec<LoggedWrite> = (0..CLIENTS_AN_ENTRY as u32).map(once).collect();
         server.write(gateway, &puts);
     }
-    let (Some(before), Some(after)) = (before, resident_bytes()) else {
+    let (Some(before), Some(after)) = (before, data_bytes()) else {
         return failed("this system does not report the memory of a process".to_owned());
     };
     let open = server.machine.sessions().clients();
     demand(open == CLIENTS, || format!("{open} sessions are open"))?;
     let a_client = after.saturating_sub(before) / (CLIENTS - CLIENTS_AN_ENTRY);
-    // About 176 bytes per client were measured. The session with one reply takes 80 bytes. Its item in each
+    // About 195 bytes per client were measured. The session with one reply takes 80 bytes. Its item in each
     // of two B-trees takes 49 bytes, because the trees are half empty if keys come in order. The overhead of
     // the allocator differs between systems.
     Ok(Figures { list: vec![Figure::new("bytes a client", a_client, 200, 199).at_least(1)], took: 0 })
