@@ -35,11 +35,42 @@ fn the_list_holds_every_test_of_the_course_once() {
     }
 }
 
-/// One of the tests measures the memory of its process, so no other test may run in that process.
+/// On a reliable network, these tests make the most calls, and take three quarters of the time of all tests.
+/// The others have the same faults on an unreliable network.
+const LONGEST: [&str; 7] = [
+    "Concurrent3A",
+    "ManyPartitionsManyClients3A",
+    "PersistOneClient3A",
+    "PersistConcurrent3A",
+    "PersistPartition3A",
+    "SnapshotRecover3B",
+    "SnapshotRecoverManyClients3B",
+];
+
+/// One of the tests measures the memory of its process, so each test gets its own process.
+fn passes(name: &str) {
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate-sim")).args(["lab", name]).output().expect(name);
+    let line = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{line}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(line.starts_with(&format!("{name}  passed")), "{line}");
+}
+
+/// The halves run in parallel.
+fn half_of_the_shorter_tests(first: usize) -> impl Iterator<Item = &'static str> {
+    SCENARIOS.iter().map(|test| test.name).filter(|name| !LONGEST.contains(name)).skip(first).step_by(2)
+}
+
 #[test]
-fn every_test_passes() {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate-sim")).arg("lab").output().unwrap();
-    let lines = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{lines}{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(lines.lines().count(), SCENARIOS.len(), "{lines}");
+fn the_shorter_tests_pass_1() {
+    half_of_the_shorter_tests(0).for_each(passes);
+}
+
+#[test]
+fn the_shorter_tests_pass_2() {
+    half_of_the_shorter_tests(1).for_each(passes);
+}
+
+#[test]
+fn the_longest_tests_pass() {
+    LONGEST.into_iter().for_each(passes);
 }
