@@ -1,11 +1,6 @@
 # shellcheck shell=bash
 # ./check --lint: formatting, linters and type checkers. It runs no test.
 
-ruff_version=0.17.8
-mypy_version=2.5.0
-redis_py_version=8.1.0
-eslint_version=10.17.0
-
 # The profile of the tests lets them reuse the build scripts and macros. The only default feature is jemalloc, whose C code
 # would take a third of the time, for two lines of Rust.
 lint_options=(--profile test --no-default-features --locked)
@@ -15,31 +10,22 @@ lint_workspace() {
     cargo fmt --all --check
 
     step clippy
-    cargo clippy --workspace --all-targets "${lint_options[@]}" -- -D warnings
+    cargo clippy "${all_tests[@]}" --examples --benches "${lint_options[@]}" -- -D warnings
 }
 
 lint_python() {
-    local tools=$target/ruff-$ruff_version-mypy-$mypy_version
     local typed=(scripts/comparison/large.py scripts/{disks,distance,documents,footprint,groups,guide,harness,idle,instructions})
     typed+=(scripts/{large_values,machines,manual,memory,migrating,migration,outages,pipelines,pods,proxy,queues,refusals,s3,size,small})
     typed+=(scripts/{databases,search,searching,split,splitting,tenants,test-deploy,test-release,threads,upgrade})
     step "lint the Python files"
-    if [ ! -x "$tools/bin/ruff" ]; then
-        download python3 -m pip install --quiet --no-compile --disable-pip-version-check --target "$tools" \
-            "ruff==$ruff_version" "mypy==$mypy_version" "redis==$redis_py_version"
-    fi
-    "$tools/bin/ruff" check --no-cache crates/quorate/tests/clients clients/python "${typed[@]}"
-    PYTHONPATH=$tools MYPYPATH=scripts python3 -m mypy --cache-dir=/dev/null --config-file clients/python/pyproject.toml \
+    "$python_linters/bin/ruff" check --no-cache crates/quorate/tests/clients clients/python "${typed[@]}"
+    PYTHONPATH=$python_linters MYPYPATH=scripts python3 -m mypy --cache-dir=/dev/null --config-file clients/python/pyproject.toml \
         --scripts-are-modules --follow-imports=silent clients/python/src "${typed[@]}"
 }
 
 lint_javascript() {
-    local tools=$target/eslint-$eslint_version
     step "lint the package for JavaScript"
-    if [ ! -x "$tools/node_modules/.bin/eslint" ]; then
-        download npm install --loglevel=error --no-audit --no-fund --prefix "$tools" "eslint@$eslint_version" @eslint/js@10.0.1
-    fi
-    NODE_PATH=$tools/node_modules "$tools/node_modules/.bin/eslint" \
+    NODE_PATH=$javascript_linter/node_modules "$javascript_linter/node_modules/.bin/eslint" \
         --config clients/javascript/eslint.config.cjs clients/javascript crates/quorate/tests/clients/{machine_*,pipelines}.cjs
 }
 
@@ -55,7 +41,7 @@ lint_dependencies() {
 }
 
 check_lint() {
-    install_commands python3 npm shellcheck
+    need python3 python3-pip npm shellcheck ruff-and-mypy eslint
 
     step "lint the checks"
     shellcheck --external-sources --check-sourced check checks/rustc
@@ -71,7 +57,7 @@ check_lint() {
     step doc
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps "${lint_options[@]}"
 
-    if cargo deny --version >/dev/null 2>&1; then lint_dependencies; fi
+    if is_present cargo-deny; then lint_dependencies; fi
 
     print_times
     echo "The linters have passed."

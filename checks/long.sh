@@ -1,11 +1,18 @@
 # shellcheck shell=bash
 # ./check --long: what takes too long for each change. Each part can run alone, and is sized for at most an hour on two cores.
 
-deny_version=0.20.2
+# The tests of three parts, in the language of nextest.
+packaging_tests='binary(server) & test(/^packaging::/)'
+frameworks_tests='binary(server) & test(/^frameworks::/)'
+comparison_tests='binary(server) & test(differential::newer_commands)'
+# The part `slow` gets each test that neither --all nor another part runs, so no test can be left without a tier.
+slow_tests="not (default() | binary(expensive) | $packaging_tests | $frameworks_tests | $comparison_tests)"
 
 # Each part has a function `part_NAME`.
 describe_parts() {
     cat <<'END'
+  slow         the slowest tests; --all has a quicker test of each of their guarantees
+  comparison   QUORATE_DIFFERENTIAL_SEEDS (1000) random sequences beside Redis 7.0, Redis 8.8 and Valkey 9.1; needs micromamba
   release      the tests with servers, against the static binary that scripts/release builds
   packaging    all files of a release, the manual on bare Debian, HAProxy and Prometheus
   kubernetes   the container image and the Helm chart; needs micromamba
@@ -29,6 +36,35 @@ is_part() {
     declare -F "part_$1" >/dev/null
 }
 
+# Prints the other programs that a part needs. scripts/small adds those of the scripts.
+programs_of_part() {
+    case $1 in
+        slow) echo "${programs_of_tests[@]}" ;;
+        release) echo "${programs_of_tests[@]}" git ;;
+        comparison) echo cargo-nextest make redis-server redis-server-8.8 valkey-server-9.1 ;;
+        packaging) echo "${programs_of_tests[@]}" git python3-venv prometheus haproxy debootstrap ;;
+        kubernetes) echo python3 python3-pip npm make git haproxy ip openssl pgrep prometheus kubernetes ;;
+        frameworks) echo "${programs_of_tests[@]}" ruby-sidekiq ;;
+        scripts) echo python3 make git ;;
+        faults) echo cargo-nextest make ip ;;
+        fuzzing) echo g++ cargo-fuzz ;;
+        licenses) echo cargo-deny ;;
+    esac
+}
+
+part_slow() {
+    build_tests
+    step "the slowest tests"
+    run_tests "$slow_tests" --ignore-default-filter
+}
+
+part_comparison() {
+    build_tests
+    step "random commands beside Redis and Valkey"
+    QUORATE_DIFFERENTIAL_SEEDS=${QUORATE_DIFFERENTIAL_SEEDS:-1000} \
+        run_tests "$comparison_tests | test(differential::redis_gives_the_same_answers)" --ignore-default-filter --profile long
+}
+
 # Builds the files of a release around the static binary. The Debian package is not tested here, and gets the same binary
 # as the tests, because another optimised build would take a quarter of an hour.
 build_static_release() {
@@ -42,13 +78,14 @@ part_release() {
     tar --extract --file "$target"/static-release/quorate-*-linux-x86_64.tar.gz --directory "$target/static-release" --strip-components 1
     step "the tests with servers, against the static binary"
     # A static binary loads no libraries.
-    QUORATE_TEST_BINARY=$target/static-release/quorate run_tests '(binary(server) | binary(faults)) - test(/_needs_preloading$/)'
+    QUORATE_TEST_BINARY=$target/static-release/quorate run_tests \
+        "binary(/^(essential|server|faults)\$/) & (default() | $slow_tests) - test(/_needs_preloading\$/)" --ignore-default-filter
 }
 
 part_packaging() {
-    build_tests prometheus haproxy debootstrap
+    build_tests
     step "bare Debian, HAProxy and Prometheus"
-    run_tests 'binary(server) & test(/^packaging::/)' --ignore-default-filter
+    run_tests "$packaging_tests" --ignore-default-filter
     step "build the files of a release"
     scripts/release "$target/release-files"
     step "try the files of the release"
@@ -56,29 +93,20 @@ part_packaging() {
 }
 
 part_kubernetes() {
-    local tools=$target/kubernetes
-    install_commands python3 npm make haproxy ip:iproute2 openssl pgrep:procps prometheus
-    if [ ! -x "$tools/bin/helm" ]; then
-        step "install Kubernetes"
-        download micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge \
-            kubernetes-server kubernetes-client etcd kubernetes-helm seaweedfs
-    fi
     step "build a binary for the Debian package"
     cargo build --locked
     build_static_release
     step "the chart and the other files for Kubernetes"
-    as_root scripts/test-deploy "$target"/static-release/quorate-*-linux-x86_64-image.tar --tools "$tools/bin"
+    as_root scripts/test-deploy "$target"/static-release/quorate-*-linux-x86_64-image.tar --tools "$tools/kubernetes/bin"
 }
 
 part_frameworks() {
-    ruby -e 'require "sidekiq"' 2>/dev/null || install_packages ruby-sidekiq
     build_tests
     step "other projects' frameworks"
-    run_tests 'binary(server) & test(/^frameworks::/)' --ignore-default-filter
+    run_tests "$frameworks_tests" --ignore-default-filter
 }
 
 part_scripts() {
-    install_commands python3 npm make
     step "build Quorate with optimisations"
     cargo build --release --locked -p quorate -p quorate-bench
     step "every script at a small size"
@@ -120,7 +148,6 @@ part_faults() {
 }
 
 part_fuzzing() {
-    install_commands g++
     step "libFuzzer"
     scripts/fuzz "${QUORATE_FUZZ_SECONDS_PER_TARGET:-240}"
 }
@@ -133,16 +160,18 @@ part_mutations() {
 }
 
 part_licenses() {
-    if ! cargo deny --version >/dev/null 2>&1; then
-        step "install cargo-deny"
-        download cargo install --quiet --locked "cargo-deny@$deny_version"
-    fi
     lint_dependencies
 }
 
 check_long() {
-    local part parts=("$@")
+    local part programs parts=("$@")
     if [ $# = 0 ]; then mapfile -t parts < <(list_parts); fi
+    # A missing program must not end the check after hours.
+    read -ra programs < <(for part in "${parts[@]}"; do programs_of_part "$part"; done | xargs)
+    need "${programs[@]}"
+    if [[ " ${parts[*]} " == *" scripts "* ]]; then
+        if [ "$may_install" = true ]; then scripts/small --install; else scripts/small --missing; fi
+    fi
     for part in "${parts[@]}"; do "part_$part"; done
     print_times
     echo "These parts have passed: ${parts[*]}"

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# ./check --quick: what to run after each edit. It installs nothing.
+# ./check --quick: what to run after each edit.
 
 # The crates with new or changed files, including the commits that the upstream branch (or else origin/main) does not have.
 changed_crates() {
@@ -16,11 +16,10 @@ quick_tests() {
     case $1 in
         quorate) package=quorate targets=(--bins) ;;
         sim) targets=(--lib --bins) ;;
-        faults) targets=(--lib) ;;
         # This leaves out `everyday`.
         keyspace) targets=(--lib --test keyspace --test large_collections --test memory) ;;
     esac
-    if has_nextest; then
+    if is_present cargo-nextest; then
         cargo nextest run --cargo-profile quick --locked --status-level slow --no-tests pass -p "$package" "${targets[@]}"
     else
         cargo test --profile quick --locked --no-fail-fast --quiet -p "$package" "${targets[@]}"
@@ -29,11 +28,14 @@ quick_tests() {
 
 check_quick() {
     local changed crate
+    need git
     # All crates, so that a change of an interface shows which callers it breaks. ./check --lint reuses this result.
     lint_workspace
 
     step "find the changed crates"
     changed=$(changed_crates)
+    # The binary has jemalloc.
+    if grep -qx quorate <<<"$changed"; then need make; fi
     for crate in $changed; do
         if [ "$crate" = tidy ] || [ ! -f "crates/$crate/Cargo.toml" ]; then continue; fi
         step "tests of $crate"
@@ -44,5 +46,5 @@ check_quick() {
     quick_tests tidy
 
     print_times
-    echo "The quick check has passed. Run ./check --lint and ./check before you send the change."
+    echo "The quick check has passed. Run ./check --lint and ./check --all before you send the change."
 }

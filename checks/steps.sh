@@ -1,7 +1,5 @@
 # shellcheck shell=bash
-# What all tiers of ./check share: timed steps, and the installation of what they need.
-
-nextest_version=0.9.143
+# What all tiers of ./check share: timed steps, failures and downloads.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
@@ -33,6 +31,12 @@ name_failure() {
     if [ "$status" != 0 ]; then printf '\n./check failed with %s: %s\n' "$status" "${step_name:-the tests}" >&2; fi
 }
 
+# Ends the check with these lines.
+fail() {
+    printf '%s\n' "$@" >&2
+    exit 1
+}
+
 # Runs a command that downloads something. A registry may not answer for a moment, so it is tried again.
 download() {
     local pause
@@ -45,48 +49,5 @@ download() {
 }
 
 as_root() {
-    if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
-}
-
-# In a terminal, asks before `as_root` uses sudo to install these packages.
-ask_to_install() {
-    if [ "$(id -u)" = 0 ] || [ "${CI:-}" = true ] || [ ! -t 0 ]; then return; fi
-    local answer=""
-    read -r -p "The checks need these packages: $*. Install them with sudo apt-get? [y/N] " answer || true
-    case $answer in
-        [yY] | [yY][eE][sS]) ;;
-        *) echo "Nothing was installed. Install the packages yourself, or run ./check --quick." >&2; exit 1 ;;
-    esac
-}
-
-install_packages() {
-    if [ $# = 0 ]; then return; fi
-    step "install $*"
-    ask_to_install "$@"
-    download as_root apt-get update -qq
-    download as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
-}
-
-# Prints Debian's package for each command that is missing. An argument is COMMAND:PACKAGE, or the name of both.
-missing_packages() {
-    local needed
-    for needed; do
-        command -v "${needed%:*}" >/dev/null || echo "${needed#*:}"
-    done
-}
-
-install_commands() {
-    local missing
-    mapfile -t missing < <(missing_packages "$@")
-    install_packages "${missing[@]}"
-}
-
-has_nextest() {
-    cargo nextest --version >/dev/null 2>&1
-}
-
-install_nextest() {
-    if has_nextest; then return; fi
-    step "install cargo-nextest"
-    download cargo install --quiet --locked "cargo-nextest@$nextest_version"
+    if [ "$(id -u)" = 0 ]; then "$@"; else sudo env "PATH=$PATH" "$@"; fi
 }

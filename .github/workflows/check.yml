@@ -24,12 +24,11 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends redis-server
       - run: ./check --quick
 
   full:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     # The tests use Debian's packages, and create network namespaces.
     container:
       image: rust:1.95-bookworm
@@ -40,5 +39,4 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: cargo install --locked cargo-nextest@0.9.143
       - run: bash .ci/run

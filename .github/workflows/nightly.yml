@@ -43,7 +43,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - if: matrix.part == 'kubernetes' || matrix.part == 'scripts'
+      - if: matrix.part == 'comparison' || matrix.part == 'kubernetes' || matrix.part == 'scripts'
         uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

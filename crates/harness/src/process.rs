@@ -29,8 +29,9 @@ impl Process {
     #[track_caller]
     pub fn spawn_as(command: &mut Command) -> Self {
         let child = command.spawn();
-        let child = child
-            .unwrap_or_else(|error| panic!("{command:?}: {error}; ./check installs what the tests need"));
+        let child = child.unwrap_or_else(|error| {
+            panic!("{command:?}: {error}; CONTRIBUTING.md lists the programs that tests need")
+        });
         let mut process = Self { child, log: Arc::default() };
         if let Some(err) = process.child.stderr.take() {
             process.read_log(err);

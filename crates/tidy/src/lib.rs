@@ -8,6 +8,7 @@
 //! | `reference` | the reference names every setting, metric, `INFO` field and error class |
 //! | `determinism` | every deterministic crate has a `clippy.toml` that rejects clocks and random orders |
 //! | `layers` | the modules of the server and of the migration use only those below them |
+//! | `checks` | `./check` installs nothing unasked, and never a service |
 //! | this file | the length of source files, and version numbers |
 
 #![forbid(unsafe_code)]
@@ -66,6 +67,8 @@ fn collect(root: &Path, path: &Path, files: &mut Vec<TextFile>) {
 }
 
 #[cfg(test)]
+mod checks;
+#[cfg(test)]
 mod determinism;
 #[cfg(test)]
 mod layers;
@@ -90,26 +93,6 @@ mod tests {
         };
         let long: Vec<_> = text_files().into_iter().filter(is_long).map(|file| file.path).collect();
         assert!(long.is_empty(), "split these files: {long:?}");
-    }
-
-    /// Runs this function of `./check`, and returns the status and what it writes to standard error.
-    fn check(function: &str, command: &str) -> (Option<i32>, String) {
-        let script = fs::read_to_string(root().join("checks/steps.sh")).unwrap();
-        let begin = script.find(&format!("\n{function}() {{")).expect("the function");
-        let end = begin + script[begin..].find("\n}\n").unwrap() + 3;
-        // The pauses would only make the test slow.
-        let script = format!("set -euo pipefail; sleep() {{ :; }}\n{}{command}", &script[begin..end]);
-        let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
-        (output.status.code(), String::from_utf8(output.stderr).unwrap())
-    }
-
-    #[test]
-    fn a_download_that_fails_is_tried_again_and_named() {
-        let (status, said) =
-            check("download", "left=2; flaky() { [ $((left--)) = 0 ]; }; download flaky package");
-        assert_eq!((status, said.matches("flaky package").count()), (Some(0), 2), "{said}");
-        let (status, said) = check("download", "download false package");
-        assert_eq!((status, said.matches("false package").count()), (Some(1), 4), "{said}");
     }
 
     /// Each version with the newest format level that it writes. A row never changes after its version is

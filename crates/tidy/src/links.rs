@@ -2,11 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use regex::Regex;
 
-use super::{TextFile, collect, root, text_files};
+use super::{TextFile, root, text_files};
 
 /// The anchors of a document's headings.
 fn anchors(text: &str) -> Vec<String> {
@@ -44,11 +43,13 @@ fn no_link_is_dead_in_the_repository() {
 }
 
 #[test]
+#[cfg(feature = "other-programs")]
 fn no_link_is_dead_in_the_manual_of_the_debian_package() {
     let installed = tempfile::tempdir().unwrap();
-    assert!(Command::new(root().join("scripts/manual")).arg(installed.path()).status().unwrap().success());
+    let mut copy = std::process::Command::new(root().join("scripts/manual"));
+    assert!(copy.arg(installed.path()).status().unwrap().success());
     let mut files = Vec::new();
-    collect(installed.path(), installed.path(), &mut files);
+    super::collect(installed.path(), installed.path(), &mut files);
     let readme = files.iter().find(|file| file.path == Path::new("README.md")).expect("the README");
     assert!(readme.text.contains("](docs/start/tutorial.md"), "links between pages must stay");
     let dead = dead_links(installed.path(), &files);

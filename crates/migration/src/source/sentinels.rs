@@ -342,4 +342,5 @@ fn entries(answer: &Frame) -> Vec<Entry> {
 }
 
 #[cfg(test)]
+#[cfg(feature = "other-programs")]
 mod tests;

@@ -1,4 +1,4 @@
-//! Tests with real servers as child processes.
+//! Tests with real servers as child processes. `./check --all` runs them with the programs that they need.
 
 #![allow(clippy::unwrap_used, reason = "a helper of a test may fail as the test itself may")]
 

@@ -54,7 +54,7 @@ fn changed(prng: &mut Prng, corpus: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-/// `./check` does not compile `fuzz/`, so this checks that libFuzzer runs the same body as the test.
+/// `./check --all` does not compile `fuzz/`, so this checks that libFuzzer runs the same body as the test.
 fn check_registration(target: &str) {
     let read = |path: &str| std::fs::read_to_string(fuzz_directory().join(path)).expect(path);
     let path = format!("fuzz_targets/{target}.rs");

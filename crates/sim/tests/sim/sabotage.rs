@@ -125,20 +125,11 @@ fn the_code_knows_every_bug_by_name() {
     assert!(unknown.is_empty(), "no code asks for {unknown:?}");
 }
 
-/// The features of all crates in a binary, as `cargo build -p` selects them.
-fn features_of(package: &str) -> String {
+/// All crates that `cargo build` compiles with these arguments, and their features.
+fn features_of(selection: &[&str]) -> String {
     let mut tree = Command::new(env!("CARGO"));
-    tree.args([
-        "tree",
-        "--locked",
-        "--offline",
-        "--edges",
-        "normal,build",
-        "--format",
-        "{p} {f}",
-        "-p",
-        package,
-    ]);
+    tree.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    tree.args(["tree", "--locked", "--edges", "normal,build", "--format", "{lib} {f}"]).args(selection);
     let output = tree.output().expect("cargo can be run");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("UTF-8")
@@ -147,7 +138,10 @@ fn features_of(package: &str) -> String {
 /// The deliberate bugs exist only with the feature `sabotage`.
 #[test]
 fn the_product_contains_no_deliberate_bugs() {
-    assert!(features_of("quorate-sim").contains("sabotage"));
-    let product = features_of("quorate");
-    assert!(product.contains("quorate-raft") && !product.contains("sabotage"), "{product}");
+    assert!(features_of(&["-p", "quorate-sim"]).contains("sabotage"));
+    // As in `cargo build --release`, `cargo demo` and `scripts/release`.
+    for selection in [&[][..], &["--no-default-features"], &["-p", "quorate"]] {
+        let product = features_of(selection);
+        assert!(product.contains("quorate_raft") && !product.contains("sabotage"), "{product}");
+    }
 }

@@ -1,5 +1,5 @@
-//! Clients must not notice on which thread their socket is. `./check` also runs the tests of order, limits,
-//! TLS and shutdown with socket threads.
+//! Clients must not notice on which thread their socket is. `./check --all` also runs the tests of order,
+//! limits, TLS and shutdown with socket threads.
 
 use std::io::Write;
 use std::net::Shutdown;

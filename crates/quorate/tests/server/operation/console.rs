@@ -12,7 +12,8 @@ const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 pub(crate) fn browse(name: &str, arguments: &[String]) -> String {
     let paths = std::env::var_os("PATH").unwrap();
     let mut programs = std::env::split_paths(&paths).flat_map(|path| BROWSERS.map(|name| path.join(name)));
-    let browser = programs.find(|program| program.is_file()).expect("a browser; ./check installs chromium");
+    let browser =
+        programs.find(|program| program.is_file()).expect("a browser; ./check --all --install installs one");
     run(node(&BROWSER_PACKAGES, name).arg(browser).args(arguments))
 }
 

@@ -82,7 +82,7 @@ fn the_printed_commands_work_and_the_data_is_kept() {
         .filter(|command| command.starts_with("redis-cli"))
         .map(|command| shell(command))
         .collect();
-    assert_eq!(redis, ["OK\n", "11\n", "hello world\n"], "./check installs redis-cli");
+    assert_eq!(redis, ["OK\n", "11\n", "hello world\n"], "this test needs redis-cli");
     demo.process.signal(Signal::INT);
     assert_eq!(demo.process.child.wait().unwrap().code(), Some(0));
     demo.wait_until_no_server_is_left();

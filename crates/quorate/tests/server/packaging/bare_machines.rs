@@ -54,7 +54,7 @@ fn follow_on_bare_machines(create: &str, verdict: &str) {
         let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
         let mut command = Command::new("debootstrap");
         command.args(["--variant=minbase", "--include=systemd,rsync", suite.unwrap_or("stable")]);
-        let output = command.arg(directory).output().expect("./check installs debootstrap");
+        let output = command.arg(directory).output().expect("debootstrap is installed");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     });
     let directory = TempDir::new().unwrap();
