@@ -1,4 +1,4 @@
-"""A running cluster of the last release is upgraded, and grows to four groups. A proxy of that release stays."""
+"""A running cluster of version 0.3 is upgraded, and grows to four groups. A proxy of that release stays."""
 
 import argparse
 from collections import Counter

@@ -1,4 +1,4 @@
-"""A proxy of the last release, which passes on any command, has a certificate that the servers accept from a proxy."""
+"""A proxy of version 0.3, which passes on any command, has a certificate that the servers accept from a proxy."""
 
 import argparse
 import contextlib

@@ -98,7 +98,8 @@ mod tests {
     /// Each version with the newest format level that it writes. A row never changes after its version is
     /// released. (Two different binaries were released as 0.2.0, with the format levels 10 and 11. That also
     /// happened with 0.1.0.)
-    const LEVELS_OF_VERSIONS: [(&str, u16); 4] = [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12), ("0.4.0", 13)];
+    const LEVELS_OF_VERSIONS: [(&str, u16); 5] =
+        [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12), ("0.4.0", 13), ("0.5.0", 14)];
 
     #[test]
     fn a_new_level_comes_with_a_new_version() {

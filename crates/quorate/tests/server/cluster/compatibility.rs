@@ -121,6 +121,23 @@ fn a_directory_and_a_backup_of_4d840e8c_open() {
     opens_with_its_archive("4d840e8c", "11");
 }
 
+/// The last entry of its log is a script that reads a deleted pending entry again, and stores the entry's
+/// number of deliveries. At format level 14, that number would be 1.
+#[test]
+fn a_directory_a_backup_and_an_archive_of_01815a7e_open() {
+    let (_directory, path) = unpacked("01815a7e");
+    let plan = Plan::alone(&path.join("data"));
+    let server = plan.start_serving();
+    assert_eq!(server.info("quorate_level"), "13", "the older program can still come back");
+    finish_upgrade(&server);
+    server.kill();
+    let server = plan.start_serving();
+    check(&mut server.client(), "hello after the snapshot");
+    check_newer_types(&mut server.client());
+    assert_eq!(server.client().call(&["GET", "deliveries"]), bulk("2"));
+    restores_backup_and_archive(&path);
+}
+
 /// Opens the directory, the backup and the archive that the binary of this commit wrote at this format level.
 fn opens_with_its_archive(commit: &str, level: &str) {
     let (_directory, path) = unpacked(commit);
@@ -138,6 +155,10 @@ fn opens_with_its_archive(commit: &str, level: &str) {
     server.kill();
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
+    restores_backup_and_archive(&path);
+}
+
+fn restores_backup_and_archive(path: &Path) {
     let [archive, last] = ["archive", "last.snap"].map(|name| path.join(name).display().to_string());
     succeeds(&["restore", "--from", &archive, "--out", &last]);
     for (source, text_value) in [("backup.snap", "hello"), ("last.snap", "hello after the snapshot")] {
