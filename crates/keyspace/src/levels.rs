@@ -109,3 +109,6 @@ pub const LEVEL_OF_DATABASE_LIMITS: u16 = 13;
 pub const LEVEL_OF_CERTIFICATE_LOGINS: u16 = 13;
 /// A database can have search indexes.
 pub const LEVEL_OF_SEARCH: u16 = 13;
+
+/// If a consumer reads its pending entries again, a deleted entry does not count as delivered.
+pub const LEVEL_OF_EXACT_DELIVERIES: u16 = 14;

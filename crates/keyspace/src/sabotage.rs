@@ -15,3 +15,7 @@ pub(crate) fn has_expired() -> Option<bool> {
 pub(crate) fn cursor_before(position: u64) -> Option<u64> {
     is_on("index-build-skips-key").then_some(position + 1)
 }
+
+pub(crate) fn counts_deleted_entries() -> Option<bool> {
+    is_on("deleted-entry-delivered").then_some(true)
+}

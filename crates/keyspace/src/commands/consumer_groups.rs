@@ -11,7 +11,7 @@ use crate::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Ki
 use crate::costs::{CHANGED_SCORE_NS, require};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText, shown};
-use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_LARGE_COLLECTIONS};
+use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_EXACT_DELIVERIES, LEVEL_OF_LARGE_COLLECTIONS};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
 use crate::view::{Context, View};
@@ -359,6 +359,12 @@ pub(super) fn times_max(context: &Context) -> u64 {
     if context.has_extensions() { i64::MAX.cast_unsigned() } else { u64::MAX }
 }
 
+/// In Redis, a pending entry that was deleted keeps its number of deliveries and its idle time.
+fn counts_deleted_entries(context: &Context) -> bool {
+    sabotage!(counts_deleted_entries());
+    !context.has_level(LEVEL_OF_EXACT_DELIVERIES)
+}
+
 /// Delivers the pending entries of a consumer again.
 fn deliver_again(
     edit: &mut Edit<'_>,
@@ -382,8 +388,11 @@ fn deliver_again(
             }
         }
     }
+    let mut is_delivered = Vec::new();
     for (id, _) in &own {
-        found.extend(match stream.entry_place(*id) {
+        let place = stream.entry_place(*id);
+        is_delivered.push(place.is_some() || counts_deleted_entries(edit.context));
+        found.extend(match place {
             Some(place) => entries(edit.context, stream, place..place + 1)?,
             None => vec![missing(*id)],
         });
@@ -394,7 +403,8 @@ fn deliver_again(
     let (now_ms, times_max) = (edit.now_ms(), times_max(edit.context));
     edit.collection(key, Kind::Stream, |stream| {
         let consumer = seen(stream, &mut group, name, now_ms);
-        for (id, pending) in own {
+        for ((id, pending), _) in own.into_iter().zip(is_delivered).filter(|(_, is_delivered)| *is_delivered)
+        {
             stream.set_pending(&group, id, &consumer.gets(now_ms, times_max.min(pending.times + 1)));
         }
         stream.set_consumer(&group, name, &consumer);

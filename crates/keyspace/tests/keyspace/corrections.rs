@@ -415,3 +415,19 @@ fn encodings_have_the_names_of_redis_7_4() {
         }
     }
 }
+
+#[test]
+fn a_deleted_entry_keeps_its_deliveries_and_its_idle_time() {
+    for (level, idle_and_deliveries) in [(13, "0 2"), (14, "50 1")] {
+        let mut data = Database::new(level);
+        data.run("xgroup create s g 0 mkstream");
+        data.run("xadd s 1 f v");
+        data.run("xadd s 2 f v");
+        data.run("xreadgroup group g c streams s >");
+        data.run("xdel s 1");
+        data.now_ms = 50;
+        data.run("xreadgroup group g c streams s 0");
+        let expected = format!(r#"[["1-0" "c" {idle_and_deliveries}] ["2-0" "c" 0 2]]"#);
+        assert_eq!(text(&data.run("xpending s g - + 9")), expected);
+    }
+}

@@ -205,6 +205,8 @@ bugs! {
     "group-position-lost": Clusters(conditions::regulars);
     /// XREADGROUP CLAIM takes entries before they are idle
     "claim-too-early": Clusters(conditions::extensions), seed 1;
+    /// a deleted entry counts as delivered when its consumer reads its pending entries
+    "deleted-entry-delivered": Clusters(conditions::known_replies), seed 1;
     /// a consumer waits on although an entry has become idle
     "claim-without-timer": Clusters(conditions::few_claimers), seed 3;
     /// XADD ACKED removes entries that are not acknowledged
