@@ -13,6 +13,8 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("`XREAD`", "The id `+` stands for the last entry, as in Redis 7.4."),
     ("`XINFO CONSUMERS`", "The reply also contains `inactive`, as in Redis 7.2."),
     ("`XINFO GROUPS`", "`lag` and `entries-read` have the values of Redis 7.4."),
+    ("`XPENDING`", "Refuses further arguments after the consumer. Redis ignores them."),
+    ("commands for streams", "Refuse an id that begins with a space."),
     ("`XSETID`", "Refuses an id below the highest deleted id, as in Redis 7.4."),
     (
         "`XADD`, `XTRIM`",

@@ -215,14 +215,14 @@ impl Pair {
                     || UNORDERED.contains(&&*name);
             }
             let is_aborted = name == "exec" && expected.0 != Frame::Null && found.0 == Frame::Null;
-            let has_other_effect = name.ends_with("incrbyfloat") || name == "xsetid";
-            if is_aborted || has_other_effect && expected.0 != found.0 {
-                // `DIFFERENCES` allows this. From here on, the databases are different.
+            if is_aborted || may_have_other_effect(&step.words) && expected.0 != found.0 {
+                // These differences are known. From here on, the databases are different.
                 return None;
             }
             let is_exec = ["exec", "discard"].contains(&&*name);
             let is_same = expected.1 == found.1
                 || is_close(&step.words, &expected.0, &found.0)
+                || is_other_part_of_set(&step.words, &expected.0, &found.0, &mut redis[step.connection])
                 || is_exec && std::mem::take(loose);
             if is_exec {
                 *loose = false;
@@ -280,6 +280,40 @@ fn create_consumers(words: &[Vec<u8>], redis: &mut Client) {
     }
 }
 
+/// Whether a known difference lets this command change the data of only one server, or in another way.
+fn may_have_other_effect(words: &[Vec<u8>]) -> bool {
+    let ends_with = |word: &str| words.last().is_some_and(|last| last == word.as_bytes());
+    match &words[0][..] {
+        b"incrbyfloat" | b"hincrbyfloat" | b"xsetid" => true,
+        // Options may follow the fields in Redis, but not in Valkey.
+        b"hsetex" => ends_with("xx"),
+        // Redis accepts a space before an id.
+        b"xclaim" => ends_with(" 1"),
+        _ => false,
+    }
+}
+
+/// A set has no order, so `SORT … BY nosort LIMIT` may return any of its members.
+fn is_other_part_of_set(words: &[Vec<u8>], expected: &Frame, found: &Frame, redis: &mut Client) -> bool {
+    matches!((expected, found), (Frame::Array(expected), Frame::Array(found)) if expected.len() == found.len())
+        && has(words, "nosort")
+        && has(words, "limit")
+        && redis.call(&[&b"type"[..], &words[1]]) == Frame::Simple("set".into())
+}
+
+/// The answer of `XINFO STREAM`, without the sizes of the radix tree, which Quorate estimates.
+fn without_tree(answer: &Frame) -> Vec<(&Frame, &Frame)> {
+    let mut fields: Vec<_> = if let Frame::Map(pairs) = answer {
+        pairs.iter().map(|(name, value)| (name, value)).collect()
+    } else if let Frame::Array(parts) = answer {
+        parts.chunks(2).map(|pair| (&pair[0], &pair[1])).collect()
+    } else {
+        Vec::new()
+    };
+    fields.retain(|(name, _)| !name.as_text().is_some_and(|name| name.starts_with(b"radix-tree")));
+    fields
+}
+
 /// Whether the answer may differ by [`DIFFERENCES`].
 fn is_different(words: &[Vec<u8>]) -> bool {
     let lower = |word: &Vec<u8>| String::from_utf8_lossy(word).to_lowercase();
@@ -322,6 +356,10 @@ fn is_close(words: &[Vec<u8>], expected: &Frame, found: &Frame) -> bool {
             let tolerance = if name.starts_with('p') { 2_000 } else { 2 };
             *expected > 0 && (expected - found).abs() <= tolerance
         }
+        // Redis ignores arguments after the consumer.
+        (_, Frame::Error(error)) if name == "xpending" && words.len() > 7 && words[2] != b"idle" => {
+            error.starts_with(b"ERR syntax error")
+        }
         // Quorate checks the arguments first, even if the key is missing or has another type.
         (expected, Frame::Error(_)) if is_for_collections(&name) => {
             let nothing = [Frame::Integer(0), Frame::Null, Frame::Array(Vec::new()), Frame::Set(Vec::new())];
@@ -343,6 +381,11 @@ fn is_close(words: &[Vec<u8>], expected: &Frame, found: &Frame) -> bool {
         (Frame::Array(expected), Frame::Array(found)) if name == "xpending" && words.len() > 3 => {
             // Entries that were delivered but not confirmed.
             without_time(expected) == without_time(found)
+        }
+        (Frame::Array(_), Frame::Array(_)) | (Frame::Map(_), Frame::Map(_))
+            if name == "xinfo" && has(words, "stream") =>
+        {
+            without_tree(expected) == without_tree(found)
         }
         (expected, found) if name.starts_with("geo") && !matches!(expected, Frame::Error(_)) => {
             // Coordinates have different numbers of digits.
@@ -367,8 +410,6 @@ fn is_known_difference(words: &[Vec<u8>], error: &[u8], found: &Frame) -> bool {
         b"bitcount" => has(words, "string") && *found == Frame::Integer(0),
         // The errors of `HSETEX` are those of Redis.
         b"hsetex" => is_error && error.starts_with(b"ERR numfields"),
-        // The error names the range of decimal numbers.
-        b"increx" => is_error && error.starts_with(b"ERR applied increment would be Infinity"),
         _ => false,
     }
 }
@@ -412,7 +453,10 @@ fn is_equal(expected: &Frame, found: &Frame) -> bool {
             // Valkey has removed this word from its errors.
             let [expected, found] =
                 [expected, found].map(|text| String::from_utf8_lossy(text).replace("Redis ", ""));
-            expected.starts_with(&found) || found.starts_with(&expected)
+            // Quorate's error names the range of decimal numbers.
+            let is_out_of_range = expected.starts_with("ERR applied increment would be Infinity")
+                && found.starts_with("ERR INCREX");
+            expected.starts_with(&found) || found.starts_with(&expected) || is_out_of_range
         }
         (Frame::Array(expected), Frame::Array(found)) => {
             expected.len() == found.len()
