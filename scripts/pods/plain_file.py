@@ -41,6 +41,8 @@ def start_haproxy(cluster: Cluster) -> Writer:
     cluster.connect().ask("ACL SETUSER haproxy on >password ~haproxy +exists")
     (cluster.folder / "ca.crt").write_text(cluster.authority)
     text = (ROOT / "deploy/haproxy.cfg").read_text().replace("/etc/haproxy", str(cluster.folder))
+    # That user and its directory exist only if HAProxy's package is installed.
+    text = "".join(line for line in text.splitlines(keepends=True) if not line.strip().startswith(("user ", "group ", "chroot ")))
     for number, name in enumerate(NAMES, 1):
         text = text.replace(f"host{number}:", f"{cluster.pod(name).network.address}:")
     (cluster.folder / "haproxy.cfg").write_text(text)
