@@ -1,13 +1,16 @@
 //! Accepts clients.
 
+use std::fmt::Display;
 use std::fs;
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_basis::certificate_users::Bearer;
+use quorate_basis::log_throttle::LogThrottle;
 use quorate_basis::open_files;
 use quorate_client::upstream::Socket;
 use rustix::fs::Mode;
@@ -165,16 +168,21 @@ async fn secure(
     plain: PlainClients,
 ) -> io::Result<(Box<dyn Socket>, CertifiedUser)> {
     let mut first = [0];
-    let is_local = quorate_sockets::listener::is_local(stream.peer_addr()?, stream.local_addr()?);
+    let address = stream.peer_addr()?;
+    let is_local = quorate_sockets::listener::is_local(address, stream.local_addr()?);
     let may_be_plain = plain == PlainClients::All || plain == PlainClients::Local && is_local;
     // Such a client gets no time limit, because Redis libraries open connections long before they use them.
     timeout(if may_be_plain { Duration::MAX } else { HANDSHAKE_WAIT }, stream.peek(&mut first)).await??;
     if first == [HANDSHAKE] {
-        let mut stream = timeout(HANDSHAKE_WAIT, TlsAcceptor::from(tls.config).accept(stream)).await??;
+        let handshake = timeout(HANDSHAKE_WAIT, TlsAcceptor::from(tls.config).accept(stream)).await;
+        let handshake =
+            handshake.unwrap_or_else(|_| Err(io::Error::other("the TLS handshake took too long")));
+        let mut stream = handshake.inspect_err(|error| warn_of_refusal(address, error))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         return match tls.users.map(|users| users.bearer(chain)).transpose() {
             Ok(bearer) => Ok((Box::new(stream), bearer.and_then(Bearer::into_user))),
             Err(refusal) => {
+                warn_of_refusal(address, &refusal);
                 let refuse = async {
                     stream.write_all(format!("-{refusal}\r\n").as_bytes()).await?;
                     stream.shutdown().await?;
@@ -191,6 +199,14 @@ async fn secure(
     }
     stream.write_all(if plain == PlainClients::Refused { ONLY_ENCRYPTED } else { NOT_ENCRYPTED }).await?;
     Err(io::ErrorKind::PermissionDenied.into())
+}
+
+/// A client often cannot show why its handshake has failed, so the operator needs the reason.
+fn warn_of_refusal(client: SocketAddr, reason: &dyn Display) {
+    thread_local! {
+        static LOG: LogThrottle = LogThrottle::default();
+    }
+    LOG.with(|log| log.warn(format_args!("refused client {client}: {reason}")));
 }
 
 async fn listen(address: &str) -> io::Result<TcpListener> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use quorate_basis::certificates::{provider, read_certificates};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoClientAuth, WebPkiClientVerifier};
+use rustls::server::{NoClientAuth, NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 
 use super::certificates::Certificates;
@@ -41,12 +41,19 @@ pub(super) fn config(
     certificates: Certificates,
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> anyhow::Result<Arc<ServerConfig>> {
+    let verifies_clients = verifier.offer_client_auth();
     // TLS early data (0-RTT) stays off: an attacker could record and replay it, and a write would run twice.
-    let server = ServerConfig::builder_with_provider(Arc::new(provider()))
+    let mut server = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(certificates.chain, certificates.key)
         .context("the certificate for clients")?;
     assert_eq!(server.max_early_data_size, 0, "early data is off by default");
+    if verifies_clients {
+        // A resumed TLS session skips the verifier, so a client could log in after its certificate has
+        // expired.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+    }
     Ok(Arc::new(server))
 }

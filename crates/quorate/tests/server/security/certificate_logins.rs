@@ -6,9 +6,12 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::BytesMut;
-use quorate_harness::{Cluster, Fleet, Plan, Server, assert_says, binary, eventually, host, succeeds};
+use quorate_harness::{
+    Cluster, Fleet, Plan, Server, assert_says, binary, eventually, host, succeeds, wait_for,
+};
 use quorate_multiplex::{Multiplexer, Side};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType, date_time_ymd,
@@ -54,9 +57,16 @@ struct Entrance {
 struct Connection(BufReader<StreamOwned<ClientConnection, TcpStream>>);
 
 impl Entrance {
-    fn connect(&self, (certificate, key): &Identity) -> Connection {
-        let tls = quorate_client::Tls::new(&self.authority, Some((certificate.as_bytes(), key.as_bytes())))
-            .unwrap();
+    fn connect(&self, identity: &Identity) -> Connection {
+        self.connect_with(&self.tls(identity))
+    }
+
+    /// Connections with the same settings resume a TLS session if the other side allows that.
+    fn tls(&self, (certificate, key): &Identity) -> quorate_client::Tls {
+        quorate_client::Tls::new(&self.authority, Some((certificate.as_bytes(), key.as_bytes()))).unwrap()
+    }
+
+    fn connect_with(&self, tls: &quorate_client::Tls) -> Connection {
         let tls = ClientConnection::new(Arc::clone(tls.config()), "localhost".try_into().unwrap()).unwrap();
         Connection(BufReader::new(StreamOwned::new(tls, TcpStream::connect(&self.address).unwrap())))
     }
@@ -137,6 +147,17 @@ fn logs_in_only_the_named_user(entrance: &Entrance, authority: &Authority) {
     assert_says(&shop.ask("SET shop:k x"), &["NOAUTH"]);
 }
 
+/// Regression: a resumed TLS session logged in without a check of the certificate, and got a new ticket.
+fn refuses_a_certificate_as_soon_as_it_has_expired(entrance: &Entrance, authority: &Authority) {
+    // The machine may be so busy that the first connection comes too late.
+    let tls = wait_for("a login with a certificate that expires soon", || {
+        let expiry = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(2);
+        let tls = entrance.tls(&authority.issue("default", |params| params.not_after = expiry));
+        (entrance.connect_with(&tls).ask("PING") == "+PONG").then_some(tls)
+    });
+    eventually("the refusal", || entrance.connect_with(&tls).ask("PING").contains("CertificateExpired"));
+}
+
 fn start_server(
     certificates: &Certificates,
     authority: &Authority,
@@ -157,6 +178,7 @@ fn a_server_logs_in_the_user_of_a_certificate_and_believes_only_a_proxy() {
     let (certificates, authority) = (Certificates::create(), Authority::new());
     let (_cluster, _server, entrance) = start_server(&certificates, &authority, "cn");
     logs_in_only_the_named_user(&entrance, &authority);
+    refuses_a_certificate_as_soon_as_it_has_expired(&entrance, &authority);
 
     let impostor = authority.issue("clerk", |params| {
         params.subject_alt_names.push(SanType::DnsName(PROXY_NAME.try_into().unwrap()));
@@ -213,10 +235,18 @@ fn the_proxy_of_a_machine_names_the_user_of_a_certificate() {
     fleet.settings = format!("client-ca = {clients:?}\nclient-cert-user = \"cn\"\n");
     let fleet = fleet.founded();
     let of_servers = fs::read(fleet.path("etc/ca.crt")).unwrap();
-    logs_in_only_the_named_user(
-        &Entrance { address: (host(1), fleet.ports[0]), authority: of_servers },
-        &authority,
-    );
+    let entrance = Entrance { address: (host(1), fleet.ports[0]), authority: of_servers };
+    logs_in_only_the_named_user(&entrance, &authority);
+    refuses_a_certificate_as_soon_as_it_has_expired(&entrance, &authority);
+    // The proxy logs at most one refusal a second.
+    let stranger = Authority::new().named("shop");
+    eventually("the reason in the log", || {
+        entrance.connect(&stranger).ask("PING");
+        fleet
+            .logs()
+            .lines()
+            .any(|line| line.contains("refused client") && line.contains("invalid peer certificate"))
+    });
 }
 
 #[test]
