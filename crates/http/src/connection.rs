@@ -46,10 +46,12 @@ impl Reuse {
     }
 }
 
-/// Answers the requests of a connection. An error is ignored, because it concerns only this client.
+/// Answers the requests of a connection. A request with a larger head than `head_bytes_max` gets the status
+/// 431. An error is ignored, because it concerns only this client.
 pub(crate) async fn serve<F: Future<Output = Answer>>(
     socket: Box<dyn Socket>,
     reuse: Reuse,
+    head_bytes_max: usize,
     answer: impl Fn(Parts) -> F,
 ) {
     let service = service_fn(|request: hyper::Request<Incoming>| {
@@ -64,6 +66,7 @@ pub(crate) async fn serve<F: Future<Output = Answer>>(
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(reuse.head_wait())
+        .max_buf_size(head_bytes_max)
         .keep_alive(reuse == Reuse::KeepAlive);
     let mut serving = pin!(http.serve_connection(TokioIo::new(socket), service));
     if timeout(CONNECTION_LASTS_MAX, serving.as_mut()).await.is_err() {

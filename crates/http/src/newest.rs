@@ -9,9 +9,14 @@ use tokio::task::{AbortHandle, spawn_local};
 pub struct Newest(VecDeque<AbortHandle>);
 
 impl Newest {
-    /// Starts a task. If more than `most` tasks run then, the oldest one is aborted.
+    /// Starts a local task. If more than `most` tasks run then, the oldest one is aborted.
     pub fn spawn<T: 'static>(&mut self, most: usize, task: impl Future<Output = T> + 'static) {
-        self.0.push_back(spawn_local(task).abort_handle());
+        self.add(most, spawn_local(task).abort_handle());
+    }
+
+    /// Like [`Self::spawn`], for a task that has been started.
+    pub(crate) fn add(&mut self, most: usize, task: AbortHandle) {
+        self.0.push_back(task);
         if self.count_running() > most {
             self.0.pop_front().inspect(AbortHandle::abort);
         }

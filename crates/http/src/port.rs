@@ -22,6 +22,11 @@ use crate::message::{Answer, Request};
 use crate::newest::Newest;
 
 const ONLY_GET: &str = "only GET is supported\n";
+/// The most bytes of the head of a request to a [`Site`], which leaves room for a browser's cookies.
+const HEAD_BYTES_MAX: usize = 408 << 10;
+/// The most bytes of the head of a request to a [`PlainSite`]. A proxy may run as a sidecar with little
+/// memory.
+const PLAIN_HEAD_BYTES_MAX: usize = 32 << 10;
 
 /// A future that stays on its thread.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -51,7 +56,8 @@ pub trait Site {
     fn report_accept_error(&self, _: &io::Error) {}
 }
 
-/// Pages that are served without TLS, to any number of connections. Each connection takes one request.
+/// Pages that are served without TLS, to at most [`HTTP_CONNECTIONS_MAX`] connections. Each connection takes
+/// one request.
 pub trait PlainSite: Send + Sync {
     /// Answers a request with the method `GET` or `HEAD`.
     fn answer<'a>(&'a self, request: &'a Request) -> SendFuture<'a, Answer>;
@@ -115,7 +121,7 @@ async fn serve(
     let is_encrypted = arrived > 0 && first == [FIRST_BYTE];
     let reached = stream.local_addr()?;
     let socket = site.open(stream, is_encrypted).await?;
-    connection::serve(socket, reuse, |head| {
+    connection::serve(socket, reuse, HEAD_BYTES_MAX, |head| {
         answer(site, content, Request { client, reached, is_encrypted, head })
     })
     .await;
@@ -135,6 +141,7 @@ async fn answer(site: &dyn Site, content: Content, request: Request) -> Answer {
 /// Serves a port that already listens. Its tasks are not local, so any runtime can run them.
 pub fn serve_plain(site: Arc<dyn PlainSite>, listener: TcpListener) {
     tokio::spawn(async move {
+        let mut connections = Newest::default();
         loop {
             let Ok((stream, client)) = listener.accept().await else {
                 sleep(ACCEPT_PAUSE).await;
@@ -145,10 +152,10 @@ pub fn serve_plain(site: Arc<dyn PlainSite>, listener: TcpListener) {
             let answer = move |head| {
                 answer_plain(Arc::clone(&site), Request { client, reached, is_encrypted: false, head })
             };
-            tokio::spawn(timeout(
-                REQUEST_WAIT,
-                connection::serve(Box::new(stream), Reuse::OneRequest, answer),
-            ));
+            let serving =
+                connection::serve(Box::new(stream), Reuse::OneRequest, PLAIN_HEAD_BYTES_MAX, answer);
+            let task = tokio::spawn(timeout(REQUEST_WAIT, serving));
+            connections.add(HTTP_CONNECTIONS_MAX as usize, task.abort_handle());
         }
     });
 }

@@ -222,6 +222,30 @@ fn wait_for_health(http: u16, trouble: Option<&str>) {
     assert_eq!(ask(http, "/livez").0, 200);
 }
 
+/// Regression: 540 unfinished requests used up the memory of a sidecar.
+#[test]
+fn unfinished_http_requests_neither_fill_the_proxy_nor_keep_probes_out() {
+    let server = Server::alone(&[]);
+    let http_port = free_port();
+    let proxy = Server::proxy(&server.address(), &["--http-listen", &format!("127.0.0.1:{http_port}")]);
+    wait_for_health(http_port, None);
+    let before = proxy.peak_bytes();
+    // The first size is below the limit for the head of a request, and the second is above it.
+    for header_bytes in [30_000, 300_000] {
+        let unfinished = format!("GET /livez HTTP/1.1\r\nCookie: {}", "x".repeat(header_bytes));
+        let clients: Vec<Client> = (0..600)
+            .map(|_| {
+                let mut client = Client::connect(http_port);
+                client.try_send_raw(unfinished.as_bytes());
+                client
+            })
+            .collect();
+        assert_eq!(ask(http_port, "/livez").0, 200);
+        let growth = proxy.peak_bytes().saturating_sub(before);
+        assert!(growth < 32 << 20, "{} requests have taken {growth} bytes", clients.len());
+    }
+}
+
 #[test]
 fn a_new_password_needs_no_restart_of_the_proxy() {
     let cluster = Cluster::start(1);
