@@ -182,7 +182,8 @@ function answerLocally(relay) {
   if (!isSilent) relay.toClient.push(role === Role.RESET ? line("+RESET") : answer);
   if (role === Role.QUIT) relay.isOver = true;
   if (role !== Role.RESET) return;
-  // The next connection begins without any settings.
+  // The next connection begins without any settings, so its user may be another one.
+  if (!relay.isSaved && relay.login.length > 0) Object.assign(relay, { session: "", latest: 0 });
   relay.settings.clear();
   for (; relay.sent > 0; relay.sent -= 1) relay.commands.shift();
   relay.answered = 0;

@@ -47,7 +47,7 @@
 //!   │ The next command …     The relay sends                                                │
 //!   ├─ finds an old session ─ SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │
 //!   │                                                  ▼ reply                              │
-//!   ├─ finds no session ───── SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
+//!   ├─ finds no session (3) ─ SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
 //!   ├─ needs counting (1) ─── … STORED, then USE ──► AwaitingStoring                        │
 //!   │                      │                           ▼ reply                              │
 //!   │                      └─ SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
@@ -64,6 +64,7 @@
 //!    Only in the last case may the next command follow at once. That requires that the server has accepted
 //!    `STORED` before, so the relay tries the option when it begins to use a session on a connection.
 //! 2. Two servers have crashed during the command, so it is not sent to a third.
+//! 3. A relay with a pool first waits in `AwaitingPool` until its caller offers a spare session, or none.
 //!
 //! # Files
 //!
@@ -77,6 +78,7 @@
 //! | `received.rs` | handles a reply in each state: the arrows that return to `AwaitingReplies` |
 //! | `settings.rs` | remembers the commands that set up each connection |
 //! | `session_age.rs` | replaces a session before it can expire |
+//! | `session_pool.rs` | shares sessions with the other relays of a proxy |
 //! | `crashes.rs` | stops a command that crashes servers, and finds out whether it has run |
 //! | `listening.rs` | passes on the commands and messages of a subscriber |
 //! | `waiting.rs` | supports the caller's timers |
@@ -91,6 +93,7 @@ mod reply;
 mod request;
 mod sending;
 mod session_age;
+mod session_pool;
 mod settings;
 mod state;
 mod waiting;
@@ -105,6 +108,8 @@ use read_order::ReadOrder;
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
 pub(crate) use request::take_number;
 use request::{Request, Role};
+use session_pool::Pool;
+pub use session_pool::ReleasedSession;
 use settings::Setting;
 use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};
 
@@ -218,6 +223,8 @@ impl Command {
 pub struct Relay {
     state: ConnectionState,
     session: Option<Bytes>,
+    /// Set if the relay shares sessions with other relays.
+    pool: Option<Pool>,
     /// The caller's monotonic clock when the client sent its latest command.
     now_ms: u64,
     /// The value of `now_ms` when the session was requested.
@@ -269,6 +276,7 @@ impl Relay {
         Self {
             state: ConnectionState::Disconnected,
             session: None,
+            pool: None,
             now_ms: 0,
             session_since_ms: 0,
             ttl_ms: SESSION_TTL_MS,
@@ -324,6 +332,7 @@ impl Relay {
             ConnectionState::Disconnected
             | ConnectionState::AwaitingSetup(_)
             | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingPool
             | ConnectionState::AwaitingSessionOpen
             | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
@@ -367,6 +376,7 @@ impl Relay {
             | ConnectionState::AwaitingPong
             | ConnectionState::AwaitingSetup(_)
             | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingPool
             | ConnectionState::AwaitingSessionOpen
             | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse

@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::connector::CertifiedUser;
@@ -20,17 +19,13 @@ const CONNECT_PATIENCE: Duration = Duration::from_millis(200);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// An attempt in progress. Dropping it loses at most a spare session, which then expires.
+/// An attempt in progress.
 pub(crate) type Attempt = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
 pub(crate) enum Outcome {
     Connected {
         transport: Transport,
         server: usize,
-        /// The session of a client that has left, with its last sequence number, and when it was requested.
-        session: Option<((Bytes, u64), u64)>,
-        /// That client has also used this transport.
-        is_used: bool,
     },
     /// The attempt has failed for this reason.
     Failed(String),
@@ -38,18 +33,13 @@ pub(crate) enum Outcome {
 
 /// Pauses according to the number of earlier failures, waits until a server is healthy, and connects to that
 /// server.
-pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32, may_use_spare: bool) -> Attempt {
+pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32) -> Attempt {
     Box::pin(async move {
         if failures > 0 {
             let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
             sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
         }
         let server = group.health.well_server().await;
-        let left = may_use_spare.then(|| group.spares.own().take(server, &user)).flatten();
-        let (transport, session) = left.map(|left| (left.transport, (left.session, left.since_ms))).unzip();
-        if let Some(transport) = transport.flatten() {
-            return Outcome::Connected { transport, server, session, is_used: true };
-        }
         // The semaphore is never closed.
         let _place = group.connecting.acquire().await;
         let connected = tokio::select! {
@@ -59,7 +49,7 @@ pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32, may_u
             }
         };
         match connected {
-            Ok(Ok(Ok(transport))) => Outcome::Connected { transport, server, session, is_used: false },
+            Ok(Ok(Ok(transport))) => Outcome::Connected { transport, server },
             Ok(Ok(Err(refusal))) => Outcome::Failed(format!("the login of the proxy was refused: {refusal}")),
             Ok(Err(_)) | Err(_) => {
                 // Run a health check, so that the next attempt gets a better server.

@@ -22,11 +22,10 @@ use quorate_resp::encode_command;
 use quorate_routing::groups_in_refusal;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::Group;
 use crate::attempt::{self, Attempt, Outcome};
 use crate::connector::CertifiedUser;
 use crate::link::Link;
-use crate::spare::Left;
+use crate::{Group, sessions};
 use loss::{End, Inquiry};
 
 /// The memory that a command needs in addition to its bytes.
@@ -91,7 +90,7 @@ pub(crate) struct Room {
 impl GroupConnection {
     pub(crate) fn new(group: Arc<Group>, splits: u8, user: CertifiedUser) -> Self {
         let wait_ms = milliseconds(group.settings.wait);
-        let mut relay = Relay::default().behind_router(group.health.is_of_group());
+        let mut relay = Relay::default().with_pool().behind_router(group.health.is_of_group());
         relay.retry_for(wait_ms);
         Self {
             splits,
@@ -166,6 +165,7 @@ impl GroupConnection {
                 self.link = None;
             }
             has_more |= self.connect(context);
+            self.exchange_sessions();
             self.write(has_more, context);
         }
         self.answer(answers);
@@ -368,23 +368,17 @@ impl GroupConnection {
             self.attempt = None;
             return false;
         }
-        let begin =
-            || attempt::begin(self.group.clone(), self.user.clone(), self.failures, self.relay.is_new());
+        let begin = || attempt::begin(self.group.clone(), self.user.clone(), self.failures);
         let Poll::Ready(outcome) = self.attempt.get_or_insert_with(begin).as_mut().poll(context) else {
             return false;
         };
         self.attempt = None;
         match outcome {
-            Outcome::Connected { transport, server, session, is_used } => {
-                if let Some((session, since_ms)) = session {
-                    self.relay.continue_session_from(session, since_ms);
-                }
+            Outcome::Connected { transport, server } => {
                 self.link = Some(Link::new(transport, server, context));
                 self.limit.connected(self.group.clock_ms(Instant::now()));
                 self.out.server.clear();
-                let mut first = if is_used { self.clean_up() } else { Vec::new() };
-                first.extend(self.expectation());
-                self.relay.connected(&first, &mut self.out);
+                self.relay.connected(self.expectation().as_slice(), &mut self.out);
                 // The choice may have changed during the attempt.
                 self.has_new_choice = true;
             }
@@ -406,25 +400,30 @@ impl GroupConnection {
         Some(bytes.freeze())
     }
 
-    /// The commands that reset a used connection to the state of a new connection.
-    fn clean_up(&self) -> Vec<Bytes> {
-        let mut commands = vec![Bytes::from_static(b"*1\r\n$5\r\nRESET\r\n")];
-        if let Some(login) = &self.group.health.upstream().login {
-            let mut bytes = BytesMut::new();
-            encode_command(&mut bytes, &["AUTH", &login.user, &login.password]);
-            commands.push(bytes.freeze());
+    // ---- sessions ----
+
+    /// Gives the relay a spare session if it needs one, and takes the sessions that it has released.
+    fn exchange_sessions(&mut self) {
+        // The relay releases a spare session that is too old, and asks again.
+        while self.relay.wants_session() {
+            let spare = self.group.sessions.take_spare(&self.user, &self.relay.login());
+            self.relay.offer_session(spare, &mut self.out);
         }
-        commands
+        self.take_released_sessions();
     }
 
-    /// Closes the group connection, and keeps its session and its link for the next client if they can be
-    /// reused.
-    pub(crate) fn close(mut self) {
-        if let (Some(session), Some(link)) = (self.relay.leave_session(), self.link.take()) {
-            let (server, since_ms) = (link.server, self.relay.session_since_ms());
-            let transport = link.into_spare().filter(|_| self.out.server.is_empty());
-            self.group.spares.own().keep(Left { transport, user: self.user, server, session, since_ms });
+    fn take_released_sessions(&mut self) {
+        while let Some(session) = self.relay.take_released_session() {
+            sessions::release(&self.group, &self.user, session);
         }
+    }
+
+    /// Closes the group connection. The server's state for the client ends with the link, and only the
+    /// session can reach a later client.
+    pub(crate) fn close(mut self) {
+        self.link = None;
+        self.relay.release_session();
+        self.take_released_sessions();
     }
 }
 

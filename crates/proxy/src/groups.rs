@@ -28,7 +28,7 @@ use crate::nodes::{self, NodePort, Proxy};
 use crate::overview::Overview;
 use crate::questions::KnownGroup;
 use crate::secrets::ClientTls;
-use crate::spare::Spare;
+use crate::sessions::{self, Sessions};
 use crate::threads::PerThread;
 use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 
@@ -96,7 +96,7 @@ impl Groups {
             Arc::new(Group {
                 settings: settings.clone(),
                 health,
-                spares: PerThread::new(threads, || Spare::new(threads)),
+                sessions: Sessions::default(),
                 connectors: PerThread::new(threads, Connector::default),
                 is_sharing: AtomicBool::new(false),
                 metrics: metrics.clone(),
@@ -273,6 +273,7 @@ impl Groups {
         let (groups, mut choice) = (self.clone(), state.health.choice());
         let clients = self.metrics.clients.clone();
         tokio::spawn(zone::watch(state.clone()));
+        tokio::spawn(sessions::watch(state.clone()));
         tokio::spawn(async move { state.health.watch(&state, || clients.get() > 0).await });
         tokio::spawn(async move {
             while choice.changed().await.is_ok() {
@@ -334,6 +335,14 @@ impl Groups {
     /// Tells all clients that the proxy is stopping.
     pub(crate) fn stop(&self) {
         self.news.send_modify(|news| news.is_stopping = true);
+    }
+
+    /// Closes all spare sessions, and waits for the groups that serve.
+    pub(crate) async fn close_sessions(&self) {
+        self.all().iter().for_each(|group| sessions::close_spares(group, Duration::ZERO));
+        for group in self.all().iter().filter(|group| group.health.chosen().is_well) {
+            group.sessions.all_closed().await;
+        }
     }
 
     /// Whether clients can be served, and a line of text for each group. One serving group is enough:

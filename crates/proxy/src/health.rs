@@ -20,7 +20,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::questions::{self, KnownGroup, Said};
-use crate::spare::Spare;
 use crate::{Address, Group, Secrets, zone};
 
 /// Time between two health checks.
@@ -355,7 +354,6 @@ impl Health {
                 }
                 (true, true) | (false, false) => {}
             }
-            state.spares.all().for_each(Spare::forget_old);
         }
     }
 

@@ -17,7 +17,7 @@
 //! | `input`, `wakeups` | a read buffer, and the reasons for which the task of a client is woken |
 //! | `health` | checks the servers, and chooses the server to use |
 //! | `discovery` | learns where the groups are, and follows them when they move |
-//! | `spare` | keeps the connections and sessions of clients that have left, for later clients |
+//! | `sessions` | keeps the sessions of clients that have left for later clients, or closes them |
 //! | `memory` | limits the memory of all clients together |
 //! | `groups` | holds the state of all groups, and what their clients share |
 //! | `known_sharding` | what the servers have reported about the sharding and its splits |
@@ -58,8 +58,8 @@ mod nodes;
 mod overview;
 mod questions;
 mod secrets;
+mod sessions;
 mod shared_connection;
-mod spare;
 mod threads;
 mod wakeups;
 mod zone;
@@ -79,7 +79,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use tracing::warn;
+use tracing::{info, warn};
 
 use connector::Connector;
 pub use cross_slots::ADVICE as CROSS_SLOT_ADVICE;
@@ -92,7 +92,7 @@ use metrics::Metrics;
 use nodes::NodePort;
 pub use questions::call_within;
 pub use secrets::{ClientTls, Renew, Secrets};
-use spare::Spare;
+use sessions::Sessions;
 use threads::{PerThread, Threads};
 pub use threads::{THREADS_MAX, threads_beside_servers};
 
@@ -167,7 +167,7 @@ pub struct Settings {
 struct Group {
     settings: Settings,
     health: Health,
-    spares: PerThread<Spare>,
+    sessions: Sessions,
     connectors: PerThread<Connector>,
     /// Whether the server that was asked last shares connections.
     is_sharing: AtomicBool,
@@ -192,6 +192,8 @@ const STOP_WAIT: Duration = Duration::from_secs(10);
 /// `STOP_WAIT` after a restore or a recovery. A retired cluster never answers, and new clients must wait
 /// until this process has ended.
 const OUTDATED_STOP_WAIT: Duration = Duration::from_secs(1);
+/// How long a stopping proxy then waits until its sessions are closed. The remaining sessions expire.
+const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Serves until `stop` is ready, and then waits until each client has its answers. `renew` is called
 /// regularly to reload the certificates and the password if their files have changed.
@@ -297,6 +299,9 @@ async fn serve(
     let wait = if is_outdated { OUTDATED_STOP_WAIT } else { STOP_WAIT };
     if timeout(wait, places.acquire_many(all)).await.is_err() {
         warn!("stopped while commands had no answer after {wait:?}");
+    }
+    if !is_outdated && timeout(CLOSE_WAIT, groups.close_sessions()).await.is_err() {
+        info!("stopped before all sessions were closed; they expire by themselves");
     }
     Ok(())
 }

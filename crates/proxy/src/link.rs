@@ -151,9 +151,4 @@ impl Link {
             Transport::Virtual(_) | Transport::Own(_) => self.input.bytes.capacity(),
         }
     }
-
-    /// The transport, if another client can use it.
-    pub(crate) fn into_spare(self) -> Option<Transport> {
-        (self.input.bytes.is_empty() && self.farewell == Farewell::None).then_some(self.transport)
-    }
 }

@@ -31,7 +31,7 @@ const READ_BYTES_PER_TURN: usize = 256 << 10;
 
 /// What the task of a shared connection and its virtual connections have in common.
 pub(crate) struct SharedConnection {
-    /// Only the thread of the connection takes this lock, apart from closing spare connections.
+    /// Only the thread of the connection takes this lock.
     multiplexer: Mutex<Multiplexer>,
     /// Whether the server's process had ended when the connection was lost. Thousands of clients ask at once.
     pub(crate) has_crashed: OnceCell<bool>,
@@ -170,7 +170,7 @@ impl SharedConnection {
             return false;
         }
         if choice.server != server {
-            // The clients have left this server, and only spare connections remain.
+            // The clients have left this server, and at most closers of sessions remain.
             return true;
         }
         if !group.health.is_well(server).await {

@@ -221,7 +221,9 @@ def _answer_locally(relay: RelayState) -> None:
     elif command.role is Role.QUIT:
         relay.is_over = True
     elif command.role is Role.RESET:
-        # The next connection begins without any settings.
+        # The next connection begins without any settings, so its user may be another one.
+        if not relay.is_saved and any(is_login for _, is_login in relay.settings.values()):
+            relay.session, relay.latest = None, 0
         relay.settings = Settings()
         relay.commands = deque(list(relay.commands)[relay.sent :])
         relay.sent = relay.answered = 0

@@ -54,6 +54,7 @@ impl Relay {
             | ConnectionState::Disconnected
             | ConnectionState::AwaitingSetup(_)
             | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingPool
             | ConnectionState::AwaitingSessionOpen
             | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse

@@ -24,6 +24,8 @@ pub(super) struct Listener {
     /// the server has accepted the change. So the client cannot move to another connection, even after the
     /// last subscription.
     is_pinned: bool,
+    /// The client has listened at some time.
+    pub(super) has_begun: bool,
 }
 
 impl Listener {
@@ -59,7 +61,7 @@ impl Relay {
     /// Sends the subscriptions at the beginning of the queue. They stay in the queue until the first reply,
     /// so that they can be retried.
     pub(super) fn send_subscriptions<R>(&mut self, out: &mut Output<R>) {
-        self.listener = Listener::default();
+        self.listener = Listener { has_begun: true, ..Listener::default() };
         let mut is_unsubscribing = false;
         for command in self.commands.range(..self.subscriptions()) {
             is_unsubscribing = self.listener.pass(&command.request, out);

@@ -75,7 +75,7 @@ impl Relay {
         }
         match self.state {
             // The reply is late, or belongs to no command.
-            ConnectionState::Disconnected => {}
+            ConnectionState::Disconnected | ConnectionState::AwaitingPool => {}
             ConnectionState::AwaitingSetup(count) => {
                 // The server has refused a login: either the login that the relay's caller has configured, or
                 // an `AUTH` of the client that an earlier connection accepted.

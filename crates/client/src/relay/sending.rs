@@ -106,10 +106,14 @@ impl Relay {
     }
 
     pub(super) fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
-        if self.session.is_none() {
-            encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &self.ttl_ms.to_string()]);
-            (self.state, self.session_since_ms) = (ConnectionState::AwaitingSessionOpen, self.now_ms);
+        // If a spare session turns out to have ended, as after a restore, the other spare sessions have ended
+        // too. The relay has left its server then, and so does not ask the pool again.
+        if self.pool.is_some() && self.is_new() {
+            self.state = ConnectionState::AwaitingPool;
             return;
+        }
+        if self.session.is_none() {
+            return self.open_session(out);
         }
         self.state = ConnectionState::AwaitingSessionUse;
         if self.must_try_storing() {
@@ -117,6 +121,11 @@ impl Relay {
             self.state = ConnectionState::AwaitingStoring;
         }
         self.use_session(out);
+    }
+
+    pub(super) fn open_session<R>(&mut self, out: &mut Output<R>) {
+        encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &self.ttl_ms.to_string()]);
+        (self.state, self.session_since_ms) = (ConnectionState::AwaitingSessionOpen, self.now_ms);
     }
 
     /// Sends `SESSION USE` for the next command.
@@ -154,7 +163,7 @@ impl Relay {
     }
 
     pub(super) fn forget_session(&mut self) {
-        (self.session, self.latest, self.is_counted) = (None, 0, false);
+        self.end_session(false);
         for command in &mut self.commands {
             (command.number, command.sends) = (0, 0);
         }
@@ -178,7 +187,10 @@ impl Relay {
         } else if command.request.role == Role::Quit {
             self.is_over = true;
         } else if command.request.role == Role::Reset {
-            // The next connection begins without any settings.
+            // The next connection begins without any settings, so its user may be another one.
+            if self.has_login() {
+                self.end_session(true);
+            }
             self.settings.clear();
             self.commands.drain(..self.sent);
             (self.sent, self.answered, self.watch) = (0, 0, Watch::None);

@@ -67,10 +67,14 @@ impl Relay {
 
     /// Closes the session, all of whose commands are answered, and opens another session.
     pub(super) fn replace_session<R>(&mut self, out: &mut Output<R>) {
+        if self.pool.is_some() {
+            // The caller closes the session, even if this connection breaks.
+            return self.forget_session();
+        }
         let session = self.session.as_deref().unwrap_or_default();
         encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", session]);
         self.forget_session();
-        self.ask_for_session(out);
+        self.open_session(out);
         self.state = ConnectionState::AwaitingSessionClose;
     }
 }

@@ -21,6 +21,15 @@ impl Relay {
         self.settings.iter().any(|setting| setting.is_login)
     }
 
+    /// The words of the client's latest `AUTH` or `HELLO … AUTH` that a server has accepted. Empty if there
+    /// is none.
+    #[must_use]
+    pub fn login(&self) -> Vec<Bytes> {
+        let latest = self.settings.iter().rfind(|setting| setting.is_login);
+        // The words are copied, because a slice would keep the whole input in memory.
+        latest.iter().flat_map(|setting| words(&setting.bytes)).map(Bytes::copy_from_slice).collect()
+    }
+
     /// Whether the client has chosen RESP3, so that it can read push messages.
     #[must_use]
     pub fn knows_messages(&self) -> bool {
@@ -48,6 +57,11 @@ impl Relay {
             self.settings.retain(|other| !other.name.starts_with(b"client tracking"));
             return;
         }
+        if is_login {
+            // A session belongs to one user, so the commands after a login need another session. The server
+            // counts in the earlier session until the next `SESSION USE`, so no other relay may continue it.
+            self.end_session(false);
+        }
         if setting.name == b"hello auth" {
             // `HELLO … AUTH` replaces both the protocol and the login.
             self.settings.retain(|other| other.name != b"hello" && other.name != b"auth");
@@ -55,10 +69,6 @@ impl Relay {
         match self.settings.iter_mut().find(|other| other.name == setting.name) {
             Some(other) => *other = setting,
             None => self.settings.push(setting),
-        }
-        if is_login {
-            // A session belongs to one user, so the commands after a login need another session.
-            (self.session, self.latest, self.is_counted) = (None, 0, false);
         }
     }
 }

@@ -12,6 +12,8 @@ pub(super) enum ConnectionState {
     AwaitingSetup(usize),
     /// The reply to `SESSION CLOSE`, for a session that has grown too old. `SESSION OPEN` is already sent.
     AwaitingSessionClose,
+    /// No reply: the relay waits until its caller offers a session from the pool.
+    AwaitingPool,
     /// The reply to `SESSION OPEN`.
     AwaitingSessionOpen,
     /// The reply to a `SESSION USE … STORED` that only finds out whether the server accepts `STORED`. The

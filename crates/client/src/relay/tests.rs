@@ -160,7 +160,7 @@ impl Run {
     }
 }
 
-fn encoded(command: &str) -> Bytes {
+pub(super) fn encoded(command: &str) -> Bytes {
     let mut bytes = BytesMut::new();
     encode_command(&mut bytes, &words(command));
     bytes.freeze()

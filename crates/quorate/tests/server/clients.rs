@@ -12,3 +12,4 @@ mod retried_pipelines;
 pub(crate) mod rust_client;
 pub(crate) mod sentinel;
 mod shared_connections;
+mod short_connections;

@@ -388,7 +388,7 @@ fn the_next_client_can_be_another_user() {
     let proxy = Server::proxy(&cluster.addresses(), &["--threads", "2"]);
     for _ in 0..3 {
         assert_eq!(proxy.client().call(&["SET", "a", "1"]), ok());
-        // The next client gets the connection of the client that has left, but not its session.
+        // The session of the client that has left belongs to another user.
         let mut other = proxy.client();
         assert_eq!(other.call(&["AUTH", "app", "secret"]), ok());
         assert_eq!(other.call(&["SET", "a", "2"]), ok());

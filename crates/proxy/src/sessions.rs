@@ -1,0 +1,245 @@
+//! The sessions that the clients of one group have left behind. A *spare* session waits for a later client
+//! with the same login. Every other session is closed, and so is a spare session that no client takes.
+//!
+//! Only its owner can close a session. So a *closer* is a task that logs in as that user, on a connection of
+//! its own, and closes the user's sessions one after the other. Like a client, a closer follows a failover.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::relay::{ReleasedSession, SESSION_TTL_MS};
+use quorate_resp::Frame;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::Group;
+use crate::attempt::{self, Outcome};
+use crate::connector::CertifiedUser;
+use crate::link::Transport;
+use crate::questions::call_within;
+
+/// The most spare sessions of one group. A further session replaces the oldest one.
+const SPARE_MAX: usize = 1_000;
+/// How long a session stays spare.
+const SPARE_FOR: Duration = Duration::from_secs(60);
+/// Time between two searches for spare sessions that are too old.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The most sessions of one group that wait for a closer. Further sessions expire.
+const CLOSING_MAX: usize = 10_000;
+/// The most closers of one owner. A server closes only one session at a time for each connection.
+const CLOSERS_MAX: usize = 128;
+/// A session whose login has more bytes is not kept, and expires.
+const LOGIN_BYTES_MAX: usize = 8 << 10;
+/// A server answers within 4 seconds, if only with an error.
+const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// The most bytes of the reply to a login or to `SESSION CLOSE`.
+const REPLY_BYTES_MAX: usize = 64 << 10;
+/// After these errors, no retry could close the sessions of the owner. Its password or its permission is
+/// gone.
+const FINAL_ERRORS: [&[u8]; 3] = [b"WRONGPASS", b"NOAUTH", b"NOPERM"];
+
+/// How the user of a session has logged in. Only clients with the same password share sessions.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Owner {
+    certified: CertifiedUser,
+    /// The words of `AUTH` or `HELLO`. Empty if the client has sent no login.
+    login: Vec<Bytes>,
+}
+
+struct Spare {
+    owner: Owner,
+    session: ReleasedSession,
+    since: Instant,
+}
+
+/// The sessions of one owner that must be closed.
+#[derive(Default)]
+struct Backlog {
+    ids: VecDeque<Bytes>,
+    closers: usize,
+}
+
+#[derive(Default)]
+struct State {
+    /// The oldest comes first.
+    spares: VecDeque<Spare>,
+    /// An owner has an entry as long as it has a closer.
+    backlogs: HashMap<Owner, Backlog>,
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions {
+    state: Mutex<State>,
+    /// The number of sessions in the backlogs, and of those that closers are working on.
+    closing: watch::Sender<usize>,
+}
+
+impl Sessions {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the newest spare session with this login, so that surplus sessions grow old.
+    pub(crate) fn take_spare(&self, certified: &CertifiedUser, login: &[Bytes]) -> Option<ReleasedSession> {
+        let spares = &mut self.lock().spares;
+        let at = spares.iter().rposition(|it| it.owner.certified == *certified && it.owner.login == login)?;
+        spares.remove(at).map(|spare| spare.session)
+    }
+
+    /// Returns when no session waits for a closer any more.
+    pub(crate) async fn all_closed(&self) {
+        // The sender is part of `self`.
+        let _ = self.closing.subscribe().wait_for(|count| *count == 0).await;
+    }
+
+    /// The next session for a closer of this owner. With `None`, the closer must end.
+    fn next_to_close(&self, owner: &Owner) -> Option<Bytes> {
+        let backlogs = &mut self.lock().backlogs;
+        let backlog = backlogs.get_mut(owner)?;
+        let next = backlog.ids.pop_front();
+        backlog.closers -= usize::from(next.is_none());
+        if backlog.closers == 0 {
+            backlogs.remove(owner);
+        }
+        next
+    }
+
+    /// Counts another closer of this owner, if more sessions wait than the closers can take at once.
+    fn add_closer(&self, owner: &Owner) -> bool {
+        let backlogs = &mut self.lock().backlogs;
+        let is_behind = |it: &&mut Backlog| it.closers < CLOSERS_MAX && it.ids.len() > it.closers;
+        backlogs.get_mut(owner).filter(is_behind).map(|backlog| backlog.closers += 1).is_some()
+    }
+
+    /// Leaves the waiting sessions of this owner to their TTL.
+    fn drop_backlog(&self, owner: &Owner) {
+        let count = self.lock().backlogs.get_mut(owner).map_or(0, |it| std::mem::take(&mut it.ids).len());
+        self.closing.send_modify(|closing| *closing -= count);
+    }
+}
+
+/// Keeps or closes a session that a relay has released.
+pub(crate) fn release(group: &Arc<Group>, certified: &CertifiedUser, session: ReleasedSession) {
+    if session.login.iter().map(Bytes::len).sum::<usize>() > LOGIN_BYTES_MAX {
+        return;
+    }
+    let owner = Owner { certified: certified.clone(), login: session.login.clone() };
+    let state = &mut *group.sessions.lock();
+    if !session.is_reusable {
+        return close(group, state, owner, session.id);
+    }
+    state.spares.push_back(Spare { owner, session, since: Instant::now() });
+    if state.spares.len() > SPARE_MAX
+        && let Some(oldest) = state.spares.pop_front()
+    {
+        close(group, state, oldest.owner, oldest.session.id);
+    }
+}
+
+/// Closes the sessions that have been spare for this time or longer.
+pub(crate) fn close_spares(group: &Arc<Group>, age: Duration) {
+    let state = &mut *group.sessions.lock();
+    while let Some(spare) = state.spares.pop_front_if(|spare| spare.since.elapsed() >= age) {
+        close(group, state, spare.owner, spare.session.id);
+    }
+}
+
+/// Closes the spare sessions that no client takes, as long as the proxy runs.
+pub(crate) async fn watch(group: Arc<Group>) {
+    loop {
+        sleep(LOOK_EVERY).await;
+        close_spares(&group, SPARE_FOR);
+    }
+}
+
+fn close(group: &Arc<Group>, state: &mut State, owner: Owner, id: Bytes) {
+    if *group.sessions.closing.borrow() >= CLOSING_MAX {
+        return;
+    }
+    group.sessions.closing.send_modify(|closing| *closing += 1);
+    let backlog = state.backlogs.entry(owner.clone()).or_default();
+    backlog.ids.push_back(id);
+    if backlog.closers == 0 {
+        backlog.closers = 1;
+        Closer::start(group.clone(), owner);
+    }
+}
+
+/// Why a session is not closed yet.
+enum Failure {
+    /// Another connection may succeed.
+    Temporary,
+    /// The owner cannot log in or close sessions any more.
+    Final,
+}
+
+struct Closer {
+    group: Arc<Group>,
+    owner: Owner,
+    /// A connection on which the owner has logged in.
+    connection: Option<Transport>,
+}
+
+impl Closer {
+    fn start(group: Arc<Group>, owner: Owner) {
+        tokio::spawn(Self { group, owner, connection: None }.run());
+    }
+
+    async fn run(mut self) {
+        let group = self.group.clone();
+        while let Some(id) = group.sessions.next_to_close(&self.owner) {
+            let is_closed = timeout(Duration::from_millis(SESSION_TTL_MS), self.close(&id)).await;
+            if is_closed != Ok(true) {
+                // Each further session would cost the server another failed login.
+                group.sessions.drop_backlog(&self.owner);
+                self.connection = None;
+            } else if group.sessions.add_closer(&self.owner) {
+                Self::start(group.clone(), self.owner.clone());
+            }
+            group.sessions.closing.send_modify(|closing| *closing -= 1);
+        }
+    }
+
+    /// Retries until the session is closed. Returns false if that is impossible.
+    async fn close(&mut self, id: &Bytes) -> bool {
+        let mut failures: u32 = 0;
+        loop {
+            match self.try_to_close(id, failures).await {
+                Ok(()) => return true,
+                Err(Failure::Final) => return false,
+                Err(Failure::Temporary) => failures = failures.saturating_add(1),
+            }
+        }
+    }
+
+    async fn try_to_close(&mut self, id: &Bytes, failures: u32) -> Result<(), Failure> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect(failures).await?,
+        };
+        call(&mut connection, &[Bytes::from("SESSION"), Bytes::from("CLOSE"), id.clone()]).await?;
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    async fn connect(&mut self, failures: u32) -> Result<Transport, Failure> {
+        let attempt = attempt::begin(self.group.clone(), self.owner.certified.clone(), failures);
+        let Outcome::Connected { mut transport, .. } = attempt.await else { return Err(Failure::Temporary) };
+        if !self.owner.login.is_empty() {
+            call(&mut transport, &self.owner.login).await?;
+        }
+        Ok(transport)
+    }
+}
+
+async fn call(connection: &mut Transport, command: &[Bytes]) -> Result<(), Failure> {
+    match timeout(ANSWER_WAIT, call_within(connection.socket(), command, REPLY_BYTES_MAX)).await {
+        Ok(Ok(Frame::Error(text))) if FINAL_ERRORS.iter().any(|class| text.starts_with(class)) => {
+            Err(Failure::Final)
+        }
+        Ok(Ok(Frame::Error(_)) | Err(_)) | Err(_) => Err(Failure::Temporary),
+        Ok(Ok(_)) => Ok(()),
+    }
+}
