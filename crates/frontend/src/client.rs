@@ -118,11 +118,6 @@ impl Client {
         self.multi.as_ref().map_or(0, Multi::bytes) + self.watched.bytes()
     }
 
-    /// How many sessions the client has asked for that may not be open yet.
-    pub fn awaited_sessions(&self) -> usize {
-        self.outbox.awaited_sessions()
-    }
-
     /// Whether the client's next command must wait for an earlier answer.
     pub(crate) fn must_wait(&self) -> bool {
         self.is_held

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_keyspace::scripts::trace::Trace;
 use quorate_keyspace::{Events, Published, Reply as Data, Spec, Wanted};
 use quorate_raft::NodeId;
-use quorate_replica::command::{Operation, ReplyError};
+use quorate_replica::command::{Operation, ReplyError, SessionKey};
 use quorate_replica::event::{ChangedKey, Heard};
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::{Answer, ConnectionId, Request};
@@ -149,9 +149,9 @@ pub enum Then {
     Subscribe(Kind, Vec<Bytes>),
     /// A blocking command: if the answer is nil, the client waits for an element.
     Take,
-    /// `SESSION OPEN`. If no session was opened, the server gets [`News::SessionEnded`].
+    /// `SESSION OPEN`. The server gets [`News::SessionOpened`].
     OpenSession,
-    /// `SESSION CLOSE`. If a session was closed, the server gets [`News::SessionEnded`].
+    /// `SESSION CLOSE`.
     CloseSession,
     /// The request is not a command of the client. The server sends it to learn when the server is up to
     /// date, see [`News::UpToDate`].
@@ -240,6 +240,6 @@ pub enum News {
     UpToDate(Result<(), ReplyError>),
     /// The client has subscribed. Its permissions may have changed since the command was checked.
     Subscribed,
-    /// The client has one session less than the server has counted: a session was closed, or was not opened.
-    SessionEnded,
+    /// The answer to `SESSION OPEN`; `None` after an error.
+    SessionOpened(Option<SessionKey>),
 }

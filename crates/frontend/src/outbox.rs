@@ -148,14 +148,6 @@ impl Outbox {
         (self.first_tag..end).find(|tag| self.awaits_write(*tag))
     }
 
-    /// The number of unanswered commands that open a session.
-    pub(crate) fn awaited_sessions(&self) -> usize {
-        let opens = |slot: &&Slot| {
-            matches!(&slot.content, Content::Expected(Expected { then: Then::OpenSession, .. }))
-        };
-        self.slots.iter().filter(opens).count()
-    }
-
     /// Removes and returns the `Expected` record of the command with this tag. [`Outbox::answer`] must
     /// follow.
     pub(crate) fn take(&mut self, tag: u64) -> Expected {

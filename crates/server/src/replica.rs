@@ -15,6 +15,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
 use quorate_raft::{Keepalive, NodeId};
+use quorate_replica::command::SessionKey;
 use quorate_replica::replica::{Actions, Now};
 use quorate_replica::{Event, Replica, Status};
 
@@ -97,6 +98,13 @@ impl OwnReplica {
     /// The format level of the cluster. Unlike the whole status, it is cheap enough to ask for each command.
     pub(crate) fn level(&self) -> Option<u16> {
         self.get().as_ref().and_then(Replica::level)
+    }
+
+    /// Whether this client session exists, as far as this server has applied the log.
+    pub(crate) fn has_session(&self, key: SessionKey) -> bool {
+        let replica = self.get();
+        let machine = replica.as_ref().and_then(Replica::machine);
+        machine.is_some_and(|machine| machine.sessions().ttl_ms(key).is_some())
     }
 
     /// How many entries each follower lacks, if this server leads.

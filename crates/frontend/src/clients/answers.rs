@@ -56,13 +56,8 @@ pub(super) fn finish(
             Content::Reply(reply)
         }
         Then::OpenSession => {
-            if !matches!(reply, Reply::Session(_)) {
-                out.news.push((id, News::SessionEnded));
-            }
-            Content::Reply(reply)
-        }
-        Then::CloseSession if reply == Reply::OK => {
-            out.news.push((id, News::SessionEnded));
+            let key = if let Reply::Session(session) = &reply { Some(session.key) } else { None };
+            out.news.push((id, News::SessionOpened(key)));
             Content::Reply(reply)
         }
         // Closing a closed session is no error.

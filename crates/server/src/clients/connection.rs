@@ -3,7 +3,6 @@
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use quorate_frontend::{Backlog, Clients};
 use quorate_replica::command::ReplyError;
@@ -11,7 +10,6 @@ use quorate_replica::replica::ConnectionId;
 use quorate_sockets::{ClientSocket, Reading};
 
 use super::client::Client;
-use super::session_shares::SessionShares;
 use crate::users::passwords::HashJob;
 
 /// What the main loop knows about a connection, besides what is in `quorate-frontend`.
@@ -107,11 +105,6 @@ impl Connection {
         if self.reading.replace(reading) != reading || reading == Reading::One {
             self.socket.read(reading);
         }
-    }
-
-    /// Takes one session off this client's count, because the session was closed or could not be opened.
-    pub(crate) fn end_session(&self, shares: &SessionShares) {
-        shares.close(self.ip, self.client().identity.name(), Instant::now());
     }
 
     /// Closes the connection without sending the answers that are left.

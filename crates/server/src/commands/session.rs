@@ -11,6 +11,7 @@ use quorate_replica::machine::entry::LoggedWrite;
 
 use super::table::Found;
 use super::{Call, CommandError, Outcome, find, integer, is_word, transaction};
+use crate::clients::session_shares::Origin;
 
 /// The index of the wrapped command's first word in `ONCE <session> <sequence> <acknowledged> <command> …`.
 pub(super) const WRAPPED_AT: usize = 4;
@@ -33,8 +34,12 @@ pub(super) fn open(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     if call.client.identity.is_owner() {
         return Err(CommandError::err("the owner of the server has no sessions: log in as a user"));
     }
-    let (address, user) = (call.client.address.ip(), call.client.identity.name());
-    if let Err(limit) = call.server.clients.session_shares.open(address, user, Instant::now()) {
+    let address = call.client.address.ip();
+    let origin = Origin::new(address, call.client.identity.name());
+    let exists = |key| call.server.replica.has_session(key);
+    if let Err(limit) =
+        call.server.clients.session_shares.request(call.client.id, origin, Instant::now(), &exists)
+    {
         return Err(CommandError::Text(format!(
             "TRYAGAIN too many sessions: {address} or its user has opened {limit} through this server; close some, or let \
              them expire"

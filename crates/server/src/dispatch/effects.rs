@@ -108,7 +108,7 @@ fn report(server: &Server, output: &mut Output) {
                 server.clients.states().release(id);
             }
             News::Subscribed => identity::check_subscribers(server, Some(id)),
-            News::SessionEnded => connection.end_session(&server.clients.session_shares),
+            News::SessionOpened(session) => server.clients.session_shares.answered(id, session),
         }
     }
 }

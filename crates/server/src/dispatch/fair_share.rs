@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use quorate_frontend::{self as clients, Client as State, Input, SentCommand, Then, bytes_of, up_to_date};
+use quorate_frontend::{self as clients, Input, SentCommand, Then, bytes_of, up_to_date};
 use quorate_replica::Event as ReplicaEvent;
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::ConnectionId;
@@ -135,12 +135,8 @@ pub(super) fn closed(server: &Server, connection: &Connection, why: Closed) {
         Closed::IsBrowser => warn_of_browser(server, connection),
         Closed::LeavesMessages(bytes) => warn_of_unread(server, connection, bytes),
     }
-    // Without a leader, the sessions that the client has asked for are not opened, so they are taken off its
-    // count.
-    let awaited = server.clients.states().get(connection.id).map_or(0, State::awaited_sessions);
-    if server.replica.status().leader.is_none() {
-        (0..awaited).for_each(|_| connection.end_session(&server.clients.session_shares));
-    }
+    let has_leader = server.replica.status().leader.is_some();
+    server.clients.session_shares.disconnected(connection.id, has_leader, Instant::now());
     tell(server, Input::Disconnected(connection.id));
     server.clients.connections.remove(connection.id);
     if server.replica.loading().is_none() {

@@ -396,7 +396,8 @@ fn sessions_full(server: &Server, status: &Status) -> Option<Problem> {
     let (part, whole) = SESSIONS_PART;
     let (open, most) = (status.sessions, StateLimits::default().sessions_max);
     let is_full = open * whole >= most * part;
-    let (who, count, limit) = match server.clients.session_shares.crowd(Instant::now()) {
+    let exists = |key| server.replica.has_session(key);
+    let (who, count, limit) = match server.clients.session_shares.crowd(Instant::now(), &exists) {
         _ if is_full => ("all clients together".to_owned(), open, most),
         Some(crowd) => crowd,
         None => return None,

@@ -183,7 +183,18 @@ fn the_status_warns_before_new_clients_fail() {
     assert_eq!(open(1_000), 1_000);
     let (code, out, _) = run(&["status", "--servers", &servers], b"");
     assert!(code == 0 && out.starts_with("Degraded: 1 of 1 servers is up"), "{out}");
-    assert!(out.contains("sessions-full: clients at 127.0.0.1 have opened 22"), "{out}");
+    assert!(out.contains("sessions-full: clients at 127.0.0.1 have opened 23000 of 25000"), "{out}");
+}
+
+/// Regression: the count fell by seven sessions a second, whatever had expired.
+#[test]
+fn expired_sessions_do_not_count_for_the_limit() {
+    let server = Server::alone(&[]);
+    let mut client = server.client();
+    for _ in 0..30 {
+        (0..1_000).for_each(|_| client.send(&["SESSION", "OPEN", "TTL", "1"]));
+        (0..1_000).for_each(|_| assert!(matches!(client.receive(), Some(Frame::Bulk(_)))));
+    }
 }
 
 #[test]

@@ -113,8 +113,7 @@ fn crashes_in_a_write(operator: &mut Operator) {
     operator.sees_health();
 }
 
-/// One address may open 25,000 sessions through one server, which warns at nine tenths. The server forgets
-/// seven sessions a second, so the sessions beyond the warning make it last.
+/// One address may open 25,000 sessions through one server, which warns at nine tenths.
 fn leaves_sessions_open(operator: &mut Operator) {
     let (mut client, mut sessions) = (operator.server(1, 2), Vec::new());
     let mut open = || {
@@ -124,7 +123,7 @@ fn leaves_sessions_open(operator: &mut Operator) {
     };
     wait_closely("the warning", || {
         open();
-        operator.has(1, 2, "sessions-full").then(&mut open)
+        operator.has(1, 2, "sessions-full").then_some(())
     });
     operator.reads("sessions-full", "on 127.0.1.1 (group 2): clients at 127.0.0.1 have opened 2");
     wait_closely("fewer sessions", || {
