@@ -11,7 +11,6 @@ use crate::connector::CertifiedUser;
 use crate::link::Transport;
 use crate::{Group, connector};
 
-const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// A connection that takes longer causes a health check. The address of a pod that has stopped answers
 /// nothing, and a proxy without clients checks its servers only every few seconds.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(200);
@@ -42,8 +41,9 @@ pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32) -> At
         let server = group.health.well_server().await;
         // The semaphore is never closed.
         let _place = group.connecting.acquire().await;
+        let wait = group.health.patience().for_connection();
         let connected = tokio::select! {
-            connected = timeout(CONNECT_WAIT, Box::pin(connector::connect(&group, server, &user))) => connected,
+            connected = timeout(wait, Box::pin(connector::connect(&group, server, &user))) => connected,
             () = is_replaced(&group, server) => {
                 return Outcome::Failed(format!("no connection to {}", group.health.server(server)));
             }

@@ -14,9 +14,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_client::relay::{Answer, Leave, Output, RawReply, Relay, UNSENT};
+use quorate_client::relay::{Answer, Leave, Output, RawReply, Relay, Reply as _, UNSENT};
 use quorate_client::time_limit::{TimeLimit, milliseconds};
 use quorate_client::upstream::IDLE_AFTER;
+use quorate_keyspace::commands;
 use quorate_multiplex::Ending;
 use quorate_resp::encode_command;
 use quorate_routing::groups_in_refusal;
@@ -309,6 +310,9 @@ impl GroupConnection {
         while let Some(link) = &mut self.link
             && let Some(reply) = link.next_reply().map_err(|_| Ending::Closed)?
         {
+            if self.group.health.wants_proof() && self.needed_majority(&reply) {
+                self.group.health.has_served();
+            }
             // The proxy's previous password was removed. The next connection uses the current password.
             let is_outdated = reply.0.starts_with(b"-NOAUTH")
                 && !self.relay.has_login()
@@ -326,6 +330,14 @@ impl GroupConnection {
             }
         }
         Ok(())
+    }
+
+    /// Whether this reply proves that the group serves. A server without a majority still sends errors,
+    /// messages, and the replies to commands such as `PING`.
+    #[cold]
+    fn needed_majority(&self, reply: &RawReply) -> bool {
+        let is_on_data = self.relay.awaited_access().is_some_and(|name| commands::by_name(name).is_some());
+        is_on_data && reply.error().is_none() && !reply.is_push()
     }
 
     /// Whether the proxy knows that a split after the opening of this group connection has led to this number

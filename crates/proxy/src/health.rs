@@ -1,9 +1,12 @@
 //! Health checks, which choose the server to use. A server counts as failed if it does not answer a cheap
 //! request on a separate connection. A client's command may therefore take any time. All clients leave a
 //! failed server together, and only if another server answers.
+//!
+//! Slow servers have not failed. If no server answers in time, *patient checks* wait much longer, and a late
+//! answer makes the [`Patience`] grow. Meanwhile, the replies to clients can prove that the group serves.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use crate::patience::{CHECK_TIME_MAX, Patience};
 use crate::questions::{self, KnownGroup, Said};
 use crate::{Address, Group, Secrets, zone};
 
@@ -28,12 +32,6 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 const UNUSED_ASK_EVERY: Duration = Duration::from_secs(2);
 /// Time between two health checks of a group that has just come from a split. Its clients are waiting.
 const CHILD_ASK_EVERY: Duration = Duration::from_millis(20);
-/// How long the server in use may take to answer before all servers are checked. Together with [`ASK_EVERY`],
-/// this makes the clients of a hanging server wait for less than a second.
-const PATIENCE: Duration = Duration::from_millis(400);
-/// Another server replaces the server in use only if it answers this much sooner. During an election, all
-/// servers answer when the election ends, and the clients then need not change servers.
-const LEAD: Duration = Duration::from_millis(50);
 
 /// The server to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +66,12 @@ pub(crate) struct Health {
     hurry: Notify,
     /// A server to which the next health check changes.
     wish: Mutex<Option<usize>>,
+    patience: Mutex<Patience>,
+    /// The patient checks in progress. Each returns its duration if its server passes.
+    patient_checks: Mutex<JoinSet<Option<Duration>>>,
+    /// The server in use was too slow for a check, and no client has received a reply that needed a majority
+    /// since.
+    wants_proof: AtomicBool,
 }
 
 impl Health {
@@ -88,6 +92,9 @@ impl Health {
             ended: watch::Sender::new(0),
             hurry: Notify::new(),
             wish: Mutex::default(),
+            patience: Mutex::default(),
+            patient_checks: Mutex::default(),
+            wants_proof: AtomicBool::new(false),
         }
     }
 
@@ -108,6 +115,19 @@ impl Health {
 
     fn servers(&self) -> MutexGuard<'_, Addresses> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn patience(&self) -> MutexGuard<'_, Patience> {
+        self.patience.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the next reply that needed a majority must be reported with [`Self::has_served`].
+    pub(crate) fn wants_proof(&self) -> bool {
+        self.wants_proof.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_served(&self) {
+        self.wants_proof.store(false, Ordering::Relaxed);
     }
 
     pub(crate) fn server(&self, place: usize) -> Arc<str> {
@@ -272,6 +292,7 @@ impl Health {
     /// Checks the server in use. Only a good answer on the kept connection counts, or silence. Anything else
     /// is checked again on a new connection.
     async fn check_again(&self, server: usize) -> io::Result<Option<String>> {
+        let patience = self.patience().for_one();
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(group) = self.claim.as_ref().filter(|_| self.trouble().is_empty()) {
             let ask = async {
@@ -281,12 +302,12 @@ impl Health {
                 };
                 group.serves(&mut socket).await.then_some(socket)
             };
-            if let Some(socket) = timeout(PATIENCE, ask).await.map_err(|_| late(PATIENCE))? {
+            if let Some(socket) = timeout(patience, ask).await.map_err(|_| late(patience))? {
                 *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Some((server, socket));
                 return Ok(None);
             }
         }
-        self.check(server, PATIENCE).await
+        self.check(server, patience).await
     }
 
     /// Makes future connections use these certificates and this login.
@@ -360,6 +381,7 @@ impl Health {
     /// Runs one health check, and chooses a server that answers. Returns why other servers were not chosen.
     async fn ask(&self) -> String {
         let question = self.begun.fetch_add(1, Ordering::Relaxed) + 1;
+        self.hear_patient_checks();
         let mut reason = String::new();
         let mut choice = Choice { is_well: true, ..*self.choice.borrow() };
         let leader = match &self.claim {
@@ -371,20 +393,31 @@ impl Health {
         // If the wished server fails the check, the clients stay where they are.
         let usual = if wish.is_some() { choice.server } else { server };
         choice.server = server;
+        let began = Instant::now();
         let checked = match leader {
             Ok(_) => Ok(self.check_again(server).await),
             Err(unknown) => Err(unknown),
         };
         let refusal = match checked {
-            Ok(Ok(refusal)) => refusal,
+            Ok(Ok(refusal)) => {
+                self.passed(Patience::one_took, began.elapsed());
+                refusal
+            }
             Err(unknown) => {
                 (choice.is_well, reason) = (false, unknown);
                 None
             }
             Ok(Err(error)) => {
                 reason = self.explain(server, &error);
+                // A server that refuses a check has failed, even if it still serves its present connections.
+                let is_late = error.kind() == io::ErrorKind::TimedOut;
+                self.wants_proof.store(is_late, Ordering::Relaxed);
                 let refusal;
                 (choice, refusal) = self.find_another(usual, &mut reason).await;
+                if is_late && !choice.is_well {
+                    self.check_patiently();
+                    choice.is_well = !self.wants_proof();
+                }
                 refusal
             }
         };
@@ -413,17 +446,19 @@ impl Health {
     async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
         let mut questions = JoinSet::new();
         let in_use = self.servers().in_use();
+        let patience = *self.patience();
+        let began = Instant::now();
         for server in in_use {
-            let (check, claim) = (self.check(server, SILENCE), self.claim.clone());
+            let (check, claim) = (self.check(server, patience.for_all()), self.claim.clone());
             let (upstream, name) = (self.upstream(), self.server(server));
             questions.spawn(async move {
-                let answer = check.await;
+                let answer = check.await.map(|refusal| (refusal, began.elapsed()));
                 if server != silent {
-                    sleep(LEAD).await;
+                    sleep(patience.lead()).await;
                     if let (Some(claim), Ok(_)) = (claim, &answer)
                         && !claim.leads(&upstream, &name).await
                     {
-                        sleep(LEAD).await;
+                        sleep(patience.lead()).await;
                     }
                 }
                 (server, answer)
@@ -431,7 +466,8 @@ impl Health {
         }
         while let Some(answer) = questions.join_next().await {
             match answer {
-                Ok((server, Ok(refusal))) => {
+                Ok((server, Ok((refusal, time)))) => {
+                    self.passed(Patience::fastest_took, time);
                     return (Choice { server, is_well: true }, refusal);
                 }
                 Ok((server, Err(error))) if server != silent => {
@@ -440,7 +476,39 @@ impl Health {
                 Ok(_) | Err(_) => {}
             }
         }
+        // Long checks would be late to notice the end of an outage.
+        *self.patience() = Patience::default();
         (Choice { server: silent, is_well: false }, None)
+    }
+
+    fn patient_checks(&self) -> MutexGuard<'_, JoinSet<Option<Duration>>> {
+        self.patient_checks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a check that a server has passed in this time. That ends the patient checks.
+    fn passed(&self, record: fn(&mut Patience, Duration), time: Duration) {
+        record(&mut self.patience(), time);
+        *self.patient_checks() = JoinSet::new();
+        self.has_served();
+    }
+
+    /// Begins a patient check of each server, unless such checks are in progress.
+    fn check_patiently(&self) {
+        if !self.patient_checks().is_empty() {
+            return;
+        }
+        let began = Instant::now();
+        for server in self.places() {
+            let check = self.check(server, CHECK_TIME_MAX);
+            self.patient_checks().spawn(async move { check.await.is_ok().then(|| began.elapsed()) });
+        }
+    }
+
+    fn hear_patient_checks(&self) {
+        let ended = std::iter::from_fn(|| self.patient_checks().try_join_next());
+        if let Some(time) = ended.filter_map(|ended| ended.ok()?).min() {
+            self.passed(Patience::fastest_took, time);
+        }
     }
 
     fn explain(&self, server: usize, error: &io::Error) -> String {

@@ -16,6 +16,7 @@
 //! | `batching` | decides when a shared connection sends |
 //! | `input`, `wakeups` | a read buffer, and the reasons for which the task of a client is woken |
 //! | `health` | checks the servers, and chooses the server to use |
+//! | `patience` | decides how long a health check may take |
 //! | `discovery` | learns where the groups are, and follows them when they move |
 //! | `sessions` | keeps the sessions of clients that have left for later clients, or closes them |
 //! | `memory` | limits the memory of all clients together |
@@ -56,6 +57,7 @@ mod memory;
 mod metrics;
 mod nodes;
 mod overview;
+mod patience;
 mod questions;
 mod secrets;
 mod sessions;

@@ -24,8 +24,6 @@ use crate::input::Input;
 
 /// A shared connection without virtual connections is closed after this time.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
-/// How long the answer to a ping may still take after the server has passed a later health check.
-const LAST_CHANCE: Duration = Duration::from_millis(100);
 /// The most bytes that are read in one poll, before the clients get their replies.
 const READ_BYTES_PER_TURN: usize = 256 << 10;
 
@@ -176,7 +174,9 @@ impl SharedConnection {
         if !group.health.is_well(server).await {
             return false;
         }
-        sleep(LAST_CHANCE).await;
+        // The answer to the ping may be just behind that of the health check.
+        let last_chance = 2 * group.health.patience().lead();
+        sleep(last_chance).await;
         let is_silent = self.lock().is_silent();
         if is_silent {
             let server = group.health.server(server);

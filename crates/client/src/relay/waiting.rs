@@ -1,6 +1,8 @@
 //! Supports the caller's timers for silent servers and idle connections.
 
 use super::Relay;
+use super::effect::Effect;
+use super::request::words;
 use super::state::ConnectionState;
 
 impl Relay {
@@ -10,6 +12,15 @@ impl Relay {
     pub fn is_blocked(&self) -> bool {
         let oldest = self.commands.iter().find(|command| !command.is_answered);
         oldest.is_none_or(|command| command.request.waits())
+    }
+
+    /// The name of the command that gets the next reply, if that command may read or write keys, and cannot
+    /// end with a timeout. A command that is only queued in a transaction does not count.
+    #[must_use]
+    pub fn awaited_access(&self) -> Option<&[u8]> {
+        let is_answer = self.state == ConnectionState::AwaitingReplies && !self.reads.skips_reply;
+        let request = &self.commands.get(self.answered).filter(|_| is_answer && self.is_waiting())?.request;
+        words(&request.bytes).next().filter(|_| matches!(request.effect, Effect::Read | Effect::Write))
     }
 
     /// Reports that the connection was idle for a while: it may have ended unnoticed, and the session may

@@ -13,3 +13,4 @@ pub(crate) mod rust_client;
 pub(crate) mod sentinel;
 mod shared_connections;
 mod short_connections;
+mod slow_servers;

@@ -1,0 +1,100 @@
+//! A proxy tells slow servers from failed ones.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_harness::{Cluster, Server, ask, eventually, free_port, pause, wait_closely, wait_until, words};
+use quorate_resp::Frame;
+
+/// Longer than the usual health checks may take.
+const SLOW_MS: u64 = 1_200;
+
+/// A network that holds back what a server sends.
+#[derive(Default)]
+struct Delays {
+    /// For new connections, which are those of the health checks, unless a client has just come.
+    of_new_ms: AtomicU64,
+    /// For all connections.
+    of_all_ms: AtomicU64,
+}
+
+impl Delays {
+    /// Returns the address at which this server can be reached through the network.
+    fn before(self: &Arc<Self>, server: &Server) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let target = server.address();
+        let delays = self.clone();
+        thread::spawn(move || {
+            for near in listener.incoming().flatten() {
+                let Ok(far) = TcpStream::connect(&target) else { return };
+                let delays = delays.clone();
+                thread::spawn(move || delays.forward(&near, &far));
+            }
+        });
+        address
+    }
+
+    fn forward(&self, near: &TcpStream, far: &TcpStream) {
+        let own_ms = self.of_new_ms.load(SeqCst);
+        let copy = |mut from: &TcpStream, mut to: &TcpStream, delay_ms: &dyn Fn() -> u64| {
+            let mut bytes = [0; 4_096];
+            while let Ok(count @ 1..) = from.read(&mut bytes) {
+                wait_until(Instant::now() + Duration::from_millis(delay_ms()));
+                if to.write_all(&bytes[..count]).is_err() {
+                    break;
+                }
+            }
+            let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| copy(far, near, &|| own_ms + self.of_all_ms.load(SeqCst)));
+            copy(near, far, &|| 0);
+        });
+    }
+}
+
+/// Regression: every health check was too late, so clients got "no server has answered".
+#[test]
+fn a_proxy_waits_for_slow_servers() {
+    let (server, delays) = (Server::alone(&[]), Arc::new(Delays::default()));
+    let http_port = free_port();
+    let flags = ["--no-discovery", "--wait", "1s", "--http-listen", &format!("127.0.0.1:{http_port}")];
+    let proxy = Server::proxy(&delays.before(&server), &flags);
+    proxy.has_logged("serving on");
+    delays.of_all_ms.store(SLOW_MS, SeqCst);
+    proxy.has_logged("no server answers");
+    eventually("a late answer to a health check", || ask(http_port, "/readyz").0 == 200);
+    assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(1));
+}
+
+#[test]
+fn replies_prove_that_a_server_serves_only_if_they_needed_a_majority() {
+    let (mut cluster, delays) = (Cluster::start(3), Arc::new(Delays::default()));
+    let proxy = Server::proxy(&delays.before(cluster.server(0)), &["--no-discovery", "--wait", "3s"]);
+    let mut client = proxy.client();
+    assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
+
+    // No health check is answered any more. Two seconds later, the time of `--wait` would begin.
+    delays.of_new_ms.store(60_000, SeqCst);
+    let end = Instant::now() + Duration::from_secs(6);
+    for count in (2..).take_while(|_| Instant::now() < end) {
+        assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(count));
+        pause();
+    }
+
+    let outages = || proxy.log().matches("no server answers").count();
+    let before = outages();
+    [1, 2].into_iter().for_each(|at| cluster.take(at).kill());
+    wait_closely("the outage", || {
+        for command in ["PING", "SESSION CLOSE unknown"] {
+            assert!(matches!(client.call(&words(command)), Frame::Simple(_)), "{command}");
+        }
+        (outages() > before).then_some(())
+    });
+    client.is_refused(&["INCR", "n"], "INDOUBT");
+}
