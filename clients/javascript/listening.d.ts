@@ -7,6 +7,7 @@ export class Listener {
   hasChannels: boolean;
   hasShards: boolean;
   isPinned: boolean;
+  hasWritten: boolean;
   readonly isSubscribed: boolean;
   note(reply: object): number | undefined;
 }

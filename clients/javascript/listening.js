@@ -1,5 +1,6 @@
 "use strict";
 
+const { Effect } = require("./effect.js");
 const { encode, texts } = require("./frames.js");
 const { Role, changesSettings, endsSubscription } = require("./request.js");
 const { isNotSent, isTemporary, lengthOf, subscriptionsIn } = require("./reply.js");
@@ -15,6 +16,12 @@ const { ConnectionState } = require("./state.js");
  * the reply to that `PING`.
  */
 const MARK = "no more messages";
+/**
+ * A server that has accepted `SESSION USE` goes on numbering the commands of a subscriber, and stores the
+ * replies to its writes. A later write with one of these numbers would count as a duplicate, and would not run.
+ * So the relay leaves out this many numbers, which is more than a subscriber can use before its session is old.
+ */
+const NUMBERS_OF_SUBSCRIBER = 2 ** 32;
 /**
  * Like `SELECT`, these commands change the connection's state. A subscriber that sends one cannot move to
  * another connection.
@@ -37,6 +44,8 @@ class Listener {
    * subscription.
    */
   isPinned = false;
+  /** The subscriber has sent a command that may write. */
+  hasWritten = false;
 
   get isSubscribed() {
     return this.hasChannels || this.hasShards;
@@ -58,6 +67,10 @@ function pass(relay, command) {
   relay.toServer.push(command.frame);
   relay.listener.isPinned ||= changesSettings(command) || BINDING.includes(command.role);
   relay.listener.isUnsubscribing = endsSubscription(command.frame);
+  if (command.effect >= Effect.WRITE && !relay.listener.hasWritten) {
+    relay.listener.hasWritten = true;
+    relay.latest += NUMBERS_OF_SUBSCRIBER;
+  }
 }
 
 /**

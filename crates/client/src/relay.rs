@@ -455,7 +455,7 @@ impl Relay {
             if has_first_reply || is_next {
                 self.state = ConnectionState::AwaitingMessages {
                     has_first_reply,
-                    is_unsubscribing: self.listener.pass(&request, out),
+                    is_unsubscribing: self.pass(&request, out),
                 };
             }
             if has_first_reply {

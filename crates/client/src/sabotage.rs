@@ -71,3 +71,13 @@ pub(crate) fn waits_for_reads() -> Option<bool> {
 pub(crate) fn with_starts() -> Option<Option<bytes::Bytes>> {
     is_on("stream-start-forgotten").then_some(None)
 }
+
+/// After a subscription, the relay uses the numbers that the server has given to the subscriber's writes.
+pub(crate) fn skip_numbers_of_subscriber() -> Option<()> {
+    is_on("subscriber-numbers-reused").then_some(())
+}
+
+/// The next client of a spare session begins with the last number of the previous client.
+pub(crate) fn latest(latest: u64) -> Option<u64> {
+    is_on("spare-session-repeats-number").then(|| latest.saturating_sub(1))
+}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from itertools import islice
 
+from .effect import Effect
 from .frames import encoded, texts
 from .reply import NOT_SENT, TEMPORARY, subscriptions_in
 from .request import Command, Role, ends_subscription
@@ -16,6 +17,11 @@ from .state import ConnectionState, RelayState
 # The relay sends this text with `PING` after the last subscription has ended. No Pub/Sub message
 # can follow the reply to that `PING`.
 MARK = b"no more messages"
+# A server that has accepted `SESSION USE` goes on numbering the commands of a subscriber, and stores
+# the replies to its writes. A later write with one of these numbers would count as a duplicate, and
+# would not run. So the relay leaves out this many numbers, which is more than a subscriber can use
+# before its session is old.
+NUMBERS_OF_SUBSCRIBER = 1 << 32
 # These errors can answer either the `PING` or a command of the client, so later replies could be
 # matched to the wrong commands.
 UNCLEAR = (*TEMPORARY, b"NOAUTH", NOT_SENT)
@@ -35,6 +41,9 @@ def pass_on(relay: RelayState, command: Command) -> None:
     relay.to_server.append(command.data)
     relay.is_pinned |= command.role in BINDING
     relay.is_unsubscribing = ends_subscription(command)
+    if command.effect >= Effect.WRITE and not relay.has_written:
+        relay.has_written = True
+        relay.latest += NUMBERS_OF_SUBSCRIBER
 
 
 def note(relay: RelayState, reply: bytes) -> int | None:
@@ -57,7 +66,7 @@ def send_subscriptions(relay: RelayState) -> None:
 
     They stay in the queue until the first reply, so that they can be retried.
     """
-    relay.has_channels = relay.has_shards = relay.is_pinned = False
+    relay.has_channels = relay.has_shards = relay.is_pinned = relay.has_written = False
     for command in islice(relay.commands, subscriptions(relay)):
         pass_on(relay, command)
     relay.state, relay.has_first_reply = ConnectionState.AWAITING_MESSAGES, False

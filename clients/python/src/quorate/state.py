@@ -144,6 +144,8 @@ class RelayState:
         # know whether the server has accepted the change. So the client cannot move to another
         # connection, even after the last subscription.
         self.is_pinned = False
+        # The subscriber has sent a command that may write.
+        self.has_written = False
         self.session: bytes | None = None
         # The caller's monotonic clock when the client sent its latest command, and when the session
         # was requested.

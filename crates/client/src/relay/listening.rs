@@ -12,9 +12,15 @@ use super::{Answer, Output, Relay, UNSENT};
 /// The relay sends this text with `PING` after the last subscription has ended. No Pub/Sub message can follow
 /// the reply to that `PING`.
 const MARK: &[u8] = b"no more messages";
+/// A server that has accepted `SESSION USE` goes on numbering the commands of a subscriber, and stores the
+/// replies to its writes. A later write with one of these numbers would count as a duplicate, and would not
+/// run. So the relay leaves out this many numbers, which is more than a subscriber can use before its session
+/// is old.
+const NUMBERS_OF_SUBSCRIBER: u64 = 1 << 32;
 
 /// The state of a subscriber on the server, as far as the relay knows it.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Listener {
     /// The client is subscribed to channels or patterns.
     has_channels: bool,
@@ -26,17 +32,11 @@ pub(super) struct Listener {
     is_pinned: bool,
     /// The client has listened at some time.
     pub(super) has_begun: bool,
+    /// The subscriber has sent a command that may write.
+    has_written: bool,
 }
 
 impl Listener {
-    /// Sends a command without a sequence number. Returns whether the command ends a subscription.
-    pub(super) fn pass<R>(&mut self, request: &Request, out: &mut Output<R>) -> bool {
-        out.server.extend_from_slice(&request.bytes);
-        self.is_pinned |= request.changes_settings()
-            || matches!(request.role, Role::Multi | Role::Watch | Role::ClientReply(_));
-        request.ends_subscription()
-    }
-
     /// Updates the subscriptions if this reply confirms that a subscription begins or ends.
     pub(super) fn note(&mut self, reply: &impl Reply) {
         match reply.subscriptions() {
@@ -53,6 +53,22 @@ impl Listener {
 }
 
 impl Relay {
+    /// Sends a command without a sequence number. Returns whether the command ends a subscription.
+    pub(super) fn pass<R>(&mut self, request: &Request, out: &mut Output<R>) -> bool {
+        out.server.extend_from_slice(&request.bytes);
+        self.listener.is_pinned |= request.changes_settings()
+            || matches!(request.role, Role::Multi | Role::Watch | Role::ClientReply(_));
+        if request.effect.writes() && !std::mem::replace(&mut self.listener.has_written, true) {
+            self.skip_numbers_of_subscriber();
+        }
+        request.ends_subscription()
+    }
+
+    fn skip_numbers_of_subscriber(&mut self) {
+        sabotage!(skip_numbers_of_subscriber());
+        self.latest += NUMBERS_OF_SUBSCRIBER;
+    }
+
     /// How many commands at the beginning of the queue are subscriptions.
     pub(super) fn subscriptions(&self) -> usize {
         self.commands.iter().take_while(|command| command.request.role == Role::Listen).count()
@@ -63,16 +79,16 @@ impl Relay {
     pub(super) fn send_subscriptions<R>(&mut self, out: &mut Output<R>) {
         self.listener = Listener { has_begun: true, ..Listener::default() };
         let mut is_unsubscribing = false;
-        for command in self.commands.range(..self.subscriptions()) {
-            is_unsubscribing = self.listener.pass(&command.request, out);
+        for at in 0..self.subscriptions() {
+            is_unsubscribing = self.pass(&self.commands[at].request.clone(), out);
         }
         self.state = ConnectionState::AwaitingMessages { has_first_reply: false, is_unsubscribing };
     }
 
     /// Sends the rest of the queue without sequence numbers, and waits for messages.
     fn keep_listening<R>(&mut self, mut is_unsubscribing: bool, out: &mut Output<R>) {
-        for command in self.commands.drain(..) {
-            is_unsubscribing = self.listener.pass(&command.request, out);
+        while let Some(command) = self.commands.pop_front() {
+            is_unsubscribing = self.pass(&command.request, out);
         }
         self.state = ConnectionState::AwaitingMessages { has_first_reply: true, is_unsubscribing };
     }

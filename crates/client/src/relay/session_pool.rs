@@ -26,6 +26,13 @@ pub struct ReleasedSession {
     since_ms: u64,
 }
 
+impl ReleasedSession {
+    fn latest(&self) -> u64 {
+        sabotage!(latest(self.latest));
+        self.latest
+    }
+}
+
 /// The state of a relay that has a pool.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
@@ -55,7 +62,7 @@ impl Relay {
     pub fn offer_session<R: Reply>(&mut self, spare: Option<ReleasedSession>, out: &mut Output<R>) {
         assert!(self.wants_session(), "the relay has not asked for a session");
         let Some(spare) = spare else { return self.open_session(out) };
-        self.continue_session_from((spare.id, spare.latest), spare.since_ms);
+        self.continue_session_from((spare.id.clone(), spare.latest()), spare.since_ms);
         self.reads.storing = Storing::Unknown;
         self.state = ConnectionState::AwaitingReplies;
         self.send(out);

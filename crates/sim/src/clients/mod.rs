@@ -16,6 +16,7 @@
 //! | `extensions` | JSON, a Bloom filter and the other commands of Redis 8, in the sessions of `regulars` |
 //! | `relayed`, `relayed_connection` | an application behind the proxy, and its connection |
 //! | `known_replies` | applications behind the proxy that lose replies on purpose: a case for each guarantee |
+//! | `passers_by` | short connections through a proxy, which share sessions, and write while they are subscribed |
 //! | `messages` | the check of the messages that a subscriber receives |
 //! | `backups` | downloads of backups |
 //! | `archivers` | an archiver that fetches the log |
@@ -32,6 +33,7 @@ pub mod known_replies;
 mod messages;
 mod mirrors;
 pub mod movers;
+pub mod passers_by;
 pub mod pipelines;
 pub mod probes;
 pub mod regulars;
@@ -51,6 +53,7 @@ use crate::clients::clerks::ClerkClient;
 use crate::clients::guests::GuestClient;
 use crate::clients::known_replies::KnownReplies;
 use crate::clients::movers::Mover;
+use crate::clients::passers_by::PassersBy;
 use crate::clients::pipelines::PipelinedClient;
 use crate::clients::probes::ProbeClient;
 use crate::clients::regulars::Regular;
@@ -79,6 +82,7 @@ pub enum Client {
     Regular(Box<Regular>),
     Relayed(Box<Relayed>),
     KnownReplies(Box<KnownReplies>),
+    PassersBy(Box<PassersBy>),
     Mover(Mover),
     Archiver(Archiver),
     Tenants(Box<Tenants>),
@@ -118,6 +122,9 @@ impl Client {
         for _ in 0..options.workload.known_replies {
             clients.push(Self::KnownReplies(Box::new(KnownReplies::new(clients.len(), prng.fork()))));
         }
+        for _ in 0..options.workload.passers_by {
+            clients.push(Self::PassersBy(Box::new(PassersBy::new(clients.len(), prng.fork()))));
+        }
         if options.workload.moves {
             clients.push(Self::Mover(Mover::new(clients.len(), prng.fork())));
         }
@@ -147,6 +154,7 @@ impl Client {
             Self::Regular(client) => client.wake(world),
             Self::Relayed(client) => client.wake(world),
             Self::KnownReplies(client) => client.wake(world),
+            Self::PassersBy(client) => client.wake(world),
             Self::Mover(client) => client.wake(world),
             Self::Archiver(client) => client.wake(world),
             Self::Tenants(client) => client.wake(world),
@@ -169,6 +177,7 @@ impl Client {
             Self::Regular(_)
             | Self::Relayed(_)
             | Self::KnownReplies(_)
+            | Self::PassersBy(_)
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
@@ -203,9 +212,12 @@ impl Client {
                 Ok(())
             }
             // These clients receive bytes instead of replies.
-            Self::Visitor(_) | Self::Regular(_) | Self::Relayed(_) | Self::KnownReplies(_) | Self::Acting => {
-                Ok(())
-            }
+            Self::Visitor(_)
+            | Self::Regular(_)
+            | Self::Relayed(_)
+            | Self::KnownReplies(_)
+            | Self::PassersBy(_)
+            | Self::Acting => Ok(()),
         }
     }
 
@@ -216,6 +228,7 @@ impl Client {
             Self::Regular(client) => client.reads(world, connection, bytes),
             Self::Relayed(client) => client.reads(world, connection, bytes),
             Self::KnownReplies(client) => client.reads(world, connection, bytes),
+            Self::PassersBy(client) => client.reads(world, connection, bytes),
             Self::Clerk(_)
             | Self::Pipelined(_)
             | Self::Backups(_)
@@ -242,6 +255,7 @@ impl Client {
             Self::Regular(client) => client.lost(connection),
             Self::Relayed(client) => client.lost(world, connection),
             Self::KnownReplies(client) => client.lost(connection),
+            Self::PassersBy(client) => client.lost(connection),
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
@@ -262,6 +276,7 @@ impl Client {
             Self::Regular(client) => client.lost(connection),
             Self::Relayed(client) => client.lost(world, connection),
             Self::KnownReplies(client) => client.lost(connection),
+            Self::PassersBy(client) => client.lost(connection),
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
@@ -289,6 +304,7 @@ impl Client {
             Self::Regular(client) => client.is_idle(),
             Self::Relayed(client) => client.is_idle(),
             Self::KnownReplies(client) => client.is_idle(),
+            Self::PassersBy(client) => client.is_idle(),
             Self::Acting => false,
         }
     }

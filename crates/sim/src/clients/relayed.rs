@@ -84,10 +84,10 @@ enum Expected {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Counter {
+pub(super) struct Counter {
     value: i64,
     /// The number of increments that `value` does not include, and that may have run or may still run.
-    unsure: i64,
+    pub(super) unsure: i64,
 }
 
 impl Relayed {
@@ -399,7 +399,7 @@ impl Relayed {
 }
 
 /// Whether the command was refused for a reason that can occur here.
-fn has_not_run(error: &[u8]) -> bool {
+pub(super) fn has_not_run(error: &[u8]) -> bool {
     let starts: [&[u8]; 3] = [b"OOM", b"EXECABORT", b"ERR not executed: two servers"];
     starts.iter().any(|start| error.starts_with(start))
 }
@@ -418,7 +418,7 @@ impl Expected {
 impl Counter {
     /// Takes `value` as the new value of the counter. Returns whether that value is possible after
     /// `increments` increments.
-    fn is_next(&mut self, value: i64, increments: i64) -> bool {
+    pub(super) fn is_next(&mut self, value: i64, increments: i64) -> bool {
         let others = value - self.value - increments;
         let is_right = (0..=self.unsure).contains(&others);
         (self.value, self.unsure) = (value, self.unsure - others);

@@ -1,11 +1,11 @@
 //! Simulates an application's connection through the proxy. The connection survives the failure of a server,
-//! because a real [`Relay`] continues it on another server. `relayed.rs` and `known_replies.rs` send the
-//! commands, and check the replies.
+//! because a real [`Relay`] continues it on another server. `relayed.rs`, `known_replies.rs` and
+//! `passers_by.rs` send the commands, and check the replies.
 
 use std::mem::take;
 
 use bytes::BytesMut;
-use quorate_client::relay::{Answer, Leave, Output, Relay, SESSION_TTL_MS};
+use quorate_client::relay::{Answer, Leave, Output, Relay, ReleasedSession, SESSION_TTL_MS};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::{
     CommandDecoder, CommandLimits, Frame, Incoming, ReplyDecoder, ReplyLimits, encode_command,
@@ -26,6 +26,8 @@ pub(super) struct RelayedConnection {
     client: ClientIndex,
     prng: Prng,
     relay: Relay,
+    /// The session that an earlier client has left for this client.
+    spare: Option<ReleasedSession>,
     connection: Option<u64>,
     decoder: ReplyDecoder,
     input: BytesMut,
@@ -57,6 +59,7 @@ impl RelayedConnection {
             client,
             relay: Relay::new(prng.between(2, 20)),
             prng,
+            spare: None,
             connection: None,
             decoder: ReplyDecoder::new(ReplyLimits::default()),
             input: BytesMut::new(),
@@ -71,6 +74,19 @@ impl RelayedConnection {
 
     pub(super) fn relay(&self) -> &Relay {
         &self.relay
+    }
+
+    /// Lets the client leave, with or without its answers. The next client shares the proxy's sessions.
+    pub(super) fn begin_next_client(&mut self, world: &mut World) {
+        self.hang_up(world);
+        self.relay.release_session();
+        // The servers of this simulation cannot close a session, so the other sessions expire.
+        while let Some(session) = self.relay.take_released_session() {
+            if session.is_reusable {
+                self.spare = Some(session);
+            }
+        }
+        self.relay = Relay::new(self.prng.between(2, 20)).with_pool();
     }
 
     /// Whether the server that received the last `EXEC` knew that keys were watched.
@@ -261,6 +277,9 @@ impl RelayedConnection {
 
     /// Sends what the relay wants to send, and returns its answers.
     fn send(&mut self, world: &mut World, mut out: Output<Frame>) -> Vec<Answer<Frame>> {
+        if self.relay.wants_session() {
+            self.relay.offer_session(self.spare.take(), &mut out);
+        }
         let answers = take(&mut out.client);
         if !self.relay.is_connected() {
             self.hang_up(world);

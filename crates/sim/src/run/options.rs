@@ -225,6 +225,9 @@ pub struct WorkloadOptions {
     /// Applications behind a relay that lose replies on purpose, and know them in advance.
     #[serde(default)]
     pub known_replies: u32,
+    /// Series of short connections behind a proxy.
+    #[serde(default)]
+    pub passers_by: u32,
     /// Users whose permissions are granted and revoked.
     #[serde(default)]
     pub guests: u32,

@@ -147,6 +147,7 @@ fn command_of(words: &[Bytes]) -> (ClientRequest, Option<&'static Spec>) {
         b"session" => session_command(words),
         b"once" => once_command(words),
         b"subscribe" => ClientRequest::Subscribe(quorate_frontend::Kind::Channel),
+        b"unsubscribe" => ClientRequest::Unsubscribe(quorate_frontend::Kind::Channel),
         _ => {
             let spec = commands::find(words).expect("a command on the data");
             return (ClientRequest::Data(spec), Some(spec));
@@ -200,6 +201,14 @@ impl World {
             let until = Duration::from_micros(self.schedule.now()) + Duration::from_millis(length_ms);
             side.clients.step(Input::Pause(Some((until, false))), &mut Output::default());
             side.clients.step(Input::Answered(from, b"+OK\r\n"), &mut Output::default());
+            self.write_answers(host, from);
+            return Ok(());
+        }
+        if let [name, word] = words
+            && name == "PING"
+        {
+            let answer = format!("${}\r\n{}\r\n", word.len(), String::from_utf8_lossy(word));
+            side.clients.step(Input::Answered(from, answer.as_bytes()), &mut Output::default());
             self.write_answers(host, from);
             return Ok(());
         }

@@ -476,6 +476,15 @@ fn databases_keep_their_own_limits_and_policies() {
 }
 
 #[test]
+fn short_connections_share_sessions_and_lose_no_write() {
+    for seed in numbered(1..=20) {
+        passed(seed, |options| {
+            (options.workload.passers_by, options.faults_last) = (4, 8 * SECOND);
+        });
+    }
+}
+
+#[test]
 fn searches_are_complete_and_linearizable() {
     for seed in numbered(1..=20) {
         passed(seed, |options| {

@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use quorate_client::Config;
 use quorate_client::pipeline::{Pipeline, Unanswered};
 use quorate_harness::{
-    Client, Cluster, Plan, Process, SOON, Server, ask, bulk, eventually, free_port, ok, run, succeeds, text,
-    wait_for, wait_until,
+    Client, Cluster, Machines, Plan, Process, SOON, Server, ask, bulk, eventually, free_port, ok, run,
+    succeeds, text, wait_for, wait_until,
 };
 use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
@@ -378,6 +378,23 @@ fn clients_get_their_last_answers_and_learn_what_they_have_missed() {
     // When the proxy ends, clients without commands are disconnected.
     assert!(proxy.stop().success());
     assert_eq!(caching.receive(), None);
+}
+
+/// Regression: a later write got the number and the stored reply of the subscriber's write, and did not run.
+#[test]
+fn no_write_is_lost_after_a_subscriber_has_written() {
+    let (server, machines) = (Server::alone(&[]), Machines::start(1, 2, &[]));
+    for proxy in [Server::proxy(&server.address(), &[]), machines.proxy(&[])] {
+        let mut client = proxy.client();
+        client.call(&["HELLO", "3"]);
+        let mut counts = 1..;
+        for command in [&["PING"][..], &["SUBSCRIBE", "n"], &["UNSUBSCRIBE"]] {
+            client.call(command);
+            for count in counts.by_ref().take(3) {
+                assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(count), "after {command:?}");
+            }
+        }
+    }
 }
 
 #[test]

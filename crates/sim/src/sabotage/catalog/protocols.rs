@@ -169,6 +169,10 @@ bugs! {
     "repeats-unnumbered": Clusters(conditions::relayed), seed 1;
     /// a relay uses the number of a command that it has given up for another one
     "number-used-again": Clusters(conditions::relayed), seed 6;
+    /// a relay uses the numbers again that the server has given to the writes of a subscriber
+    "subscriber-numbers-reused": Clusters(conditions::passers_by), seed 1;
+    /// the next client of a spare session begins with the last number of the previous client
+    "spare-session-repeats-number": Clusters(conditions::passers_by), seed 1;
     /// a relay sends a write behind a read whose reply is not stored, and a retry of the read sees the write
     "write-overtakes-read": Clusters(conditions::relayed), seed 1;
     /// a server runs the retried read of an older relay although a later write has run

@@ -78,6 +78,12 @@ pub(in crate::sabotage) fn known_replies(options: &mut Options, prng: &mut Prng)
     (options.workload.regulars, options.workload.known_replies) = (0, 6);
 }
 
+/// Short connections behind a proxy, while leaders die.
+pub(in crate::sabotage) fn passers_by(options: &mut Options, prng: &mut Prng) {
+    regulars(options, prng);
+    (options.workload.regulars, options.workload.passers_by) = (0, 6);
+}
+
 /// Applications behind a relay send further commands while their server waits for a leader, or behind a
 /// read that is too long for the log.
 pub(in crate::sabotage) fn relayed_without_leader(options: &mut Options, prng: &mut Prng) {
