@@ -6,6 +6,7 @@
 //! processor's cache.
 
 mod loss;
+mod pool;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -23,10 +24,10 @@ use quorate_resp::encode_command;
 use quorate_routing::groups_in_refusal;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use crate::Group;
 use crate::attempt::{self, Attempt, Outcome};
 use crate::connector::CertifiedUser;
 use crate::link::Link;
-use crate::{Group, sessions};
 use loss::{End, Inquiry};
 
 /// The memory that a command needs in addition to its bytes.
@@ -410,32 +411,6 @@ impl GroupConnection {
         let mut bytes = BytesMut::new();
         encode_command(&mut bytes, &["GROUP", "EXPECT", &self.splits.to_string()]);
         Some(bytes.freeze())
-    }
-
-    // ---- sessions ----
-
-    /// Gives the relay a spare session if it needs one, and takes the sessions that it has released.
-    fn exchange_sessions(&mut self) {
-        // The relay releases a spare session that is too old, and asks again.
-        while self.relay.wants_session() {
-            let spare = self.group.sessions.take_spare(&self.user, &self.relay.login());
-            self.relay.offer_session(spare, &mut self.out);
-        }
-        self.take_released_sessions();
-    }
-
-    fn take_released_sessions(&mut self) {
-        while let Some(session) = self.relay.take_released_session() {
-            sessions::release(&self.group, &self.user, session);
-        }
-    }
-
-    /// Closes the group connection. The server's state for the client ends with the link, and only the
-    /// session can reach a later client.
-    pub(crate) fn close(mut self) {
-        self.link = None;
-        self.relay.release_session();
-        self.take_released_sessions();
     }
 }
 

@@ -68,6 +68,13 @@ impl Relay {
         self.send(out);
     }
 
+    /// Whether the relay waits for the reply to `SESSION OPEN`, so that it could not release that session
+    /// yet.
+    #[must_use]
+    pub fn is_opening_session(&self) -> bool {
+        self.state == ConnectionState::AwaitingSessionOpen
+    }
+
     /// Takes a session that the relay has released.
     pub fn take_released_session(&mut self) -> Option<ReleasedSession> {
         self.pool.as_mut()?.released.pop()

@@ -1,0 +1,67 @@
+//! Passes sessions between the relay of a group connection and the [`sessions`] of its group.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{GroupConnection, Room};
+use crate::sessions;
+
+/// How long the reply to `SESSION OPEN` may take after the client has left. A server answers within 4
+/// seconds.
+const OPEN_WAIT: Duration = Duration::from_secs(10);
+
+impl GroupConnection {
+    /// Gives the relay a spare session if it needs one, and takes the sessions that it has released.
+    pub(super) fn exchange_sessions(&mut self) {
+        // The relay releases a spare session that is too old, and asks again.
+        while self.relay.wants_session() {
+            let spare = self.group.sessions.take_spare(&self.user, &self.relay.login());
+            self.relay.offer_session(spare, &mut self.out);
+        }
+        self.take_released_sessions();
+    }
+
+    fn take_released_sessions(&mut self) {
+        while let Some(session) = self.relay.take_released_session() {
+            sessions::release(&self.group, &self.user, session);
+        }
+    }
+
+    /// Closes the group connection, and sends no further command of the client. The server's state for the
+    /// client ends with the link, so only the session can reach a later client.
+    pub(crate) fn close(mut self) {
+        if !self.relay.is_opening_session() {
+            return self.release();
+        }
+        // Without the reply, the proxy would not know which session to close.
+        tokio::spawn(async move {
+            let _ = timeout(OPEN_WAIT, poll_fn(|context| self.poll_opening(context))).await;
+            self.release();
+        });
+    }
+
+    /// `Ready` when `SESSION OPEN` has its reply, or the link has ended.
+    fn poll_opening(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.follow_task(context);
+        while self.relay.is_opening_session() && self.inquiry.is_none() {
+            let Some(link) = &mut self.link else { break };
+            if link.write(&mut self.out.server, context).is_err() {
+                break;
+            }
+            let has_more = self.read(Room { command_bytes: 0, takes_replies: true }, context);
+            if !has_more && self.relay.is_opening_session() && self.inquiry.is_none() {
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(())
+    }
+
+    fn release(mut self) {
+        self.link = None;
+        self.relay.release_session();
+        self.take_released_sessions();
+    }
+}
