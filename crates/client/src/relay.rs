@@ -342,15 +342,21 @@ impl Relay {
         }
     }
 
-    /// Takes the session from the relay. Returns the session and its highest sequence number if another relay
-    /// can continue it: every command has its answer, no keys are watched, and the client has not logged in.
+    /// Takes the session from the relay. Returns the session and its highest sequence number if the
+    /// connection [is clean](Self::is_clean), so that another relay can continue the session.
     pub fn leave_session(&mut self) -> Option<(Bytes, u64)> {
+        self.session.take().filter(|_| self.is_clean()).map(|session| (session, self.latest))
+    }
+
+    /// Whether another client can use the connection after a `RESET`: every command has its answer, no keys
+    /// are watched, and the client has not logged in.
+    #[must_use]
+    pub fn is_clean(&self) -> bool {
         // In `AwaitingMessages`, a message for the subscriber would be mistaken for a reply.
-        let is_clean = self.state == ConnectionState::AwaitingReplies
+        self.state == ConnectionState::AwaitingReplies
             && self.commands.is_empty()
             && self.watch == Watch::None
-            && !self.has_login();
-        self.session.take().filter(|_| is_clean).map(|session| (session, self.latest))
+            && !self.has_login()
     }
 
     /// Whether every command has its answer.

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::connector::CertifiedUser;
@@ -25,6 +26,8 @@ pub(crate) enum Outcome {
     Connected {
         transport: Transport,
         server: usize,
+        /// The commands that must come first, because an earlier client has used the transport.
+        clean_up: Vec<Bytes>,
     },
     /// The attempt has failed for this reason.
     Failed(String),
@@ -32,13 +35,21 @@ pub(crate) enum Outcome {
 
 /// Pauses according to the number of earlier failures, waits until a server is healthy, and connects to that
 /// server.
-pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32) -> Attempt {
+pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32, may_use_spare: bool) -> Attempt {
     Box::pin(async move {
         if failures > 0 {
             let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
             sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
         }
         let server = group.health.well_server().await;
+        // A spare connection would make the user of a certificate the default user.
+        if may_use_spare
+            && user.is_none()
+            && let Some(spare) = group.spare_sockets.own().take(server)
+        {
+            let clean_up = spare.clean_up(group.health.upstream().login.as_ref());
+            return Outcome::Connected { transport: Transport::Own(spare.socket), server, clean_up };
+        }
         // The semaphore is never closed.
         let _place = group.connecting.acquire().await;
         let wait = group.health.patience().for_connection();
@@ -49,7 +60,7 @@ pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32) -> At
             }
         };
         match connected {
-            Ok(Ok(Ok(transport))) => Outcome::Connected { transport, server },
+            Ok(Ok(Ok(transport))) => Outcome::Connected { transport, server, clean_up: Vec::new() },
             Ok(Ok(Err(refusal))) => Outcome::Failed(format!("the login of the proxy was refused: {refusal}")),
             Ok(Err(_)) | Err(_) => {
                 // Run a health check, so that the next attempt gets a better server.

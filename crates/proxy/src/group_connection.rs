@@ -381,17 +381,19 @@ impl GroupConnection {
             self.attempt = None;
             return false;
         }
-        let begin = || attempt::begin(self.group.clone(), self.user.clone(), self.failures);
+        let begin =
+            || attempt::begin(self.group.clone(), self.user.clone(), self.failures, self.relay.is_new());
         let Poll::Ready(outcome) = self.attempt.get_or_insert_with(begin).as_mut().poll(context) else {
             return false;
         };
         self.attempt = None;
         match outcome {
-            Outcome::Connected { transport, server } => {
+            Outcome::Connected { transport, server, clean_up: mut first } => {
                 self.link = Some(Link::new(transport, server, context));
                 self.limit.connected(self.group.clock_ms(Instant::now()));
                 self.out.server.clear();
-                self.relay.connected(self.expectation().as_slice(), &mut self.out);
+                first.extend(self.expectation());
+                self.relay.connected(&first, &mut self.out);
                 // The choice may have changed during the attempt.
                 self.has_new_choice = true;
             }

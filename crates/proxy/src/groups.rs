@@ -29,6 +29,7 @@ use crate::overview::Overview;
 use crate::questions::KnownGroup;
 use crate::secrets::ClientTls;
 use crate::sessions::{self, Sessions};
+use crate::spare_sockets::SpareSockets;
 use crate::threads::PerThread;
 use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 
@@ -97,6 +98,7 @@ impl Groups {
                 settings: settings.clone(),
                 health,
                 sessions: Sessions::default(),
+                spare_sockets: PerThread::new(threads, || SpareSockets::new(threads)),
                 connectors: PerThread::new(threads, Connector::default),
                 is_sharing: AtomicBool::new(false),
                 metrics: metrics.clone(),

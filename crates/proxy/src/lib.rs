@@ -19,6 +19,7 @@
 //! | `patience` | decides how long a health check may take |
 //! | `discovery` | learns where the groups are, and follows them when they move |
 //! | `sessions` | keeps the sessions of clients that have left for later clients, or closes them |
+//! | `spare_sockets` | keeps their TCP connections, if the other end shares no connections |
 //! | `memory` | limits the memory of all clients together |
 //! | `groups` | holds the state of all groups, and what their clients share |
 //! | `known_sharding` | what the servers have reported about the sharding and its splits |
@@ -62,6 +63,7 @@ mod questions;
 mod secrets;
 mod sessions;
 mod shared_connection;
+mod spare_sockets;
 mod threads;
 mod wakeups;
 mod zone;
@@ -95,6 +97,7 @@ use nodes::NodePort;
 pub use questions::call_within;
 pub use secrets::{ClientTls, Renew, Secrets};
 use sessions::Sessions;
+use spare_sockets::SpareSockets;
 use threads::{PerThread, Threads};
 pub use threads::{THREADS_MAX, threads_beside_servers};
 
@@ -170,6 +173,7 @@ struct Group {
     settings: Settings,
     health: Health,
     sessions: Sessions,
+    spare_sockets: PerThread<SpareSockets>,
     connectors: PerThread<Connector>,
     /// Whether the server that was asked last shares connections.
     is_sharing: AtomicBool,

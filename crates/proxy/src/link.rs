@@ -151,4 +151,10 @@ impl Link {
             Transport::Virtual(_) | Transport::Own(_) => self.input.bytes.capacity(),
         }
     }
+
+    /// The TCP connection, if another client can use it.
+    pub(crate) fn into_spare(self) -> Option<Box<dyn Socket>> {
+        let is_unused = self.input.bytes.is_empty() && self.farewell == Farewell::None;
+        if let (Transport::Own(socket), true) = (self.transport, is_unused) { Some(socket) } else { None }
+    }
 }

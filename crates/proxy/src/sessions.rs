@@ -22,7 +22,7 @@ use crate::questions::call_within;
 
 /// The most spare sessions of one group. A further session replaces the oldest one.
 const SPARE_MAX: usize = 1_000;
-/// How long a session stays spare.
+/// How long a session or a TCP connection stays spare.
 const SPARE_FOR: Duration = Duration::from_secs(60);
 /// Time between two searches for spare sessions that are too old.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -146,11 +146,12 @@ pub(crate) fn close_spares(group: &Arc<Group>, age: Duration) {
     }
 }
 
-/// Closes the spare sessions that no client takes, as long as the proxy runs.
+/// Closes the spare sessions and connections that no client takes, as long as the proxy runs.
 pub(crate) async fn watch(group: Arc<Group>) {
     loop {
         sleep(LOOK_EVERY).await;
         close_spares(&group, SPARE_FOR);
+        group.spare_sockets.all().for_each(|spares| spares.close(SPARE_FOR));
     }
 }
 
@@ -225,7 +226,7 @@ impl Closer {
     }
 
     async fn connect(&mut self, failures: u32) -> Result<Transport, Failure> {
-        let attempt = attempt::begin(self.group.clone(), self.owner.certified.clone(), failures);
+        let attempt = attempt::begin(self.group.clone(), self.owner.certified.clone(), failures, false);
         let Outcome::Connected { mut transport, .. } = attempt.await else { return Err(Failure::Temporary) };
         if !self.owner.login.is_empty() {
             call(&mut transport, &self.owner.login).await?;

@@ -30,6 +30,12 @@ impl Relay {
         latest.iter().flat_map(|setting| words(&setting.bytes)).map(Bytes::copy_from_slice).collect()
     }
 
+    /// Whether the client has sent `CLIENT SETINFO`.
+    #[must_use]
+    pub fn has_library_name(&self) -> bool {
+        self.settings.iter().any(|setting| setting.name.starts_with(b"client setinfo"))
+    }
+
     /// Whether the client has chosen RESP3, so that it can read push messages.
     #[must_use]
     pub fn knows_messages(&self) -> bool {

@@ -1,13 +1,15 @@
-//! Passes sessions between the relay of a group connection and the [`sessions`] of its group.
+//! Passes sessions between the relay of a group connection and the [`sessions`] of its group, and keeps a TCP
+//! connection for a later client.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{GroupConnection, Room};
 use crate::sessions;
+use crate::spare_sockets::SpareSocket;
 
 /// How long the reply to `SESSION OPEN` may take after the client has left. A server answers within 4
 /// seconds.
@@ -30,8 +32,7 @@ impl GroupConnection {
         }
     }
 
-    /// Closes the group connection, and sends no further command of the client. The server's state for the
-    /// client ends with the link, so only the session can reach a later client.
+    /// Closes the group connection, and sends no further command of the client.
     pub(crate) fn close(mut self) {
         if !self.relay.is_opening_session() {
             return self.release();
@@ -60,7 +61,14 @@ impl GroupConnection {
     }
 
     fn release(mut self) {
-        self.link = None;
+        if let Some(link) = self.link.take().filter(|_| self.relay.is_clean() && self.out.server.is_empty())
+            && let server = link.server
+            && let Some(socket) = link.into_spare()
+        {
+            let has_library_name = self.relay.has_library_name();
+            let spare = SpareSocket { socket, server, has_library_name, since: Instant::now() };
+            self.group.spare_sockets.own().keep(spare);
+        }
         self.relay.release_session();
         self.take_released_sessions();
     }

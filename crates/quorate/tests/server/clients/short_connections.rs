@@ -116,17 +116,20 @@ fn nothing_of_a_client_reaches_a_later_client() {
     let server = Server::alone(&[]);
     create_users(&server);
     let proxy = Server::proxy(&server.address(), &[]);
-    let mut first = after_a_write(&proxy, 1);
-    first.call_all(&["CLIENT SETINFO LIB-NAME earlier"]);
-    assert_eq!(first.call(&["RESET"]), Frame::simple("RESET"));
-    assert_eq!(first.call(&["INCR", "n"]), Frame::Integer(2));
-    first.call_all(&["CLIENT SETINFO LIB-NAME earlier"]);
-    leave(first);
+    // A proxy shares no connections, so the outer proxy keeps TCP connections for later clients.
+    let outer = Server::proxy(&proxy.address(), &["--no-discovery"]);
+    for entrance in [proxy.port, outer.port] {
+        let mut first = Client::connect(entrance);
+        first.call_all(&[LOGIN, "SET n 1"]);
+        assert_eq!(first.call(&["RESET"]), Frame::simple("RESET"));
+        first.call_all(&["SET n 2", "CLIENT SETINFO LIB-NAME earlier", "CLIENT SETNAME earlier"]);
+        leave(first);
 
-    let mut second = proxy.client();
-    assert_eq!(second.call(&["INCR", "n"]), Frame::Integer(3));
-    let info = text(&second.call(&["CLIENT", "INFO"]));
-    assert!(info.contains("user=default") && !info.contains("earlier"), "{info}");
+        let mut second = Client::connect(entrance);
+        assert_eq!(second.call(&["INCR", "n"]), Frame::Integer(3));
+        let info = text(&second.call(&["CLIENT", "INFO"]));
+        assert!(info.contains("user=default") && !info.contains("earlier"), "{info}");
+    }
 }
 
 #[test]

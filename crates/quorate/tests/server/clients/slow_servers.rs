@@ -79,13 +79,21 @@ fn replies_prove_that_a_server_serves_only_if_they_needed_a_majority() {
     let mut client = proxy.client();
     assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
 
-    // No health check is answered any more. Two seconds later, the time of `--wait` would begin.
+    // No health check is answered any more. Two seconds later, the proxy would give the server up.
     delays.of_new_ms.store(60_000, SeqCst);
-    let end = Instant::now() + Duration::from_secs(6);
-    for count in (2..).take_while(|_| Instant::now() < end) {
-        assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(count));
-        pause();
-    }
+    let mut counts = 2..;
+    let mut write_for = |seconds| {
+        let end = Instant::now() + Duration::from_secs(seconds);
+        while Instant::now() < end {
+            assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(counts.next().unwrap()));
+            pause();
+        }
+    };
+    write_for(3);
+    let mut newcomer = proxy.client();
+    newcomer.send(&["INCR", "other"]);
+    write_for(3);
+    assert_eq!(newcomer.receive(), Some(Frame::Integer(1)));
 
     let outages = || proxy.log().matches("no server answers").count();
     let before = outages();
