@@ -14,7 +14,7 @@ lint_workspace() {
 }
 
 lint_python() {
-    local typed=(scripts/comparison/large.py scripts/{disks,distance,documents,footprint,groups,guide,harness,idle,instructions})
+    local typed=(scripts/comparison/large.py scripts/{disks,distance,documents,everyday,footprint,groups,guide,harness,idle,instructions})
     typed+=(scripts/{large_values,machines,manual,memory,migrating,migration,outages,pipelines,pods,proxy,queues,refusals,s3,size,small})
     typed+=(scripts/{databases,search,searching,split,splitting,tenants,test-deploy,test-release,threads,upgrade})
     step "lint the Python files"
