@@ -115,11 +115,30 @@ impl Pattern {
     }
 }
 
+/// A set of the numbers of fields. It needs no allocation, because a query can have 50,000 phrases, and
+/// reading a list for each of them would take several times as long as is charged.
+#[derive(Debug)]
+pub(crate) struct FieldSet([u64; 4]);
+
+impl FieldSet {
+    pub(crate) fn of(numbers: &[u8]) -> Self {
+        let mut bits = [0; 4];
+        for number in numbers {
+            bits[usize::from(number / 64)] |= 1 << (number % 64);
+        }
+        Self(bits)
+    }
+
+    fn contains(&self, number: u8) -> bool {
+        self.0[usize::from(number / 64)] & (1 << (number % 64)) != 0
+    }
+}
+
 /// Words that must follow each other in one text. Most phrases have a single word.
 #[derive(Debug)]
 pub(crate) struct Phrase {
-    /// The numbers of the fields in which the phrase is searched, in ascending order.
-    pub(crate) fields: Vec<u8>,
+    /// The fields in which the phrase is searched.
+    pub(crate) fields: FieldSet,
     /// Without words, the phrase finds the empty text.
     pub(crate) words: Vec<Pattern>,
     /// A single word also finds the words with this stem.
@@ -172,7 +191,7 @@ impl Frequencies {
         for (number, text) in document.entries() {
             let field = definition.at(number);
             let (FieldType::Text(weight), Some(text)) = (&field.field_type, text) else { continue };
-            let is_here = |phrase: &Phrase| phrase.fields.binary_search(&number).is_ok();
+            let is_here = |phrase: &Phrase| phrase.fields.contains(number);
             charge(meter, WORD_NS + 2 * phrases.len() * COMPARISON_NS)?;
             if !phrases.iter().any(is_here) {
                 continue;

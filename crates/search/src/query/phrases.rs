@@ -5,7 +5,8 @@ use crate::condition::Condition;
 use crate::error::{allocate, charge, lack, refuse};
 use crate::field::FieldFlag;
 use crate::text::{
-    Pattern, Phrase, STEM_NS, folded, is_in_word, reading_ns, searched_words, stem_of, take_while, unescaped,
+    FieldSet, Pattern, Phrase, STEM_NS, folded, is_in_word, reading_ns, searched_words, stem_of, take_while,
+    unescaped,
 };
 
 pub(super) const NEEDS_INDEXEMPTY: &str = "a search for the empty string needs a field with `INDEXEMPTY`";
@@ -79,7 +80,7 @@ impl<'a> Parser<'a, '_> {
             return refuse(NEEDS_INDEXEMPTY);
         }
         allocate(self.meter, CONDITION_BYTES + 2 * size_of_val(&*words))?;
-        self.phrases.push(Phrase { fields: self.text_fields.clone(), words, stem, weight: 1.0 });
+        self.phrases.push(Phrase { fields: FieldSet::of(&self.text_fields), words, stem, weight: 1.0 });
         Ok(Some(Condition::Phrase(self.phrases.len() - 1)))
     }
 }
