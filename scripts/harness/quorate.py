@@ -145,10 +145,12 @@ class Quorate(Cluster):
         return command
 
 
-def supervisors(scope: Scope, hosts: Sequence[str], groups: int, spares: Sequence[str] = (), program: str = BINARY, groups_max: int = 0) -> list[Server]:
+def supervisors(
+    scope: Scope, hosts: Sequence[str], groups: int, spares: Sequence[str] = (), program: str = BINARY, groups_max: int = 0, *, requires_tls: bool = False
+) -> list[Server]:
     """Founds a cluster with `quorate init` and `quorate machines`. Each supervisor starts its servers and its proxy.
 
-    The machines `spares` stay empty. The ports are free for splits up to `groups_max` groups. Clients need no TLS.
+    The machines `spares` stay empty. The ports are free for splits up to `groups_max` groups.
     """
     run(program, "init", *hosts, "--groups", groups, "--out", scope.directory)
     port, shared = scope.port(max(groups, groups_max) + 1), (scope.directory / "quorate.toml").read_text().splitlines()
@@ -156,7 +158,8 @@ def supervisors(scope: Scope, hosts: Sequence[str], groups: int, spares: Sequenc
     for host in [*hosts, *spares]:
         own = {"data": scope.directory / host, "listen": f"{host}:{port}"}
         own |= {f"{kind}-listen": f"{host}:{port + OFFSETS[kind]}" for kind in ("peer", "http")}
-        lines = [line for line in shared if line.split(" =")[0] not in [*own, "require-tls"]] + [f'{name} = "{value}"' for name, value in own.items()]
+        left_out = [*own] if requires_tls else [*own, "require-tls"]
+        lines = [line for line in shared if line.split(" =")[0] not in left_out] + [f'{name} = "{value}"' for name, value in own.items()]
         settings = scope.directory / f"{host}.toml"
         settings.write_text("\n".join(lines))
         machines.append(Server(scope, host, [program, "serve", "--config", settings], port, host).start())

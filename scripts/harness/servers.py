@@ -1,7 +1,9 @@
 """A process with a port for clients, and what all clusters have in common."""
 
+import contextlib
 import re
 import socket
+import ssl
 from collections.abc import Iterable, Sequence
 from typing import Any, Self
 
@@ -20,9 +22,18 @@ class Server(Process):
         self.host, self.port, self.address = host, port, f"{host}:{port}"
         self.url = f"redis://{self.address}"
         self.data = scope.directory / name
+        self.tls: ssl.SSLContext | None = None
+        # The arguments of `AUTH`, if each connection must log in.
+        self.login: Sequence[str] = ()
 
     def connect(self, seconds: float = REPLY_SECONDS) -> Client:
-        return Client(socket.create_connection((self.host, self.port), timeout=seconds))
+        stream = socket.create_connection((self.host, self.port), timeout=seconds)
+        with contextlib.ExitStack() as on_failure:
+            client = on_failure.enter_context(Client(self.tls.wrap_socket(stream, server_hostname=self.host) if self.tls else stream))
+            if self.login:
+                client.call("AUTH", *self.login)
+            on_failure.pop_all()
+        return client
 
     def call(self, *words: object, seconds: float = REPLY_SECONDS) -> Any:
         with self.connect(seconds) as client:

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import ssl
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,17 +22,26 @@ COUNTERS = 8
 
 
 class Fleet(Cluster):
-    """The first `size` machines found the cluster, and `spare` further machines are empty. The user `default` has no password."""
+    """The first `size` machines found the cluster, and `spare` further machines are empty.
 
-    def __init__(self, scope: Scope, groups: int, *, size: int = 3, spare: int = 0, program: str = BINARY) -> None:
+    With `is_secured`, clients need TLS and a login, as after `quorate init`. Otherwise, the user `default` has no password.
+    """
+
+    def __init__(self, scope: Scope, groups: int, *, size: int = 3, spare: int = 0, program: str = BINARY, is_secured: bool = False) -> None:
         super().__init__(scope, "fleet", program)
         hosts = [f"127.0.3.{number}" for number in range(1, size + spare + 1)]
-        self.servers = supervisors(scope, hosts[:size], groups, hosts[size:], program, GROUPS_MAX)
+        self.servers = supervisors(scope, hosts[:size], groups, hosts[size:], program, GROUPS_MAX, requires_tls=is_secured)
         self.first = self.servers[0]
         self.environment = os.environ | {"QUORATE_CONFIG": str(self.first.command[-1])}
-        with self.first.connect() as client:
-            client.call("AUTH", "admin", (scope.directory / "admin-password").read_text().strip())
-            client.ask("ACL SETUSER default on nopass ~* &* +@all")
+        self.authority = scope.directory / "ca.crt"
+        admin = ("admin", (scope.directory / "admin-password").read_text().strip())
+        if is_secured:
+            for machine in self.servers:
+                machine.tls, machine.login = ssl.create_default_context(cafile=self.authority), admin
+        else:
+            with self.first.connect() as client:
+                client.call("AUTH", *admin)
+                client.ask("ACL SETUSER default on nopass ~* &* +@all")
 
     def tool(self, *words: object) -> str:
         return run(BINARY, *words, env=self.environment, cwd=self.scope.directory, seconds=None)
@@ -56,10 +66,14 @@ class Fleet(Cluster):
         """Starts a proxy beside the applications."""
         port = self.scope.port()
         command = [program, "proxy", "--servers", addresses(self.servers[:3]), "--listen", f"{HOST}:{port}", *flags]
-        return Server(self.scope, f"sidecar-{port}", command, port).start().await_reply()
+        proxy = Server(self.scope, f"sidecar-{port}", command, port)
+        proxy.login = self.first.login
+        return proxy.start().await_reply()
 
     def server(self, machine: Server, group: int) -> Server:
-        return Server(self.scope, f"{machine.name}-{group}", [], machine.port + BLOCK * group, machine.host)
+        server = Server(self.scope, f"{machine.name}-{group}", [], machine.port + BLOCK * group, machine.host)
+        server.tls, server.login = machine.tls, machine.login
+        return server
 
 
 def children(machine: Server) -> dict[int, int]:
