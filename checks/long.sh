@@ -18,6 +18,7 @@ describe_parts() {
   kubernetes   the container image and the Helm chart; needs micromamba
   frameworks   other projects' frameworks, such as Celery, Django, BullMQ and Sidekiq
   scripts      every measurement and test in scripts/, at a small size; needs micromamba
+  day          applications and an operator on one secured cluster, for QUORATE_DAY_MINUTES (20)
   costs        the processor time and memory of every command in the worst case
   bugs         a search for every deliberate bug
   seeds        all numbered seeds, and QUORATE_LONG_SEEDS fresh ones (500) from QUORATE_LONG_SEEDS_FROM (random)
@@ -46,6 +47,7 @@ programs_of_part() {
         kubernetes) echo python3 python3-pip npm make git haproxy ip openssl pgrep prometheus kubernetes ;;
         frameworks) echo "${programs_of_tests[@]}" ruby-sidekiq ;;
         scripts) echo python3 make git ;;
+        day) echo python3 python3-pip make npm php php-redis ruby-sidekiq redis-py ioredis ;;
         faults) echo cargo-nextest make ip ;;
         fuzzing) echo g++ cargo-fuzz ;;
         licenses) echo cargo-deny ;;
@@ -111,6 +113,15 @@ part_scripts() {
     cargo build --release --locked -p quorate -p quorate-bench
     step "every script at a small size"
     scripts/small
+}
+
+part_day() {
+    step "build Quorate with optimisations"
+    cargo build --release --locked -p quorate
+    step "an ordinary day"
+    # Quorate warns about each variable of its prefix that is no setting.
+    PYTHONPATH=$redis_py NODE_PATH=$ioredis/node_modules \
+        env -u QUORATE_DAY_MINUTES scripts/day --minutes "${QUORATE_DAY_MINUTES:-20}"
 }
 
 part_costs() {

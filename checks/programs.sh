@@ -8,9 +8,12 @@ PATH=$tools/bin:$PATH:/usr/sbin
 ruff_version=0.17.8
 mypy_version=2.5.0
 redis_py_version=8.1.0
+ioredis_version=6.2.0
 eslint_version=10.17.0
 python_linters=$tools/ruff-$ruff_version-mypy-$mypy_version
 javascript_linter=$tools/eslint-$eslint_version
+redis_py=$tools/redis-py-$redis_py_version
+ioredis=$tools/ioredis-$ioredis_version
 
 # The flag --install sets this too.
 may_install=${CI:-false}
@@ -20,12 +23,14 @@ is_present() {
         cargo-*) cargo "${1#cargo-}" --version ;;
         chromium) command -v chromium chromium-browser google-chrome ;;
         eslint) [ -x "$javascript_linter/node_modules/.bin/eslint" ] ;;
+        ioredis) [ -d "$ioredis/node_modules/ioredis" ] ;;
         kubernetes) [ -x "$tools/kubernetes/bin/helm" ] ;;
         php-predis) php -r 'exit((int) !stream_resolve_include_path("Predis/autoload.php"));' ;;
         php-redis) php -r 'exit((int) !extension_loaded("redis"));' ;;
         pip-and-npm-packages) [ -d "$target/tmp/clients" ] ;;
         python3-pip) python3 -m pip --version ;;
         python3-venv) python3 -c 'import ensurepip' ;;
+        redis-py) [ -d "$redis_py/redis" ] ;;
         ruby-*) ruby -e "require '${1#ruby-}'" ;;
         ruff-and-mypy) [ -x "$python_linters/bin/ruff" ] ;;
         *) command -v "$1" ;;
@@ -39,6 +44,8 @@ origin() {
         cargo-fuzz) echo cargo cargo-fuzz@0.13.2 ;;
         cargo-nextest) echo cargo cargo-nextest@0.9.143 ;;
         eslint) echo npm "eslint@$eslint_version" @eslint/js@10.0.1 ;;
+        ioredis) echo npm "ioredis@$ioredis_version" ;;
+        redis-py) echo pip "redis==$redis_py_version" ;;
         ruff-and-mypy) echo pip "ruff==$ruff_version" "mypy==$mypy_version" "redis==$redis_py_version" ;;
         pip-and-npm-packages) echo tests ;;
         kubernetes) echo conda kubernetes-server kubernetes-client etcd kubernetes-helm seaweedfs ;;
@@ -84,12 +91,22 @@ install_from_conda() {
     if [[ $1 == *-server-* ]]; then ln -sf "$tools/$1/bin/${1%-*}" "$tools/bin/$1"; fi
 }
 
+# Prints the directory for a program from npm or pip.
+directory_of() {
+    case $1 in
+        eslint) echo "$javascript_linter" ;;
+        ioredis) echo "$ioredis" ;;
+        redis-py) echo "$redis_py" ;;
+        ruff-and-mypy) echo "$python_linters" ;;
+    esac
+}
+
 install_from_npm() {
-    download npm install --loglevel=error --no-audit --no-fund --prefix "$javascript_linter" "${@:2}"
+    download npm install --loglevel=error --no-audit --no-fund --prefix "$(directory_of "$1")" "${@:2}"
 }
 
 install_from_pip() {
-    download python3 -m pip install --quiet --no-compile --disable-pip-version-check --target "$python_linters" "${@:2}"
+    download python3 -m pip install --quiet --no-compile --disable-pip-version-check --target "$(directory_of "$1")" "${@:2}"
 }
 
 # Each test names its own packages, and downloads them into this directory when it first runs.

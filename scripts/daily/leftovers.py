@@ -1,0 +1,120 @@
+"""After the clients have left, the cluster keeps no more than an idle cluster of the same shape."""
+
+import contextlib
+import os
+import statistics
+import time
+from collections import Counter
+from collections.abc import Iterable
+
+from harness.script import row
+from harness.steps import Failed, say, wait_until
+from splitting.fleet import children
+
+from daily.installation import Installation
+
+SESSIONS = "sessions"
+SESSION_BYTES = "bytes of sessions and stored replies"
+# The fields of INFO, which are added up over all servers.
+FIELDS = {
+    SESSIONS: "quorate_sessions",
+    SESSION_BYTES: "quorate_memory_sessions",
+    "connections": "connected_clients",
+    "blocked clients": "blocked_clients",
+    "subscribers": "pubsub_clients",
+    "channels": "pubsub_channels",
+    "patterns": "pubsub_patterns",
+    "open backups": "quorate_backups",
+}
+# A proxy keeps spare sessions and connections for a minute. The wait must end long before a TTL of ten minutes does.
+RETURN_SECONDS_MAX = 150
+# One sample a second. The idle figures are medians, because a proxy keeps its last connections for 10 seconds.
+IDLE_SAMPLES = 30
+
+Census = dict[str, int]
+
+
+def open_files(pids: Iterable[int]) -> int:
+    return sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids)
+
+
+def take_census(installation: Installation) -> Census:
+    """The figures are sums, because it is chance which server leads, and which server a proxy uses."""
+    supervised = [child for machine in installation.machines() for child in children(machine).items()]
+    pids = {
+        "servers": [pid for group, pid in supervised if group],
+        "machines' proxies": [pid for group, pid in supervised if not group],
+        "separate proxies": [proxy.child.pid for proxy in installation.separate_proxies()],
+        "supervisors": [machine.child.pid for machine in installation.machines()],
+        "archiver": [installation.backups.archiver.child.pid],
+    }
+    files = {f"open files of the {kind}": open_files(own) for kind, own in pids.items()}
+    infos = [server.info("default") for server in installation.servers()]
+    return {"servers": len(infos)} | {name: sum(int(info[field]) for info in infos) for name, field in FIELDS.items()} | files
+
+
+def measure_idle(installation: Installation) -> Census:
+    installation.fleet.await_health()
+    samples = []
+    for _ in range(IDLE_SAMPLES):
+        time.sleep(1)
+        samples.append(take_census(installation))
+    medians = {name: statistics.median_low(sample[name] for sample in samples) for name in samples[0]}
+    # A proxy still keeps the spare sessions of the installation's own commands, but an idle cluster has none.
+    return medians | {SESSIONS: 0, SESSION_BYTES: 0}
+
+
+def count_sessions(installation: Installation) -> Counter[int]:
+    """The sessions of each group that has any."""
+    counts: Counter[int] = Counter()
+    for group, server in installation.servers_of(installation.fleet.first).items():
+        # After a read, the server has applied all earlier writes.
+        server.call("DBSIZE")
+        counts[group] = server.number("quorate_sessions")
+    return +counts
+
+
+def end_sessions(installation: Installation, user: str) -> Counter[int]:
+    """Returns how many sessions a user had in each group. No command lists them, but they end when their user is deleted."""
+    before = count_sessions(installation)
+    # Through a proxy, these commands would open sessions themselves.
+    for server in installation.servers_of(installation.fleet.first).values():
+        server.call("ACL", "DELUSER", user)
+        server.call(*installation.user_command(user))
+    return before - count_sessions(installation)
+
+
+def name_owners(installation: Installation) -> str:
+    """Ends the sessions of the applications, so the next check does not report them again."""
+    owners = {user: end_sessions(installation, user) for user in installation.passwords} | {"admin": count_sessions(installation)}
+    return ", ".join(f"{user} {count} in group {group}" for user, counts in owners.items() for group, count in sorted(counts.items()))
+
+
+def check(when: str, installation: Installation, idle: Census) -> list[str]:
+    say("the clients have left")
+    begun = time.monotonic()
+    orphans = sum(end_sessions(installation, user).total() for user in installation.orphaned_users)
+    installation.orphaned_users.clear()
+    first = take_census(installation)
+    latest = dict(first)
+
+    def excess() -> list[str]:
+        return [name for name in idle if latest[name] > idle[name]]
+
+    def has_returned() -> bool:
+        latest.update(take_census(installation))
+        return not excess()
+
+    with contextlib.suppress(Failed):
+        wait_until("the figures of an idle cluster", has_returned, RETURN_SECONDS_MAX, every=1)
+    print()
+    row(f"{when}, sums over all processes", "when the clients have left", f"{time.monotonic() - begun:.0f} s later", "idle cluster")
+    for name in idle:
+        row(name, first[name], latest[name], idle[name])
+    print(f"Counted apart: {orphans} sessions of killed proxies, which would wait for their TTL")
+    complaints = [f"{when}, {name}: {latest[name]:,}, but an idle cluster has {idle[name]:,}" for name in excess()]
+    if latest["servers"] < idle["servers"]:
+        complaints.append(f"{when}, only {latest['servers']} of {idle['servers']} servers run")
+    if SESSIONS in excess():
+        complaints.append(f"{when}, these users have left sessions behind: {name_owners(installation)}")
+    return complaints

@@ -1,0 +1,1 @@
+"""The programs of the applications. `daily.applications` describes their input and output."""
