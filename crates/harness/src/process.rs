@@ -2,13 +2,16 @@
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::waits::{LATE, try_closely};
 use crate::{SOON, try_for, wait_for};
+
+/// How many lines of each log a failed test shows.
+const SHOWN_LINES: usize = 20;
 
 /// A child process. Dropping this kills it, so a test that fails leaves no process behind.
 pub struct Process {
@@ -126,7 +129,16 @@ impl Process {
 }
 
 impl Drop for Process {
+    #[allow(clippy::print_stderr, reason = "it belongs to the output of a failed test")]
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let state =
+                self.child.try_wait().ok().flatten().map_or("running".to_owned(), |it| it.to_string());
+            let log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+            let lines: Vec<&str> = log.lines().collect();
+            let end = lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n");
+            eprintln!("process {} ({state}) has logged at last:\n{end}", self.child.id());
+        }
         // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 
-use quorate_keyspace::levels::LEVEL_MAX;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -263,7 +263,10 @@ impl Server {
     #[track_caller]
     pub fn serving_at_newest_level(&self) {
         self.serving();
-        eventually("the newest level", || self.number("quorate_level") == u64::from(LEVEL_MAX));
+        // A test of a fault is tried with an older binary, which leaves its lowest level for its own newest.
+        let is_older = self.info("quorate_version") != env!("CARGO_PKG_VERSION");
+        let least = if is_older { LEVEL_MIN + 1 } else { LEVEL_MAX };
+        eventually("the newest level", || self.number("quorate_level") >= u64::from(least));
     }
 
     /// The address for clients.

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use quorate_harness::{Cluster, Outcome, Plan, Server, eventually, free_port, ok};
+use quorate_harness::{Cluster, Outcome, Plan, SOON, Server, eventually, free_port, ok, try_for};
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_replica::wire::PROTOCOL_VERSION;
 
@@ -208,11 +208,12 @@ fn address_of(port: u16) -> String {
 fn has_links(server: &Server, expected: &[(u64, u16)]) {
     let expected: Vec<String> =
         expected.iter().map(|(id, port)| format!("{id}={}", address_of(*port))).collect();
-    eventually(&expected.join(","), || {
-        let is_so = server.info("quorate_peer_addresses") == expected.join(",");
-        let is_up = server.info("quorate_peers_connected") == expected.len().to_string();
-        is_so && is_up
+    let expected = (expected.join(","), expected.len().to_string());
+    let found = try_for(SOON, || {
+        let found = (server.info("quorate_peer_addresses"), server.info("quorate_peers_connected"));
+        if found == expected { Ok(()) } else { Err(found) }
     });
+    assert_eq!(found, Ok(()), "the addresses and the number of links must be {expected:?}");
 }
 
 /// Servers that only know their own address use those in the log, and notice when one changes. A server's own
