@@ -29,7 +29,7 @@ use crate::discarded::Discarded;
 use crate::error::{CommandError, ErrorText};
 use crate::history::Mark;
 use crate::indexes::Indexes;
-use crate::keyspace::{DatabaseLimits, Keyspace};
+use crate::keyspace::{DatabaseLimits, Keyspace, LimitsBefore};
 use crate::levels::{
     LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES,
 };
@@ -148,7 +148,7 @@ enum Undo {
     Emptied { database: u8, old: Database },
     Swapped { numbers: [u8; 2], emptied: [u64; 2] },
     Scripts(Arc<Scripts>),
-    Limits { database: u8, old: DatabaseLimits },
+    Limits(LimitsBefore),
     Indexes { database: u8, old: Option<Arc<Indexes>> },
 }
 
@@ -420,10 +420,10 @@ impl<'a> Edit<'a> {
 
     /// Replaces the memory limit and the eviction policy of a database.
     pub(crate) fn set_limits(&mut self, database: u8, new: DatabaseLimits) -> Result<(), CommandError> {
-        let old = self.view().state()?.limit_table().of(database);
         self.prepare(CHANGED_KEY_NS, 0)?;
-        self.undo.iter_mut().for_each(|undo| undo.push(Undo::Limits { database, old }));
-        self.state()?.limit_table_mut().set(database, new);
+        let level = self.context.level();
+        let before = self.state()?.limit_table_mut().change(database, new, level);
+        self.undo.iter_mut().for_each(|undo| undo.push(Undo::Limits(before)));
         Ok(())
     }
 
@@ -563,7 +563,7 @@ impl<'a> Edit<'a> {
                 Undo::Key { database, key, old } => state.restore(database, &key, old),
                 Undo::Emptied { database, old } => drop(state.replace_database(database, old)),
                 Undo::Scripts(old) => *state.scripts_mut() = old,
-                Undo::Limits { database, old } => state.limit_table_mut().set(database, old),
+                Undo::Limits(before) => state.limit_table_mut().undo(before),
                 Undo::Indexes { database, old } => drop(state.replace_indexes(database, old)),
                 Undo::Swapped { numbers, emptied } => {
                     state.swap(numbers, emptied);

@@ -340,6 +340,7 @@ error_texts! {
     186 OtherLimits "ERR these databases have different memory limits or eviction policies, which would not move with their keys. Give both the same settings first"
     187 InvalidMemory "ERR the limit must be a number of bytes, with an optional unit such as mb or gb"
     188 InvalidPolicy "ERR unknown policy: write noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl or default"
+    252 OtherVersion "ERR the settings of the databases have another version; nothing was changed. Read quorate_database_settings_version in INFO, and try again"
     235 ReplyTooLarge "ERR the reply would have more than 31 MiB, which a session cannot store for a retry; nothing was changed. Ask for fewer elements, or read the value with a separate command"
     230 Skipped "ERR not executed: this command has ended or blocked the servers that tried to run it, so all of them skip it"
     146 SetIdBelowDeleted "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"

@@ -35,6 +35,7 @@ use crate::spec::{Args, Function, Spec};
 use crate::value::{Meta, Value};
 use crate::view::{Context, FULL_DISK, View};
 use crate::{DATABASES, KEY_TABLES};
+pub(crate) use database_limits::LimitsBefore;
 pub use database_limits::{DatabaseLimits, LimitTable};
 pub use import::Imported;
 pub use indexing::build_reserve;

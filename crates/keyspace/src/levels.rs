@@ -112,3 +112,8 @@ pub const LEVEL_OF_SEARCH: u16 = 13;
 
 /// If a consumer reads its pending entries again, a deleted entry does not count as delivered.
 pub const LEVEL_OF_EXACT_DELIVERIES: u16 = 14;
+/// A user who may write needs no further permission to open and close a session, or to use up one of its
+/// sequence numbers.
+pub const LEVEL_OF_IMPLIED_SESSIONS: u16 = 14;
+/// The settings of the databases have a version, which `DATABASE SETLIMITS … IFVERSION` checks.
+pub const LEVEL_OF_SETTINGS_VERSIONS: u16 = 14;

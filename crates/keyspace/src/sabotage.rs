@@ -19,3 +19,7 @@ pub(crate) fn cursor_before(position: u64) -> Option<u64> {
 pub(crate) fn counts_deleted_entries() -> Option<bool> {
     is_on("deleted-entry-delivered").then_some(true)
 }
+
+pub(crate) fn has_version() -> Option<bool> {
+    is_on("late-settings-apply").then_some(true)
+}

@@ -8,7 +8,7 @@ use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::keyspace::DatabaseLimits;
-use crate::levels::LEVEL_OF_DATABASE_LIMITS;
+use crate::levels::{LEVEL_OF_DATABASE_LIMITS, LEVEL_OF_SETTINGS_VERSIONS};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
 
@@ -43,7 +43,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .with(Flags::ADMIN.and(Flags::AUDITED).and(Flags::NOT_IN_SCRIPTS))
         .names_databases(|args| DatabaseSet::named(args.get(..1).unwrap_or_default()))
         .about(
-            "index [MAXMEMORY bytes] [POLICY policy]",
+            "index [MAXMEMORY bytes] [POLICY policy] [IFVERSION version]",
             "Sets the memory limit and the eviction policy of a database. `MAXMEMORY 0` and `POLICY default` remove them.",
         ),
 ];
@@ -87,7 +87,7 @@ fn database(number: i64) -> Option<u8> {
 
 fn set_limits(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let number = database(integer(args[0])?).ok_or(ErrorText::DatabaseOutOfRange)?;
-    let (mut bytes_max, mut policy) = (None, None);
+    let (mut bytes_max, mut policy, mut version) = (None, None, None);
     for option in args[1..].chunks(2) {
         match option {
             [name, size] if is_word(name, "maxmemory") => {
@@ -98,10 +98,19 @@ fn set_limits(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
                 let named = std::str::from_utf8(word).ok().and_then(|word| word.parse().ok());
                 policy = Some(Some(named.ok_or(ErrorText::InvalidPolicy)?));
             }
+            [name, word]
+                if is_word(name, "ifversion") && edit.context.level() >= LEVEL_OF_SETTINGS_VERSIONS =>
+            {
+                version = Some(integer(word)?.cast_unsigned());
+            }
             _ => return syntax(),
         }
     }
-    let old = edit.view().state()?.limit_table().of(number);
+    let table = edit.view().state()?.limit_table();
+    if version.is_some_and(|version| !table.has_version(version)) {
+        return Err(ErrorText::OtherVersion.into());
+    }
+    let old = table.of(number);
     let new = DatabaseLimits {
         bytes_max: bytes_max.unwrap_or(old.bytes_max),
         policy: policy.unwrap_or(old.policy),

@@ -10,6 +10,7 @@ use crate::database_set::DatabaseSet;
 use crate::error::CommandError;
 use crate::eviction_policy::EvictionPolicy;
 use crate::flags::Flags;
+use crate::levels::LEVEL_OF_SETTINGS_VERSIONS;
 use crate::slots::SLOTS;
 use crate::spec::{Keys, Spec};
 use crate::value::mix;
@@ -34,6 +35,17 @@ pub struct LimitTable {
     capped: DatabaseSet,
     /// The databases with a limit or a policy.
     changed: DatabaseSet,
+    /// The number of changes since [`LEVEL_OF_SETTINGS_VERSIONS`]. A change that names an older version is
+    /// late, and must not undo a newer change.
+    pub version: u64,
+}
+
+/// The settings of one database before a change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LimitsBefore {
+    database: u8,
+    limits: DatabaseLimits,
+    version: u64,
 }
 
 impl LimitTable {
@@ -49,6 +61,25 @@ impl LimitTable {
         self.changed = DatabaseSet::ALL.filter(|number| self.of(number) != DatabaseLimits::default());
     }
 
+    /// Changes the settings of this database at this format level. Returns what [`Self::undo`] needs.
+    pub(crate) fn change(&mut self, database: u8, limits: DatabaseLimits, level: u16) -> LimitsBefore {
+        let before = LimitsBefore { database, limits: self.of(database), version: self.version };
+        self.set(database, limits);
+        self.version += u64::from(level >= LEVEL_OF_SETTINGS_VERSIONS);
+        before
+    }
+
+    pub(crate) fn undo(&mut self, before: LimitsBefore) {
+        self.set(before.database, before.limits);
+        self.version = before.version;
+    }
+
+    /// Whether a change for this version may run.
+    pub(crate) fn has_version(&self, version: u64) -> bool {
+        sabotage!(has_version());
+        self.version == version
+    }
+
     /// The databases that have a memory limit.
     #[inline]
     pub fn capped(&self) -> DatabaseSet {
@@ -61,8 +92,8 @@ impl LimitTable {
         self.changed == DatabaseSet::NONE
     }
 
-    /// The encoding for snapshots. For each database: its policy (1), which is 0 if it has none, and its
-    /// limit (8, little-endian).
+    /// The encoding for snapshots, without the version. For each database: its policy (1), which is 0 if it
+    /// has none, and its limit (8, little-endian).
     pub fn to_bytes(&self) -> [u8; DATABASES * ROW_BYTES] {
         let mut bytes = [0; DATABASES * ROW_BYTES];
         for (out, row) in bytes.chunks_exact_mut(ROW_BYTES).zip(self.rows) {

@@ -94,11 +94,12 @@ fn the_settings_belong_to_the_number_of_the_database() {
         DatabaseLimits { bytes_max: 1_000, policy: Some(EvictionPolicy::VolatileLfu) }
     );
     assert_ne!(keyspace.data_digest(), digest);
-    assert_eq!(LimitTable::parse(&keyspace.limit_table().to_bytes()).as_ref(), Some(keyspace.limit_table()));
+    let parsed = LimitTable::parse(&keyspace.limit_table().to_bytes()).unwrap();
+    assert_eq!(parsed.of(1), keyspace.limit_table().of(1));
     assert_eq!(run(&mut keyspace, 0, "database setlimits 1 policy default"), Reply::Ok);
     assert_eq!(keyspace.data_digest(), digest);
     assert_eq!(run(&mut keyspace, 0, "flushall"), Reply::Ok);
-    assert_eq!(*keyspace.limit_table(), table);
+    assert_eq!(keyspace.limit_table().to_bytes(), table.to_bytes());
     assert_eq!(run(&mut keyspace, 0, "database setlimits 2 maxmemory 1000"), Reply::Ok);
     assert_eq!(run(&mut keyspace, 0, "swapdb 1 2"), Reply::Ok);
     for wrong in ["16", "-1", "1 maxmemory", "1 maxmemory -1", "1 maxmemory 1tb", "1 policy lru", "1 other 1"]
@@ -136,4 +137,27 @@ fn only_a_spread_database_has_its_limit_divided() {
     assert_eq!(keyspace.share_of_limit(0), 4_000);
     keyspace.set_placement(Placement::new(2, 4).unwrap());
     assert_eq!([0, 1, 2].map(|database| keyspace.share_of_limit(database)), [1_000, 1_000, 0]);
+}
+
+#[test]
+fn a_change_for_an_older_version_is_refused() {
+    let mut keyspace = Keyspace::new(1);
+    let late = "database setlimits 1 maxmemory 1000 ifversion 0";
+    // Older format levels know no version, and their snapshots have no room for one.
+    let older = Context::new(LIMITS, 1, 1).at_level(13);
+    assert_eq!(
+        keyspace.write(&Command::Single(call(0, late)), &older),
+        Reply::Error(ErrorText::Syntax.into())
+    );
+    assert_eq!(
+        keyspace.write(&Command::Single(call(0, "database setlimits 2 maxmemory 5")), &older),
+        Reply::Ok
+    );
+    assert_eq!(keyspace.limit_table().version, 0);
+    // Even a change that leaves the settings as they are is newer.
+    assert_eq!(run(&mut keyspace, 0, "database setlimits 1 maxmemory 0"), Reply::Ok);
+    assert_eq!(run(&mut keyspace, 0, late), Reply::Error(ErrorText::OtherVersion.into()));
+    assert_eq!(keyspace.limit_table().of(1).bytes_max, 0);
+    assert_eq!(run(&mut keyspace, 0, "database setlimits 1 maxmemory 2000 ifversion 1"), Reply::Ok);
+    assert_eq!((keyspace.limit_table().of(1).bytes_max, keyspace.limit_table().version), (2_000, 2));
 }

@@ -4,7 +4,8 @@ use clap::{ArgGroup, Args, Subcommand};
 use quorate_basis::database_figures::{DatabaseFigures, of_cluster, of_group};
 use quorate_basis::units::parse_bytes;
 use quorate_basis::wording::Bytes;
-use quorate_keyspace::{DATABASES, EvictionPolicy};
+use quorate_keyspace::levels::LEVEL_OF_SETTINGS_VERSIONS;
+use quorate_keyspace::{DATABASES, ErrorText, EvictionPolicy};
 use quorate_tool::groups::of_group as in_group;
 
 use super::members::{Leader, Member, Report};
@@ -12,6 +13,8 @@ use super::{Failed, Info, STATUS_WAIT_MAX, Target, ask_info, print, table};
 
 /// The policy that removes a database's own policy.
 const DEFAULT: &str = "default";
+/// How often a change is tried while other changes come first.
+const ATTEMPTS_MAX: usize = 10;
 
 /// The arguments of `quorate databases`.
 #[derive(Args, Debug)]
@@ -88,7 +91,7 @@ pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
 fn set(groups: &[Target], words: &[String]) -> Result<(), Failed> {
     let mut leaders = Vec::from_iter(leaders(groups)?.into_iter().map(|(leader, _)| leader));
     for (at, leader) in leaders.iter_mut().enumerate() {
-        leader.write_once(words).map_err(|failed| match at {
+        change(leader, words).map_err(|failed| match at {
             0 => failed,
             _ => Failed::unknown(format!(
                 "group {}: {}\nOnly some groups have the settings: run this again",
@@ -98,6 +101,36 @@ fn set(groups: &[Target], words: &[String]) -> Result<(), Failed> {
         })?;
     }
     Ok(())
+}
+
+/// Changes the settings of one group. The change names the present version of the settings. So if this tool
+/// gets no reply and the change arrives late, it cannot undo a newer change.
+fn change(leader: &mut Leader, words: &[String]) -> Result<(), Failed> {
+    let is_overtaken = |failed: &Failed| ErrorText::OtherVersion.text().ends_with(&failed.text);
+    let mut attempt = || {
+        let condition = version(leader)?.map(|version| ["IFVERSION".to_owned(), version.to_string()]);
+        leader
+            .write_once(&Vec::from_iter(words.iter().cloned().chain(condition.into_iter().flatten())))
+            .map(drop)
+    };
+    let mut result = attempt();
+    for _ in 1..ATTEMPTS_MAX {
+        if result.as_ref().is_err_and(is_overtaken) {
+            result = attempt();
+        }
+    }
+    result
+}
+
+/// The version of a group's settings. `None` if its upgrade is not finished, or the user may not run `INFO`.
+fn version(leader: &mut Leader) -> Result<Option<u64>, Failed> {
+    let info = match leader.ask(&["INFO"]) {
+        Ok(reply) => Info::parse(&reply).map_err(|error| Failed::not_executed(error.to_string()))?,
+        Err(failed) if failed.text.starts_with("NOPERM") => return Ok(None),
+        Err(failed) => return Err(Failed::not_executed(failed.text)),
+    };
+    let has_versions = info.number("quorate_level") >= LEVEL_OF_SETTINGS_VERSIONS.into();
+    Ok(has_versions.then(|| info.number("quorate_database_settings_version")))
 }
 
 /// The leader of each group, with its report on the members. Fails unless all groups serve.

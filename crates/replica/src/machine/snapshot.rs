@@ -31,8 +31,9 @@
 //! | 1, 1 | the number of this group, and of all groups; missing without sharding. Since level 13, 0 and 0 say that the next field has both |
 //! | n length, bytes | the group's part in splits (`splits/encoding.rs`); missing if it has none |
 //! | n, n | the times of the archive, in the order of [`ArchiveMark`]; missing below level 12 |
-//! | 1 | sum of: 1 = the archive is inherited, 2 = the limits of the databases follow, 4 = the search indexes follow; missing below level 12 |
+//! | 1 | sum of: 1 = the archive is inherited, 2 = the limits of the databases follow, 4 = the search indexes follow, 8 = the version of the limits follows; missing below level 12 |
 //! | 144 | the limits of the databases ([`quorate_keyspace::LimitTable::to_bytes`]); missing if none has any |
+//! | n | the version of the limits; missing while it is 0, as it is below level 14 |
 //! | n length, bytes | the search indexes (`keyspace/src/indexes/encoding.rs`); missing if there are none |
 //! | n | number of parts of the last changes; missing below level 9 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
@@ -103,6 +104,7 @@ const HAS_GROUP: u8 = 128;
 const IS_ARCHIVE_INHERITED: u8 = 1;
 const HAS_DATABASE_LIMITS: u8 = 2;
 const HAS_INDEXES: u8 = 4;
+const HAS_VERSION_OF_LIMITS: u8 = 8;
 /// Takes the place of the encoded placement if the group has a part in splits.
 const LINEAGE_FOLLOWS: [u8; 2] = [0, 0];
 /// The most bytes of an encoded membership.

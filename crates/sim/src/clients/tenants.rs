@@ -68,7 +68,12 @@ pub struct Tenants {
 #[derive(Clone, Copy, Debug)]
 enum Question {
     SetUp,
-    Change { number: u64, evicts: bool },
+    Change {
+        number: u64,
+        evicts: bool,
+    },
+    /// A change for the first version of the settings, as if it had waited in a stalled server.
+    LateChange,
     Look,
 }
 
@@ -137,7 +142,7 @@ impl Tenants {
         }
         if self.asked.is_none() {
             let connection = world.connect(&mut self.administrator, self.client, &mut self.prng);
-            let ((question, operation), now) = (self.next_question(), world.now());
+            let ((question, operation), now) = (self.next_question(world), world.now());
             self.asked = world.ask(connection, operation).map(|tag| (tag, now, question));
         }
         if self.is_set_up && self.in_flight < IN_FLIGHT_MAX {
@@ -145,7 +150,7 @@ impl Tenants {
         }
     }
 
-    fn next_question(&mut self) -> (Question, Operation) {
+    fn next_question(&mut self, world: &World) -> (Question, Operation) {
         let transaction =
             |commands| Command::Transaction(Transaction { watched: Vec::new(), commands }.into());
         let write = |commands| Operation::Write(LoggedWrite::Plain(transaction(commands)));
@@ -163,6 +168,12 @@ impl Tenants {
             return (Question::Look, Operation::Read(transaction(vec![cache, queue, bystander, change])));
         }
         self.count += 1;
+        let has_changed = world.effects().is_some_and(|it| it.machine().keyspace().limit_table().version > 0);
+        if has_changed && self.count.is_multiple_of(8) {
+            let late =
+                ["database", "setlimits", &QUEUE.to_string(), "policy", "allkeys-random", "ifversion", "0"];
+            return (Question::LateChange, write(vec![call(&late)]));
+        }
         let (policy, evicts) = POLICIES[self.prng.index(POLICIES.len())];
         let note = call_in(BYSTANDER, &["set", CHANGE, &self.count.to_string()]);
         let commands = vec![cache, set_limits(CACHE, LIMIT_BYTES, policy), note];
@@ -205,6 +216,13 @@ impl Tenants {
             Question::Change { number, evicts } => {
                 self.protected = (!evicts).then(|| (number, keys_in(replies.first())));
             }
+            Question::LateChange if replies.first() == Some(&Data::Ok) => {
+                return violation(
+                    "databases",
+                    "a late change of the settings has undone a newer one".to_owned(),
+                );
+            }
+            Question::LateChange => {}
             Question::Look => return self.check(world, replies),
         }
         Ok(())

@@ -104,21 +104,21 @@ fn frequently_read_keys_stay_also_after_a_failover() {
     assert!(count_existing(&mut client, 0..100) > 90);
 }
 
-/// Starts a relay in front of this port, and returns its address. It keeps the first request that contains
-/// `SETLIMITS`, and ends that connection, like a server that stalls before it reads the request.
-fn keep_first_change(port: u16) -> (String, Receiver<Vec<u8>>) {
+/// Starts a relay in front of this port, and returns its address. It keeps the first `count` requests that
+/// contain `SETLIMITS`, and ends their connections, like a server that stalls before it reads a request.
+fn keep_changes(port: u16, mut count: usize) -> (String, Receiver<Vec<u8>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, (keep, kept)) = (listener.local_addr().unwrap().to_string(), channel());
     thread::spawn(move || {
-        let mut keep = Some(keep);
         for mut client in listener.incoming().map_while(Result::ok) {
             let mut server = TcpStream::connect(("127.0.0.1", port)).unwrap();
             let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
             thread::spawn(move || drop(io::copy(&mut from, &mut to)));
             let mut buffer = [0; 4_096];
-            while let Ok(count @ 1..) = client.read(&mut buffer) {
-                let request = &buffer[..count];
-                if let Some(keep) = keep.take_if(|_| request.windows(9).any(|word| word == b"SETLIMITS")) {
+            while let Ok(length @ 1..) = client.read(&mut buffer) {
+                let request = &buffer[..length];
+                if count > 0 && request.windows(9).any(|word| word == b"SETLIMITS") {
+                    count -= 1;
                     keep.send(request.to_vec()).unwrap();
                     break;
                 }
@@ -134,13 +134,37 @@ fn keep_first_change(port: u16) -> (String, Receiver<Vec<u8>>) {
 fn a_late_copy_of_a_change_does_not_undo_a_newer_change() {
     let cluster = Cluster::start(1);
     cluster.server(0).serving_at_newest_level();
-    let (relay, kept) = keep_first_change(cluster.server(0).port);
+    let (relay, kept) = keep_changes(cluster.server(0).port, 1);
     let first = ["databases", "set", "5", "--memory-max", "1mb", "--servers", &relay];
     assert_eq!(run_merged(&first, b"").0, 0);
     succeeds(&cluster, "databases set 5 --memory-max 2mb");
     let mut late = cluster.server(0).client();
     late.send_raw(&kept.try_recv().unwrap());
     late.receive().unwrap();
+    assert_eq!(figure(&cluster, 5, "memory_bytes_max"), 2 << 20);
+}
+
+/// The tool gives up, so its session stays open, and nothing has run under its sequence number.
+#[test]
+fn a_change_without_a_reply_does_not_undo_a_newer_change() {
+    let mut cluster = Cluster::plan(1, &[]);
+    let (relay, kept) = keep_changes(cluster.plans[0].port, usize::MAX);
+    // The tool finds the server only through the relay.
+    cluster.plans[0].flags = vec!["--advertise".to_owned(), relay.clone()];
+    cluster.start_all();
+    cluster.server(0).serving_at_newest_level();
+    let first = ["databases", "set", "5", "--memory-max", "1mb", "--timeout", "3s", "--servers", &relay];
+    assert_says(&run_merged(&first, b"").1, &["may have been executed"]);
+    cluster.server(0).client().call_all(&["DATABASE SETLIMITS 5 MAXMEMORY 2mb"]);
+    // The version survives a snapshot and a restart.
+    let before = cluster.server(0).info("quorate_snapshots_taken");
+    cluster.server(0).client().call(&["BGSAVE"]);
+    eventually("a snapshot", || cluster.server(0).info("quorate_snapshots_taken") != before);
+    cluster.kill_and_restart(0);
+    cluster.server(0).serving();
+    let mut late = cluster.server(0).client();
+    late.send_raw(&kept.try_recv().unwrap());
+    assert_says(&text(&late.receive().unwrap()), &["have another version"]);
     assert_eq!(figure(&cluster, 5, "memory_bytes_max"), 2 << 20);
 }
 

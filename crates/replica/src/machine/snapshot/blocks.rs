@@ -43,8 +43,8 @@ use quorate_keyspace::load::KeyspaceSnapshot;
 use super::key_walk::KeyWalk;
 use super::{
     HAS_CHANGES, HAS_DATABASE_LIMITS, HAS_GROUP, HAS_IMPORT, HAS_INDEXES, HAS_LEVEL, HAS_LIMITS,
-    HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS, IS_ARCHIVE_INHERITED, LINEAGE_FOLLOWS, MACHINE_SNAPSHOT_FORMAT,
-    MachineSnapshot, have_refusals,
+    HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS, HAS_VERSION_OF_LIMITS, IS_ARCHIVE_INHERITED, LINEAGE_FOLLOWS,
+    MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
 };
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
@@ -270,9 +270,13 @@ fn put_archive_and_databases(out: &mut BytesMut, archive: ArchiveMark, keyspace:
     let is_inherited = if archive.is_inherited { IS_ARCHIVE_INHERITED } else { 0 };
     let has_limits = if keyspace.limit_table.is_empty() { 0 } else { HAS_DATABASE_LIMITS };
     let has_indexes = if keyspace.indexes.is_empty() { 0 } else { HAS_INDEXES };
-    out.put_u8(is_inherited | has_limits | has_indexes);
+    let has_version = if keyspace.limit_table.version == 0 { 0 } else { HAS_VERSION_OF_LIMITS };
+    out.put_u8(is_inherited | has_limits | has_indexes | has_version);
     if has_limits != 0 {
         out.put_slice(&keyspace.limit_table.to_bytes());
+    }
+    if has_version != 0 {
+        put_number(out, keyspace.limit_table.version);
     }
     if has_indexes != 0 {
         put_number(out, keyspace.indexes.len() as u64);

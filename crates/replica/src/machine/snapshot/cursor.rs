@@ -11,7 +11,8 @@ use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, LimitTable, Meta, Reply};
 use quorate_raft::NodeId;
 
 use super::{
-    HAS_DATABASE_LIMITS, HAS_DEADLINE, HAS_INDEXES, IS_ARCHIVE_INHERITED, KIND_SHIFT, LINEAGE_FOLLOWS,
+    HAS_DATABASE_LIMITS, HAS_DEADLINE, HAS_INDEXES, HAS_VERSION_OF_LIMITS, IS_ARCHIVE_INHERITED, KIND_SHIFT,
+    LINEAGE_FOLLOWS,
 };
 use crate::command::{Seq, SessionKey};
 use crate::machine::archive::ArchiveMark;
@@ -241,13 +242,16 @@ impl<'a> Cursor<'a> {
 
     pub(super) fn archive_and_databases(&mut self) -> Result<(ArchiveMark, LimitTable, IndexHeads), Stop> {
         let (stored_ms, forgotten_ms, flags) = (self.number()?, self.number()?, self.byte()?);
-        if flags & !(IS_ARCHIVE_INHERITED | HAS_DATABASE_LIMITS | HAS_INDEXES) != 0 {
+        if flags & !(IS_ARCHIVE_INHERITED | HAS_DATABASE_LIMITS | HAS_INDEXES | HAS_VERSION_OF_LIMITS) != 0 {
             return Err(Stop::Wrong("the archive has an unknown flag"));
         }
         let mut limits = LimitTable::default();
         if flags & HAS_DATABASE_LIMITS != 0 {
             limits =
                 LimitTable::parse(&self.array()?).ok_or(Stop::Wrong("a database has an unknown policy"))?;
+        }
+        if flags & HAS_VERSION_OF_LIMITS != 0 {
+            limits.version = self.number()?;
         }
         let mut indexes = IndexHeads::default();
         if flags & HAS_INDEXES != 0 {
