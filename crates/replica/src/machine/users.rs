@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::spec::Args;
-use quorate_keyspace::{Access, Call, Categories, Command, DatabaseSet, Permissions, Spec, mix};
+use quorate_keyspace::{Access, Call, Categories, Command, DatabaseSet, Permissions, Spec, commands, mix};
 use siphasher::sip::SipHasher13;
 
 pub use rules::{RuleError, inside, joined, level_of_rules};
@@ -24,7 +24,7 @@ pub(crate) use snapshot::USERS_BYTES_MAX;
 
 use crate::machine::entry::LoggedWrite;
 use crate::machine::migrations::MigrationStep;
-use quorate_keyspace::levels::LEVEL_MAX;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_IMPLIED_SESSIONS};
 use selector::Selector;
 
 /// The user of all connections that have not logged in.
@@ -400,6 +400,13 @@ impl User {
         }
     }
 
+    /// Whether the user may run any command on the data that goes through the log, with suitable arguments.
+    pub fn may_write(&self) -> bool {
+        let selectors = || std::iter::once(&self.root).chain(&self.selectors);
+        let mut writes = commands::all().filter(|spec| spec.is_write());
+        writes.any(|spec| selectors().any(|it| it.allows_command(&Action::of(spec.name, spec.categories()))))
+    }
+
     /// Whether the user may run a command or a whole transaction.
     pub(crate) fn allows(&self, command: &Command) -> bool {
         command.calls().iter().all(|call| self.check_call(call).is_ok())
@@ -418,6 +425,15 @@ impl User {
             | LoggedWrite::Skipped { .. } => return true,
             // Only the owner of the server splits a group.
             LoggedWrite::Split(_) => return false,
+            // Only the receiving server checks `may_write`, because its result depends on the commands that a
+            // version knows. These writes change no data.
+            LoggedWrite::OpenSession { .. }
+            | LoggedWrite::CloseSession { .. }
+            | LoggedWrite::DiscardOnce { .. }
+                if level >= LEVEL_OF_IMPLIED_SESSIONS =>
+            {
+                return true;
+            }
             LoggedWrite::OpenSession { .. } => Action::OPEN_SESSION,
             LoggedWrite::CloseSession { .. } => Action::CLOSE_SESSION,
             LoggedWrite::DiscardOnce { .. } => Action::ONCE,

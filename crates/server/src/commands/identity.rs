@@ -13,8 +13,7 @@ use quorate_replica::replica::{ConnectionId, Replica};
 use quorate_sockets::listener::is_local;
 use tracing::info;
 
-use super::table;
-use super::{Call, CommandError};
+use super::{Call, CommandError, session, table};
 use crate::clients::client::Client;
 use crate::server::Server;
 use crate::users::denials::{Denial, Reason};
@@ -86,7 +85,10 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
             None => not_yet(call.server, USERS_UNKNOWN),
         });
     }
-    let denied = check_in(user, spec, call.arguments, || database_of(call.server, id));
+    let mut denied = check_in(user, spec, call.arguments, || database_of(call.server, id));
+    if denied.is_err() && session::is_implied(call.server, user, spec, call.arguments) {
+        denied = Ok(());
+    }
     drop(users);
     if denied.is_err() {
         call.check_users()?;

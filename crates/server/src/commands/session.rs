@@ -4,17 +4,44 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_frontend::{ClientRequest, Numbering, Once, Then};
-use quorate_keyspace::levels::{LEVEL_OF_ORDERED_RETRIES, LEVEL_OF_RELEASE};
-use quorate_keyspace::{self as keyspace, Flags};
+use quorate_keyspace::levels::{LEVEL_OF_IMPLIED_SESSIONS, LEVEL_OF_ORDERED_RETRIES, LEVEL_OF_RELEASE};
+use quorate_keyspace::{self as keyspace, Flags, Spec};
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
+use quorate_replica::machine::users::{Action, User};
 
 use super::table::Found;
 use super::{Call, CommandError, Outcome, find, integer, is_word, transaction};
 use crate::clients::session_shares::Origin;
+use crate::server::Server;
 
 /// The index of the wrapped command's first word in `ONCE <session> <sequence> <acknowledged> <command> …`.
 pub(super) const WRAPPED_AT: usize = 4;
+
+/// The session of all users who may only read. It belongs to no cluster, so it takes no log entry and no
+/// memory. Reads run in it as usual. If its user may write later, the first write gets `SESSIONEXPIRED`, and
+/// the relay opens another session.
+const SESSION_OF_READERS: &str = "00000000000000000000000000000001-0-0";
+
+/// Whether a user may run this command without a rule for it, because relays send it on behalf of their
+/// clients. A command on the data must need no more permissions through a relay than directly.
+#[cold]
+pub(super) fn is_implied(server: &Server, user: &User, spec: &Spec, arguments: &[Bytes]) -> bool {
+    server.replica.level().is_some_and(|level| level >= LEVEL_OF_IMPLIED_SESSIONS)
+        && match spec.name {
+            "session|open" | "session|use" => true,
+            "session|close" | "session|extend" => arguments[2] == SESSION_OF_READERS || user.may_write(),
+            "once" => is_word(&arguments[WRAPPED_AT], "discard") && user.may_write(),
+            _ => false,
+        }
+}
+
+/// Whether the client's user may neither write nor open sessions.
+fn is_reader(call: &mut Call<'_>) -> bool {
+    let users = call.server.users.current();
+    let user = call.client.identity.user(&users);
+    user.is_some_and(|user| user.check(&Action::OPEN_SESSION, &[]).is_err() && !user.may_write())
+}
 
 /// `SESSION OPEN [TTL milliseconds]`.
 pub(super) fn open(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -33,6 +60,12 @@ pub(super) fn open(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.check_loaded()?;
     if call.client.identity.is_owner() {
         return Err(CommandError::err("the owner of the server has no sessions: log in as a user"));
+    }
+    if is_reader(call) {
+        // The user may have just received the permission to write.
+        call.check_users()?;
+        call.reply().bulk(SESSION_OF_READERS.as_bytes());
+        return Ok(Outcome::Answered);
     }
     let address = call.client.address.ip();
     let origin = Origin::new(address, call.client.identity.name());
@@ -109,6 +142,9 @@ pub(super) fn continue_on(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
     if stores_reads && !is_current {
         let command = "session|use … stored";
         return Err(CommandError::Reply(ReplyError::NeedsUpgrade { command, is_new: false }));
+    }
+    if stores_reads && call.argument(2) == SESSION_OF_READERS {
+        return Err(CommandError::err("the session of a user who may only read stores no replies"));
     }
     let (first, latest) = (number(call.argument(3))?, number(call.argument(4))?);
     if first == 0 {

@@ -124,6 +124,13 @@ impl Selector {
         self.denied_channel(action).map_or(Ok(()), |denied| Err(Lacks::Channel(denied)))
     }
 
+    /// Whether this command is allowed, at least with a certain first argument.
+    pub(super) fn allows_command(&self, action: &Action<'_>) -> bool {
+        let is_for_argument = |rule: &CommandRule| matches!(&rule.commands, Commands::Named(name) if name.split_once('|').is_some_and(|it| it.0 == action.name));
+        self.check(action, &[]).is_ok()
+            || self.commands.iter().any(|rule| rule.allows && is_for_argument(rule))
+    }
+
     /// The number of the first key that no pattern allows.
     fn denied_key(&self, keys: &[(&[u8], Access)]) -> Option<usize> {
         if self.has_all_keys {
