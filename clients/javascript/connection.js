@@ -2,8 +2,9 @@
 
 const { Duplex } = require("node:stream");
 const { performance } = require("node:perf_hooks");
-const { Frames, join, encode } = require("./frames.js");
-const { Condition, Health, adviceFor, explain, hasEnded, isBlocked, open, SILENCE_MS } = require("./health.js");
+const { Frames, join } = require("./frames.js");
+const { Condition, Health, adviceFor, closeElsewhere, explain, hasEnded, isBlocked, open, SILENCE_MS } = require("./health.js");
+const { closeSession } = require("./leaving.js");
 const { Relay, UNKNOWN, UNSENT, line } = require("./relay.js");
 const { TimeLimit } = require("./time_limit.js");
 
@@ -90,6 +91,8 @@ class Connection extends Duplex {
     this.health?.close();
     this.socket?.destroy();
     this.socket = undefined;
+    if (!this.relay.isSaved) this.relay.endSession();
+    this.closeReleased();
     this.refuseToSave(new Error("Connection is closed."));
     done(error);
   }
@@ -179,8 +182,15 @@ class Connection extends Duplex {
    * then ends the connection.
    */
   hangUp() {
-    const { lastSession } = this.relay;
-    if (this.socket.writable) this.socket.end(lastSession ? encode(["SESSION", "CLOSE", lastSession]).bytes : undefined);
+    if (!this.socket.writable) return;
+    this.relay.toServer = [];
+    closeSession(this.relay);
+    this.socket.end(this.relay.toServer.pop()?.bytes);
+  }
+
+  /** Closes the sessions that the relay has released. */
+  closeReleased() {
+    for (const commands of this.relay.released.splice(0)) closeElsewhere(this.servers[this.at], this.options, commands);
   }
 
   leave() {
@@ -203,6 +213,7 @@ class Connection extends Duplex {
       this.openedAt = performance.now();
       this.limit.connected(this.openedAt);
       this.setDeadline();
+      this.relay.nowMs = this.openedAt;
       this.relay.connected();
       this.step();
     });
@@ -245,6 +256,7 @@ class Connection extends Duplex {
     if (relay.toClient.length > 0) {
       this.limit.restart();
       this.succeed();
+      if (relay.released.length > 0) this.closeReleased();
     }
     this.step();
   }
@@ -301,8 +313,8 @@ class Connection extends Duplex {
   expire(cause) {
     this.cause = cause;
     const { relay, limit } = this;
-    // The relay does not count the commands of a subscriber, so a subscriber is always waiting.
-    if (relay.isIdle && !relay.getsMessages && this.savers.length === 0) limit.restart();
+    // A client that gets messages is always waiting.
+    if (relay.isIdle && !relay.isSubscribed && !relay.passesEverything && this.savers.length === 0) limit.restart();
     else limit.serverFailed(performance.now());
     this.setDeadline();
   }
@@ -369,8 +381,10 @@ class Connection extends Duplex {
     const isSilent = () => this.isWatched && this.heardAt === heardAt && this.socket === socket;
     const name = nameOf(this.servers[this.at]);
     if (!this.health || this.health.isClosed) this.health = new Health(this.servers[this.at], this.options, relay.login);
-    const condition = await this.health.check();
+    const [began, { patience }] = [performance.now(), this.limit];
+    const condition = await this.health.check(patience);
     if (!isSilent()) return;
+    this.limit.checkTime = performance.now() - began;
     const cause = new Error(`${name} ${condition === Condition.UNWELL ? "is silent" : "cannot reach all groups"}`);
     // A blocking command may be waiting in a healthy group. If its group is down, the proxy answers with an
     // error after the proxy's own time limit.
@@ -380,7 +394,7 @@ class Connection extends Duplex {
     } else {
       this.expire(cause);
     }
-    const other = condition === Condition.WELL ? undefined : await this.findBetter(condition);
+    const other = condition === Condition.WELL ? undefined : await this.findBetter(condition, patience);
     if (!isSilent()) return;
     // A client that caches keys must leave an unhealthy server. The other servers may keep accepting writes,
     // and the client would miss the invalidations.
@@ -389,11 +403,11 @@ class Connection extends Duplex {
   }
 
   /** The index in `servers` of another server whose condition is better than `condition`. */
-  findBetter(condition) {
+  findBetter(condition, patience) {
     const checks = this.servers.map(async (server, at) => {
       if (at === this.at) throw new Error("is silent");
       const health = new Health(server, this.options, this.relay.login);
-      const isBetter = (await health.check()) > condition;
+      const isBetter = (await health.check(patience)) > condition;
       health.close();
       if (!isBetter) throw new Error("is no better");
       return at;

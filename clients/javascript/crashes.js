@@ -2,7 +2,7 @@
 
 const { Effect } = require("./effect.js");
 const { encode, texts } = require("./frames.js");
-const { Role, isForRelay, isOnce, isRead, isSplitWrite } = require("./request.js");
+const { Role, isForRelay, isRead, isSplitWrite } = require("./request.js");
 const { Queue } = require("./queue.js");
 const { OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
 const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
@@ -73,7 +73,7 @@ const refuse = (command, answer) => Object.assign(command, { role: Role.ANSWER, 
 
 /** Stops a write that may have run. A `ONCE` is not probed: its session belongs to the client. */
 function stopWrite(command, role) {
-  if (isOnce(command.frame)) refuse(command, IN_DOUBT);
+  if (command.isOnce) refuse(command, IN_DOUBT);
   else command.role = role;
 }
 

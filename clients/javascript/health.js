@@ -6,8 +6,10 @@ const { waits } = require("./crashes.js");
 const { Frames, encode, texts } = require("./frames.js");
 const { errorOf, isTemporary } = require("./reply.js");
 
-/** How long a server may be silent before it gets a health check, and how long the check may take. */
+/** How long a server may be silent before it gets a health check. */
 const SILENCE_MS = 1_000;
+/** How long closing a session may take on a connection of its own. After that, the session is left to expire. */
+const CLOSING_TIMEOUT_MS = 2_000;
 const CONNECT_TIMEOUT_MS = 3_000;
 const KEEP_ALIVE_MS = 10_000;
 /**
@@ -126,9 +128,9 @@ class Health {
     return this.socket.destroyed;
   }
 
-  /** Finds out the `Condition` of the server. */
-  async check() {
-    const timer = setTimeout(() => this.close(), SILENCE_MS);
+  /** Finds out the `Condition` of the server within `patience` milliseconds. */
+  async check(patience) {
+    const timer = setTimeout(() => this.close(), patience);
     try {
       const read = await this.ask(READ);
       if (read && errorOf(read).startsWith(NEEDS_ALL_GROUPS)) return Condition.LACKS_GROUPS;
@@ -158,4 +160,13 @@ class Health {
   }
 }
 
-module.exports = { Condition, Health, adviceFor, explain, hasEnded, isBlocked, open, SILENCE_MS };
+/** Sends the commands that close a session, on a connection of their own. The last command is `SESSION CLOSE`. */
+async function closeElsewhere(server, options, commands) {
+  const connection = new Health(server, options, commands.slice(0, -1));
+  const timer = setTimeout(() => connection.close(), CLOSING_TIMEOUT_MS);
+  await connection.ask(commands.at(-1));
+  clearTimeout(timer);
+  connection.close();
+}
+
+module.exports = { Condition, Health, adviceFor, closeElsewhere, explain, hasEnded, isBlocked, open, SILENCE_MS };

@@ -27,8 +27,8 @@ const Storing = {
 };
 
 /**
- * The storing of reads ends before these commands. A subscriber's commands have no numbers, a login ends the
- * session, and a client that caches must not get an old reply.
+ * The storing of reads ends before these commands. The commands of a client that listens have no numbers, a
+ * login ends the session, and a client that caches must not get an old reply.
  */
 const endsStoring = ({ role }) => role === Role.LISTEN || role === Role.SETTING || role === Role.LOGIN;
 

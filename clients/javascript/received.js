@@ -1,13 +1,18 @@
 "use strict";
 
 const { onOutcome } = require("./crashes.js");
+const { doubtRefusal, doubtTransaction, noteTemporaryError } = require("./doubts.js");
+const { Effect } = require("./effect.js");
 const { encode, texts } = require("./frames.js");
-const { onMessage, onPongOrMessage } = require("./listening.js");
+const { acknowledge } = require("./leaving.js");
+const { onMessage } = require("./listening.js");
 const { Storing } = require("./read_order.js");
-const { NO_SESSIONS, PUSH, REFUSED_LOGIN, errorOf, isNil, isNotSent, isTemporary } = require("./reply.js");
+const { NO_SESSIONS, REFUSED_LOGIN, errorOf, isNil, isNotSent, isTemporary, subscriptionsIn } = require("./reply.js");
 const { Role, changesSettings, isRead, namesSession, startAfter } = require("./request.js");
 const { send } = require("./sending.js");
 const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
+const { awaitsConfirmation, isMessage } = require("./subscriptions.js");
+const { tryEarlierTimeout } = require("./timeouts.js");
 
 // Handles what a server sends to a relay. Each connection state has its own handler.
 
@@ -26,21 +31,44 @@ const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one 
 
 /** Handles a reply, and returns the reason if the relay must leave this server. */
 function receive(relay, reply) {
-  if (reply.first === PUSH && relay.state !== ConnectionState.AWAITING_MESSAGES) {
-    if (relay.state === ConnectionState.AWAITING_SETUP) return undefined;
-    relay.listener.note(reply);
-    relay.toClient.push(reply);
+  const count = awaitsConfirmation(relay) ? subscriptionsIn(reply) : undefined;
+  if (count !== undefined) return onConfirmation(relay, reply, count);
+  const answersNothing = isMessage(relay, reply);
+  if (answersNothing && relay.state !== ConnectionState.AWAITING_MESSAGES) {
+    if (relay.state !== ConnectionState.AWAITING_SETUP) relay.toClient.push(reply);
+    return undefined;
+  }
+  if (relay.awaitsAcknowledgement && !answersNothing) {
+    // After an error, the replies stay until the next write acknowledges them.
+    relay.awaitsAcknowledgement = false;
     return undefined;
   }
   const error = errorOf(reply);
   if (relay.reads.skipsReply && relay.state === ConnectionState.AWAITING_REPLIES) return onRenewal(relay, reply, error);
   if (error && triesAgain(relay, reply, error)) {
     if (error.startsWith(NOT_STORED)) relay.reads.storing = Storing.REFUSED;
+    noteTemporaryError(relay, error);
     return error;
   }
   const reason = handle(relay, reply, error);
   if (reason) return reason;
-  if (relay.sent < relay.commands.length || relay.isBeginning) send(relay);
+  if (relay.sent < relay.commands.length || relay.isBeginning || relay.hasMissedMessages) send(relay);
+  acknowledge(relay);
+  return undefined;
+}
+
+/** Handles a confirmation that a subscription begins or ends. */
+function onConfirmation(relay, reply, count) {
+  const command = relay.commands.at(relay.answered);
+  relay.toClient.push(reply);
+  // After a change of the subscriptions, a proxy of version 0.4 or older needs `SESSION USE` again.
+  relay.isCounted = false;
+  if (relay.subscriptions.confirm(command.frame, count)) {
+    if (!command.isAnswered) relay.missing -= 1;
+    relay.answered += 1;
+    retireAnswered(relay, true);
+  }
+  send(relay);
   return undefined;
 }
 
@@ -54,7 +82,7 @@ function onRenewal(relay, reply, error) {
 
 /** Whether the relay retries the command that gets this error. */
 function triesAgain(relay, reply, error) {
-  if (relay.getsMessages) return false;
+  if (relay.passesEverything) return false;
   if (!isNotSent(error)) return isTemporary(reply);
   if (relay.state !== ConnectionState.AWAITING_REPLIES || relay.answered === relay.sent) return true;
   const command = relay.commands.at(relay.answered);
@@ -74,8 +102,6 @@ function handle(relay, reply, error) {
       return onReply(relay, reply, error);
     case ConnectionState.AWAITING_MESSAGES:
       return onMessage(relay, reply, error);
-    case ConnectionState.AWAITING_PONG:
-      return onPongOrMessage(relay, reply, error);
     case ConnectionState.AWAITING_SETUP:
       // The server has refused a login: either the caller's login, or a login of the client that was accepted
       // on an earlier connection.
@@ -182,12 +208,19 @@ function onReply(relay, reply, error) {
       return error;
     }
   }
+  const isRetry = error && (command.sends > 1 || (command.number > 0 && command.number <= relay.latestElsewhere));
+  if (isRetry && tryEarlierTimeout(command, error)) return error;
+  if (isRetry && doubtTransaction(relay, command, error)) return undefined;
+  const answer = (isRetry && doubtRefusal(relay, command, error)) || reply;
+  const isStored = command.effect >= Effect.WRITE || (relay.reads.stores && command.effect === Effect.READ);
+  if (command.number > 0 && isStored) relay.storedBytes += reply.end - reply.start;
   if (!command.isAnswered) {
     command.isAnswered = true;
     relay.missing -= 1;
-    if (!command.isSilent) relay.toClient.push(reply);
+    if (!command.isSilent) relay.toClient.push(answer);
   }
   relay.answered += 1;
+  relay.hasRefusedRetry &&= role !== Role.MULTI;
   if (role === Role.MULTI) relay.isQueueing ||= !error;
   else if (role === Role.WATCH && !error) relay.watch = Watch.ACTIVE;
   else if (role === Role.UNWATCH && !relay.isQueueing) relay.watch = Watch.NONE;
@@ -212,6 +245,7 @@ function retireAnswered(relay, hasRun) {
   for (; relay.answered > 0; relay.answered -= 1) {
     const command = relay.commands.shift();
     relay.sent -= 1;
+    relay.cachesNext = hasRun && command.role === Role.CACHING;
     if (hasRun) relay.remember(command, isTransaction);
   }
 }

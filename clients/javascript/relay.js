@@ -1,9 +1,10 @@
 "use strict";
 
 const { countCrash, refuseTransaction, stop } = require("./crashes.js");
+const { doubtChangeOfUsers } = require("./doubts.js");
 const { Effect, effectOf } = require("./effect.js");
-const { Slice, texts } = require("./frames.js");
-const { Listener, pass, sendSubscriptions } = require("./listening.js");
+const { Slice, encode, texts } = require("./frames.js");
+const { beginListening } = require("./listening.js");
 const { Queue } = require("./queue.js");
 const { RETRY_MS_MIN, ReadOrder } = require("./read_order.js");
 const { receive } = require("./received.js");
@@ -11,6 +12,8 @@ const { OK, QUEUED, ABORTED, FORGET, UNKNOWN, UNSENT, isTemporary, line } = requ
 const { Role, REFUSALS, changesSettings, nameOf, roleOf, selectsNoDatabase, settingName } = require("./request.js");
 const { send } = require("./sending.js");
 const { ClientTransaction, ConnectionState, ReplyMode, Watch } = require("./state.js");
+const { Subscriptions, loseSubscriptions } = require("./subscriptions.js");
+const { blocks, shortenTimeout, timeoutOf } = require("./timeouts.js");
 
 /**
  * The default TTL of a session. If an idle session expires, the next command opens another session, and
@@ -44,6 +47,9 @@ const SESSION_RESERVE_MS = 90_000;
 const RETRY_RESERVE_MS = 30_000;
 /** The longest TTL that a server accepts. */
 const SESSION_TTL_MAX_MS = 86_400_000;
+/** The most released sessions that wait for the caller. Further sessions are left to expire. */
+const RELEASED_MAX = 64;
+const CACHING = encode(["CLIENT", "CACHING", "YES"]);
 
 /**
  * The relay stands between a Redis library and the cluster, and makes each write run exactly once.
@@ -71,12 +77,24 @@ class Relay {
     this.state = ConnectionState.DISCONNECTED;
     /** In `AWAITING_SETUP`: how many replies are missing. */
     this.setupRepliesMissing = 0;
-    this.listener = new Listener();
+    /** In `AWAITING_MESSAGES`: whether the first reply has come. */
+    this.hasFirstReply = false;
+    this.subscriptions = new Subscriptions();
+    /**
+     * The client was subscribed or listening when a connection ended. It is disconnected as soon as the queue is
+     * empty.
+     */
+    this.hasMissedMessages = false;
+    /**
+     * For each session that the relay no longer uses, the commands that close it. The caller sends them on a
+     * connection of their own.
+     */
+    this.released = [];
     this.reads = new ReadOrder();
     this.session = "";
     /**
-     * The caller's monotonic clock when the client sent its latest command, and when the session was
-     * requested.
+     * The caller's monotonic clock at the client's latest command or when the connection began, and when the
+     * session was requested.
      */
     this.nowMs = this.sessionSinceMs = 0;
     /** The highest sequence number in this session, and the highest that another process may have sent. */
@@ -91,6 +109,10 @@ class Relay {
     Object.assign(this, { keptMax, togetherMax, ttl: SESSION_TTL_MS });
     /** The number of commands since the last `SESSION USE`. The server keeps their replies. */
     this.kept = 0;
+    /** The size of the replies that the session has stored since the relay last acknowledged them. */
+    this.storedBytes = 0;
+    /** The next reply answers the relay's acknowledgement, whatever the connection state. */
+    this.awaitsAcknowledgement = false;
     /**
      * The server has accepted `SESSION USE`, so it numbers the commands on this connection as the relay does.
      */
@@ -106,8 +128,12 @@ class Relay {
     this.sendsTransaction = false;
     /** The server has accepted `MULTI`, and has not yet answered the end of the transaction. */
     this.isQueueing = false;
+    /** The server has refused a command of this transaction that was sent before. */
+    this.hasRefusedRetry = false;
     /** The commands that every new connection begins with, by name. */
     this.settings = new Map();
+    /** The last answered command was `CLIENT CACHING YES`, which belongs to the next command. */
+    this.cachesNext = false;
     this.watch = Watch.NONE;
     this.clientTransaction = ClientTransaction.NONE;
     this.replyMode = ReplyMode.ON;
@@ -128,9 +154,20 @@ class Relay {
     return this.nowMs - this.sessionSinceMs > this.ttl / 2 && this.session !== "" && !this.isSaved;
   }
 
-  /** The session to close when the client disconnects. */
-  get lastSession() {
-    return this.isCounted && !this.isSaved ? this.session : "";
+  /** Whether the client has a subscription, so that messages can arrive at any time. */
+  get isSubscribed() {
+    const { channels, patterns, shardedChannels } = this.subscriptions;
+    return channels + patterns + shardedChannels > 0;
+  }
+
+  /**
+   * Whether the client is a subscriber in RESP2. A server refuses its commands, except for `PING` and those about
+   * subscriptions. So they need no session.
+   */
+  get isRestricted() {
+    if (!this.isSubscribed) return false;
+    const hello = [...this.settings].findLast(([name]) => name.startsWith("hello"));
+    return !hello || String(texts(hello[1].frame)[1]) !== "3";
   }
 
   /** Whether every command has its answer. */
@@ -144,16 +181,17 @@ class Relay {
   }
 
   /**
-   * Whether the relay expects a reply. The reply may take long, but the caller must check the health of a
+   * Whether the relay expects a reply or a message. That may take long, but the caller must check the health of a
    * silent server.
    */
   get isWaiting() {
-    return this.state === ConnectionState.AWAITING_REPLIES ? this.answered < this.sent : this.state !== ConnectionState.DISCONNECTED;
+    if (this.state !== ConnectionState.AWAITING_REPLIES) return this.state !== ConnectionState.DISCONNECTED;
+    return this.answered < this.sent || this.isSubscribed;
   }
 
-  get getsMessages() {
-    if (this.state === ConnectionState.AWAITING_MESSAGES) return this.listener.hasFirstReply;
-    return this.state === ConnectionState.AWAITING_PONG;
+  /** Whether the server has begun to answer a client that listens. */
+  get passesEverything() {
+    return this.state === ConnectionState.AWAITING_MESSAGES && this.hasFirstReply;
   }
 
   /** Whether all commands of the client were sent on this connection. */
@@ -199,26 +237,29 @@ class Relay {
       const name = nameOf(frame);
       const role = roleOf(frame, name);
       const effect = effectOf(frame, name, role);
-      return { frame, role, effect, answer: OK, number: 0, sends: 0, closed: 0, crashes: 0, isAnswered: false, isSilent: false };
+      const isOnce = name === "once";
+      return { frame, role, effect, isOnce, timeout: undefined, answer: OK, number: 0, sends: 0, closed: 0, crashes: 0, isAnswered: false, isSilent: false };
     });
     this.reads.preview(this, commands);
     for (const command of commands) this.add(command);
   }
 
   add(command) {
+    if (this.hasMissedMessages) return;
     const { role } = command;
     if (role !== Role.ORDINARY || this.clientTransaction === ClientTransaction.ABORTED) this.examine(command);
-    if (this.state === ConnectionState.AWAITING_MESSAGES && this.listener.hasFirstReply) {
-      pass(this, command);
+    if (this.passesEverything) {
+      this.toServer.push(command.frame);
       return;
     }
     if (this.replyMode !== ReplyMode.ON) {
       command.isSilent = true;
       if (this.replyMode === ReplyMode.SKIP && role !== Role.REPLY_SKIP) this.replyMode = ReplyMode.ON;
     }
+    if (blocks(command)) command.timeout = timeoutOf(this, command);
     this.commands.push(command);
     this.missing += 1;
-    if (this.state === ConnectionState.AWAITING_MESSAGES) sendSubscriptions(this);
+    if (this.state === ConnectionState.AWAITING_MESSAGES) beginListening(this);
     else send(this);
   }
 
@@ -248,7 +289,7 @@ class Relay {
     this.lost(false);
     // Redis libraries send `SELECT` or a login without checking the answer. Without that setting, the next
     // commands would run in another database, or as another user.
-    this.isOver ||= this.commands.toArray().some(changesSettings);
+    this.isOver ||= this.commands.toArray().some(changesSettings) || this.hasMissedMessages;
     for (const { role, isAnswered, isSilent, sends } of this.commands.toArray()) {
       // After these commands, the client assumes that nothing is watched, whatever the answer.
       if ([Role.EXEC, Role.DISCARD, Role.UNWATCH].includes(role)) this.watch = Watch.NONE;
@@ -289,8 +330,8 @@ class Relay {
    */
   continueSession(state) {
     const [session, first] = (state || ":1").split(":");
+    this.endSession();
     this.isSaved = this.isBeginning = true;
-    this.isCounted = false;
     this.session = session;
     this.latest = this.saved = Number(first) - 1;
     this.latestElsewhere = session ? this.latest + SENT_ELSEWHERE_MAX : 0;
@@ -312,13 +353,18 @@ class Relay {
 
   /**
    * Begins on a new connection. The relay sends the commands in `first`, such as a login, and then the
-   * client's settings. Each of these commands must get exactly one reply.
+   * client's settings. Each of these commands must get exactly one reply. `nowMs` should be up to date, so that a
+   * blocking command keeps its deadline.
    */
   connected(first = []) {
     for (const frame of first) this.toServer.push(frame);
     for (const { frame } of this.settings.values()) this.toServer.push(frame);
     this.reads.connected(this.commands.at(0)?.number > 0);
-    this.setupRepliesMissing = first.length + this.settings.size;
+    // Otherwise the client would cache the next reply, and get no invalidation for it.
+    if (this.cachesNext) this.toServer.push(CACHING);
+    this.awaitsAcknowledgement = false;
+    shortenTimeout(this);
+    this.setupRepliesMissing = first.length + this.settings.size + Number(this.cachesNext);
     this.state = this.setupRepliesMissing > 0 ? ConnectionState.AWAITING_SETUP : ConnectionState.AWAITING_REPLIES;
     send(this);
   }
@@ -334,9 +380,9 @@ class Relay {
       if (command.effect !== Effect.BLOCKING_WRITE && command.role !== Role.READ_NEW) command.closed += 1;
       this.isOver ||= command.closed >= CLOSED_MAX;
     }
-    // A subscriber may have missed messages. The subscriber is disconnected, and its Redis library subscribes
-    // again.
-    this.isOver ||= this.getsMessages;
+    if (this.passesEverything) this.isOver = this.hasMissedMessages = true;
+    doubtChangeOfUsers(this);
+    loseSubscriptions(this);
     if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
     this.close();
   }
@@ -346,8 +392,8 @@ class Relay {
    * had just begun, so that even a blocking command that was retried on it can be the cause.
    */
   crashed(isSoon) {
-    const isSubscribing = this.state === ConnectionState.AWAITING_MESSAGES && !this.listener.hasFirstReply;
-    const hasAsked = this.state === ConnectionState.AWAITING_REPLIES || isSubscribing;
+    const beginsListening = this.state === ConnectionState.AWAITING_MESSAGES && !this.hasFirstReply;
+    const hasAsked = this.state === ConnectionState.AWAITING_REPLIES || beginsListening;
     if (hasAsked) countCrash(this.commands.toArray().slice(this.answered, this.sent), isSoon);
     this.lost(false);
     if (stop(this)) send(this);
@@ -371,10 +417,18 @@ class Relay {
 
   // ---- for the other modules of the relay -----------------------------------------------------------------
 
-  forgetSession() {
+  /** Stops using the session, and releases it unless another process may continue it. */
+  endSession() {
+    if (this.session && !this.isSaved && this.released.length < RELEASED_MAX) {
+      this.released.push([...this.login.slice(-1), encode(["SESSION", "CLOSE", this.session])]);
+    }
     this.session = "";
     this.isCounted = false;
-    this.latest = this.latestElsewhere = 0;
+    this.latest = this.latestElsewhere = this.storedBytes = 0;
+  }
+
+  forgetSession() {
+    this.endSession();
     for (const command of this.commands.toArray()) command.number = command.sends = 0;
   }
 
@@ -405,15 +459,13 @@ class Relay {
       for (const other of this.settings.keys()) if (other.startsWith("client tracking")) this.settings.delete(other);
       return;
     }
+    // A session belongs to one user, so the commands after a login need another session.
+    if (isLogin) this.endSession();
     if (name === "hello auth") ["auth", "hello"].forEach((other) => this.settings.delete(other));
     // The bytes are copied, because a slice would keep its whole chunk in memory.
     this.settings.set(name, { frame: new Slice(Buffer.from(frame.bytes)), isLogin });
-    if (isLogin) {
-      // A session belongs to one user, so the commands after a login need another session.
-      this.session = "";
-      this.latest = this.latestElsewhere = 0;
-      this.isCounted = false;
-    }
+    // A subscriber that has returned to RESP2 cannot repeat `SESSION USE`.
+    if (this.isRestricted) this.isCounted = false;
   }
 }
 

@@ -25,7 +25,7 @@ const [MINUS, BLOB_ERROR, PUSH, ARRAY] = [45, 33, 62, 42]; // - ! > *
  * The reply to a command that begins or ends a subscription starts with the command's name and the length of
  * the channel.
  */
-const CONFIRMATION = /^[*>]3\r\n\$\d+\r\n([ps]?)(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n/;
+const CONFIRMATION = /^[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n/;
 const CONFIRMATION_START_BYTES = 40;
 
 /** The text of an error; an empty string for other replies. */
@@ -47,15 +47,12 @@ const startOf = ({ chunk, start, end }, bytes) => chunk.toString("latin1", start
 /** The number of items if the reply is an array, and otherwise -1. */
 const lengthOf = (reply) => (reply.first === ARRAY ? Number.parseInt(startOf(reply, 20).slice(1), 10) : -1);
 
-/**
- * For a confirmation that a subscription begins or ends: whether the channel is sharded, and how many
- * subscriptions the client has.
- */
+/** For a confirmation that a subscription begins or ends: how many subscriptions the client has. */
 function subscriptionsIn(reply) {
   const found = CONFIRMATION.exec(startOf(reply, CONFIRMATION_START_BYTES));
   if (!found) return undefined;
-  const count = reply.bytes.toString("latin1", found[0].length + (found[2] ? Number(found[2]) + 2 : 0));
-  return count.startsWith(":") ? { isSharded: found[1] === "s", count: Number(count.slice(1)) } : undefined;
+  const count = reply.bytes.toString("latin1", found[0].length + (found[1] ? Number(found[1]) + 2 : 0));
+  return count.startsWith(":") ? Number(count.slice(1)) : undefined;
 }
 
 module.exports = {

@@ -4,9 +4,7 @@ export const Role: Readonly<Record<string, string>>;
 export const REFUSALS: Readonly<Record<string, string>>;
 
 export function changesSettings(command: object): boolean;
-export function endsSubscription(command: object): boolean;
 export function isForRelay(command: object): boolean;
-export function isOnce(command: object): boolean;
 export function isRead(command: object): boolean;
 export function isSplitWrite(command: object): boolean;
 export function nameOf(command: object): string;

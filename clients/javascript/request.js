@@ -16,10 +16,16 @@ const Role = {
   /** A setting that names the user. */
   LOGIN: "login",
   /**
-   * Commands pass without sequence numbers from here on: the client subscribes, monitors, or numbers its
-   * commands itself with `SESSION USE`.
+   * Commands pass without sequence numbers from here on: the client monitors, or numbers its commands itself
+   * with `SESSION USE`.
    */
   LISTEN: "listen",
+  /** The command begins or ends subscriptions. */
+  SUBSCRIPTION: "subscription",
+  /** `CLIENT CACHING YES`, which belongs to the next command. */
+  CACHING: "caching",
+  /** `ACL SETUSER` or `ACL DELUSER`, whose reply no session stores. */
+  CHANGE_OF_USERS: "change of users",
   /** `XREAD BLOCK`, which can wait for entries that are added after the call. */
   READ_NEW: "read new",
   /** `CLIENT REPLY`, with each of its arguments. */
@@ -56,8 +62,6 @@ const REFUSALS = {
 const CLIENT_SETTINGS = new Set(["setname", "setinfo", "tracking", "no-evict", "no-touch"]);
 /** The numbers of the databases of a server. */
 const DATABASES = Array.from({ length: 16 }, (_, number) => String(number));
-/** The prefix of the change feed. The feed is read like a stream, but its positions are not entry ids. */
-const FEED = "__changes@";
 
 const ROLES = {
   // The server refuses `MULTI` with arguments, so no transaction begins.
@@ -71,15 +75,17 @@ const ROLES = {
   select: () => Role.SETTING,
   client: ([, first, second]) => {
     if (first === "reply") return { on: Role.REPLY_ON, off: Role.REPLY_OFF, skip: Role.REPLY_SKIP }[second] ?? Role.ORDINARY;
+    if (first === "caching" && second === "yes") return Role.CACHING;
     if (first === "maint_notifications") return Role.NOTIFICATIONS;
     return CLIENT_SETTINGS.has(first) ? Role.SETTING : Role.ORDINARY;
   },
-  subscribe: () => Role.LISTEN,
-  psubscribe: () => Role.LISTEN,
-  ssubscribe: () => Role.LISTEN,
-  unsubscribe: () => Role.LISTEN,
-  punsubscribe: () => Role.LISTEN,
-  sunsubscribe: () => Role.LISTEN,
+  subscribe: () => Role.SUBSCRIPTION,
+  psubscribe: () => Role.SUBSCRIPTION,
+  ssubscribe: () => Role.SUBSCRIPTION,
+  unsubscribe: () => Role.SUBSCRIPTION,
+  punsubscribe: () => Role.SUBSCRIPTION,
+  sunsubscribe: () => Role.SUBSCRIPTION,
+  acl: ([, first]) => (first === "setuser" || first === "deluser" ? Role.CHANGE_OF_USERS : Role.ORDINARY),
   monitor: () => Role.LISTEN,
   session: ([, first]) => (first === "use" ? Role.LISTEN : first === "at" ? Role.NUMBER : Role.ORDINARY),
   once: (words) => (words[4] === "exec" ? Role.EXEC : Role.ORDINARY),
@@ -116,9 +122,6 @@ function roleOf(command, name) {
 
 /** Whether a command certainly changes nothing. */
 const isRead = (command) => READS.has(lower(texts(command)[0]));
-
-/** Whether the command is `ONCE`, which runs in a session of the client instead of the relay's session. */
-const isOnce = (command) => lower(texts(command)[0]) === "once";
 
 /** Whether the command is a write that a proxy with parallel groups may split by group. */
 const isSplitWrite = (command) => ["mset", "del", "unlink"].includes(lower(texts(command)[0]));
@@ -157,18 +160,15 @@ function settingName(command) {
   return words.slice(0, length).join(" ");
 }
 
-const endsSubscription = (command) => /^[ps]?unsubscribe$/.test(lower(texts(command)[0]));
-
 /**
- * The key of the first stream that `XREAD` reads from `$`, and the index of that `$` among the words. A retry
- * with `$` would miss the entries that were added since the first attempt.
+ * The key of the first stream or change feed that `XREAD` reads from `$`, and the index of that `$` among the
+ * words. A retry with `$` would miss the entries that were added since the first attempt.
  */
 function unknownStart(command) {
   const words = texts(command);
   const keys = 1 + words.findIndex((word) => lower(word) === "streams");
   const count = (words.length - keys) >> 1;
-  const isNew = (word, place) =>
-    place >= keys + count && word.equals(Buffer.from("$")) && !words[place - count].toString("latin1").startsWith(FEED);
+  const isNew = (word, place) => place >= keys + count && word.equals(Buffer.from("$"));
   const place = keys > 0 ? words.findIndex(isNew) : -1;
   return place < 0 ? undefined : { key: words[place - count], place };
 }
@@ -187,9 +187,7 @@ module.exports = {
   Role,
   REFUSALS,
   changesSettings,
-  endsSubscription,
   isForRelay,
-  isOnce,
   isRead,
   isSplitWrite,
   nameOf,

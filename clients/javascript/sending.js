@@ -2,11 +2,12 @@
 
 const { STOPPED, askForOutcome } = require("./crashes.js");
 const { encode } = require("./frames.js");
-const { sendSubscriptions } = require("./listening.js");
+const { beginListening } = require("./listening.js");
 const { Storing } = require("./read_order.js");
 const { line } = require("./reply.js");
-const { Role, isRead, unknownStart } = require("./request.js");
+const { Role, isForRelay, isRead, unknownStart } = require("./request.js");
 const { ConnectionState, Watch } = require("./state.js");
+const { Subscriptions } = require("./subscriptions.js");
 
 // Decides what happens to the next command in the queue of a relay, and sends it.
 
@@ -19,7 +20,7 @@ const Step = {
   SEND: 1,
   ASK_FOR_SESSION: 2,
   ASK_FOR_LAST_ENTRY: 3,
-  SEND_SUBSCRIPTIONS: 4,
+  BEGIN_LISTENING: 4,
   ANSWER_LOCALLY: 5,
   ASK_FOR_OUTCOME: 6,
   REPLACE_SESSION: 7,
@@ -28,6 +29,7 @@ const Step = {
 
 function send(relay) {
   while (relay.state === ConnectionState.AWAITING_REPLIES || relay.state === ConnectionState.DISCONNECTED) {
+    relay.isOver ||= relay.hasMissedMessages && relay.commands.length === 0;
     const next = nextStep(relay);
     if (next === Step.ANSWER_LOCALLY) answerLocally(relay);
     else if (next === Step.WAIT || relay.state === ConnectionState.DISCONNECTED) return;
@@ -37,7 +39,7 @@ function send(relay) {
     else if (next === Step.REPLACE_SESSION) replaceSession(relay);
     else if (next === Step.ASK_FOR_LAST_ENTRY) askForLastEntry(relay);
     else if (next === Step.ASK_FOR_OUTCOME) askForOutcome(relay);
-    else sendSubscriptions(relay);
+    else beginListening(relay);
   }
 }
 
@@ -46,8 +48,9 @@ function nextStep(relay) {
   const whenQuiet = (next) => (isQuiet ? next : Step.WAIT);
   if (relay.sent === relay.commands.length) return relay.isBeginning ? whenQuiet(Step.ASK_FOR_SESSION) : Step.WAIT;
   const command = relay.commands.at(relay.sent);
-  // A session belongs to one user, so the commands after a login wait for its reply.
-  if (!isQuiet && relay.isCounted && relay.commands.at(relay.sent - 1).role === Role.LOGIN) return Step.WAIT;
+  if (!isQuiet && waitsBehind(relay, relay.commands.at(relay.sent - 1), command)) return Step.WAIT;
+  if (command.role === Role.SUBSCRIPTION) return Step.SEND;
+  if (relay.isRestricted && !isForRelay(command) && command.role !== Role.STOPPED && command.role !== Role.STOPPED_EXEC) return Step.SEND;
   if (relay.reads.mustStop(relay, command)) return whenQuiet(Step.ASK_FOR_SESSION);
   const isFull = relay.kept >= (isQuiet ? relay.keptMax : relay.togetherMax);
   const needsSession = !relay.isCounted || (isFull && !relay.sendsTransaction);
@@ -69,7 +72,7 @@ function nextStep(relay) {
       if (command.number === 0) Object.assign(command, { role: Role.ANSWER, answer: STOPPED });
       return whenQuiet(command.number === 0 ? Step.ANSWER_LOCALLY : Step.ASK_FOR_OUTCOME);
     case Role.LISTEN:
-      if (!relay.sendsTransaction) return whenQuiet(Step.SEND_SUBSCRIPTIONS);
+      if (!relay.sendsTransaction) return whenQuiet(Step.BEGIN_LISTENING);
       break;
     case Role.SETTING:
     case Role.LOGIN:
@@ -88,6 +91,19 @@ function nextStep(relay) {
 }
 
 /**
+ * Whether the command must wait for the reply to the previous command, which is in flight.
+ *
+ * A login ends the session. A retried `MULTI` can be refused. `ONCE` has no place in the order of the session's
+ * commands. The subscriptions decide what a server accepts. A change of the users must not share the fate of an
+ * earlier command, because it is not retried.
+ */
+function waitsBehind(relay, previous, { role, isOnce }) {
+  if (previous.role === Role.LOGIN && relay.isCounted) return true;
+  if (previous.role === Role.MULTI && previous.sends > 1) return true;
+  return previous.isOnce !== isOnce || (previous.role === Role.SUBSCRIPTION) !== (role === Role.SUBSCRIPTION) || role === Role.CHANGE_OF_USERS;
+}
+
+/**
  * Whether the session must be replaced before this command. No write begins in a session after half of the
  * session's TTL. Otherwise the session could expire before a retry, and the relay could not tell whether the
  * first attempt has run. But a retry must stay in its session, and a transaction must stay in the session in
@@ -103,6 +119,7 @@ function mustReplaceSession(relay, command) {
 /** Closes the session, all of whose commands are answered, and opens another session. */
 function replaceSession(relay) {
   relay.toServer.push(encode(["SESSION", "CLOSE", relay.session]));
+  relay.session = "";
   relay.forgetSession();
   askForSession(relay);
   relay.state = ConnectionState.AWAITING_SESSION_CLOSE;
@@ -118,6 +135,7 @@ function sendNext(relay) {
     command.number = relay.latest;
   }
   command.sends += 1;
+  if (command.timeout) command.timeout.isSent = true;
   relay.reads.sent(command.effect, relay.answered + 1 === relay.sent);
   relay.kept += 1;
   if (command.role === Role.MULTI) relay.sendsTransaction = true;
@@ -183,8 +201,10 @@ function answerLocally(relay) {
   if (role === Role.QUIT) relay.isOver = true;
   if (role !== Role.RESET) return;
   // The next connection begins without any settings, so its user may be another one.
-  if (!relay.isSaved && relay.login.length > 0) Object.assign(relay, { session: "", latest: 0 });
+  if (!relay.isSaved && relay.login.length > 0) relay.endSession();
   relay.settings.clear();
+  relay.subscriptions = new Subscriptions();
+  relay.cachesNext = false;
   for (; relay.sent > 0; relay.sent -= 1) relay.commands.shift();
   relay.answered = 0;
   relay.watch = Watch.NONE;

@@ -34,10 +34,8 @@ const ConnectionState = {
   AWAITING_OUTCOME: "awaiting outcome",
   /** The replies to the client's commands, if any are in flight. This is the normal state. */
   AWAITING_REPLIES: "awaiting replies",
-  /** Messages for a subscriber. Commands and replies pass unchanged, without sequence numbers. */
+  /** Anything, for a client that listens. Commands and replies pass unchanged, without sequence numbers. */
   AWAITING_MESSAGES: "awaiting messages",
-  /** The reply to the relay's own `PING` after the last subscription has ended. Messages can precede it. */
-  AWAITING_PONG: "awaiting pong",
 };
 
 /** Whether the next command that the client sends belongs to a transaction. */

@@ -8,6 +8,11 @@ const ACCEPTED_AFTER_MS = 5_000;
 /** The error with which a group refuses commands after its split. */
 const SPLIT_REFUSAL = /TRYAGAIN the number of groups has grown to (\d\d?) /;
 const GROUPS_MAX = 16;
+/** The shortest and the longest time that a health check may take. */
+const PATIENCE_MS_MIN = 1_000;
+const PATIENCE_MS_MAX = 4_000;
+/** A health check that takes longer than `PATIENCE_MS_MIN` takes at most this part of the limit. */
+const CHECKS_PER_LIMIT = 8;
 
 /** The latest knowledge about the server that should answer. */
 const Prospect = {
@@ -35,11 +40,22 @@ class TimeLimit {
     this.prospect = Prospect.TRYING;
     /** The highest number of groups that an error has named. */
     this.groups = 0;
+    /** How long the last health check of the silent server has taken, whatever its result. */
+    this.checkTime = 0;
+  }
+
+  /**
+   * How long the next health check may take. This time grows while all servers are slow, because slow servers
+   * must not use up the limit.
+   */
+  get patience() {
+    return Math.max(PATIENCE_MS_MIN, Math.min(2 * this.checkTime, this.limit / CHECKS_PER_LIMIT, PATIENCE_MS_MAX));
   }
 
   /** Restarts the limit, because a command has received its answer or no command is waiting. */
   restart() {
     this.failingSince = undefined;
+    this.checkTime = 0;
   }
 
   connected(now) {

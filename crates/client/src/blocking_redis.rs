@@ -29,12 +29,21 @@ fn runtime() -> io::Result<Runtime> {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// The client has its own runtime, which runs on the calling thread and only during commands.
+/// The client has its own runtime, which runs on the calling thread and only during commands. Dropping the
+/// client closes its session, which blocks for one write, and for a few seconds if the server is silent.
 #[derive(Debug)]
 pub struct Redis {
-    redis: tcp::Redis,
-    // This field comes last, because the task must be dropped before its runtime.
+    /// `None` only while the client is dropped.
+    redis: Option<tcp::Redis>,
     runtime: Runtime,
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        if let Some(redis) = self.redis.take() {
+            self.runtime.block_on(redis.close());
+        }
+    }
 }
 
 impl Redis {
@@ -58,13 +67,14 @@ impl Redis {
             let _entered = runtime.enter();
             tcp::Redis::with_config(config)?
         };
-        Ok(Self { redis, runtime })
+        Ok(Self { redis: Some(redis), runtime })
     }
 
     /// Sets how long commands are retried if no server answers.
     #[must_use]
-    pub fn retry_for(self, time: Duration) -> Self {
-        Self { redis: self.redis.retry_for(time), runtime: self.runtime }
+    pub fn retry_for(mut self, time: Duration) -> Self {
+        self.redis = self.redis.take().map(|redis| redis.retry_for(time));
+        self
     }
 }
 
@@ -80,7 +90,8 @@ impl ConnectionLike for Redis {
         offset: usize,
         _count: usize,
     ) -> RedisResult<Vec<Value>> {
-        self.runtime.block_on(self.redis.request(commands.to_vec(), offset))
+        let redis = self.redis.as_ref().expect("the client is not being dropped");
+        self.runtime.block_on(redis.request(commands.to_vec(), offset))
     }
 
     fn get_db(&self) -> i64 {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::Frame;
 
-use crate::relay::{Answer, Leave, Output, Relay, take_number};
+use crate::relay::{Answer, Leave, Output, Relay, ReleasedSession, take_number};
 
 /// How long a server may take to answer. A server answers within 4 seconds, if only with an error.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -174,6 +174,16 @@ impl Conversation {
     /// Makes sessions live long enough for a caller that retries for this many milliseconds.
     pub(crate) fn retry_for(&mut self, retry_ms: u64) {
         self.relay.retry_for(retry_ms);
+    }
+
+    /// Ends the session, because no caller is left, see [`Relay::close_session`].
+    pub(crate) fn close_session(&mut self, out: &mut BytesMut) {
+        self.with_relay(out, Relay::close_session);
+    }
+
+    /// Takes a session that must be closed on another connection.
+    pub(crate) fn take_released_session(&mut self) -> Option<ReleasedSession> {
+        self.relay.take_released_session()
     }
 
     /// Whether the relay uses a connection. `RESET` ends the connection.

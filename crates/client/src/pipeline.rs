@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::connection::send;
@@ -23,7 +24,7 @@ use crate::pause::Pauses;
 use crate::servers::Servers;
 use crate::tcp::{now, seed};
 use crate::time_limit::{TimeLimit, milliseconds};
-use crate::upstream::{Condition, IDLE_AFTER, SILENCE, Socket, Upstream};
+use crate::upstream::{CLOSING_TIMEOUT, Condition, IDLE_AFTER, SILENCE, Socket, Upstream};
 
 /// How long commands are retried by default.
 pub(crate) const RETRY_FOR: Duration = Duration::from_secs(30);
@@ -66,10 +67,13 @@ pub enum Unanswered {
 
 /// A connection to the cluster that survives failovers. Clones share the connection and its session.
 ///
-/// A background task on the current runtime does the work. The task ends with the last clone.
+/// A background task on the current runtime does the work. When the last clone is dropped, the task closes
+/// the session and ends.
 #[derive(Debug, Clone)]
 pub struct Pipeline {
     requests: Sender<PipelineRequest>,
+    /// The task holds the sender, and sends nothing.
+    task: watch::Receiver<()>,
 }
 
 #[derive(Debug)]
@@ -94,8 +98,21 @@ impl Pipeline {
     pub fn new(config: Config) -> io::Result<Self> {
         config.check_servers()?;
         let (requests, inbox) = channel(config.calls_max.max(1));
-        tokio::spawn(Driver::new(config, inbox).run());
-        Ok(Self { requests })
+        let (is_running, task) = watch::channel(());
+        let driver = Driver::new(config, inbox);
+        tokio::spawn(async move {
+            driver.run().await;
+            drop(is_running);
+        });
+        Ok(Self { requests, task })
+    }
+
+    /// Drops this clone, and waits until all others are dropped and the session is closed. A program should
+    /// do that before its runtime ends, or the session stays until it expires.
+    pub async fn close(self) {
+        let Self { requests, mut task } = self;
+        drop(requests);
+        let _ = task.changed().await;
     }
 
     /// Sets how long commands are retried if no server answers.
@@ -107,7 +124,8 @@ impl Pipeline {
     }
 
     /// Restricts the pipeline to one session. Once that session has expired or was closed, all requests fail.
-    /// So a client that closes the session knows that no command of this pipeline can run any more.
+    /// So a client that closes the session knows that no command of this pipeline can run any more. The
+    /// pipeline itself never closes this session.
     #[must_use]
     pub fn in_one_session(self) -> Self {
         // If the background task cannot be reached, the next command fails, too.
@@ -156,8 +174,8 @@ impl Ended {
 
 /// The result of a health check of the silent server, or of the other servers.
 enum Finding {
-    /// The condition of the silent server.
-    Condition(Condition),
+    /// The condition of the silent server, and how long its check has taken.
+    Condition(Condition, Duration),
     /// Another server whose condition is better, if there is one.
     Better(Option<Arc<str>>),
 }
@@ -179,6 +197,8 @@ struct Driver {
     /// The error that has ended the only session.
     expiry: Option<Bytes>,
     failures: u32,
+    /// The tasks that close the sessions which the relay has released.
+    closers: JoinSet<()>,
 }
 
 impl Driver {
@@ -195,10 +215,19 @@ impl Driver {
             has_one_session: false,
             expiry: None,
             failures: 0,
+            closers: JoinSet::new(),
         }
     }
 
     async fn run(mut self) {
+        self.serve().await;
+        self.conversation.close_session(&mut BytesMut::new());
+        self.close_released_sessions();
+        self.closers.join_all().await;
+    }
+
+    /// Runs requests until the last clone of the pipeline is dropped.
+    async fn serve(&mut self) {
         loop {
             while self.conversation.is_idle() {
                 let Some(request) = self.requests.recv().await else { return };
@@ -239,6 +268,28 @@ impl Driver {
         }
     }
 
+    fn upstream(&self) -> Upstream {
+        Upstream {
+            servers: self.config.servers.iter().map(|server| server.as_str().into()).collect(),
+            tls: self.config.tls.clone(),
+            login: self.config.login.clone(),
+        }
+    }
+
+    fn close_released_sessions(&mut self) {
+        while let Some(session) = self.conversation.take_released_session().filter(|_| !self.has_one_session)
+        {
+            while self.closers.try_join_next().is_some() {}
+            self.closers.spawn(self.upstream().close(self.servers.preferred(), session));
+        }
+    }
+
+    fn set_time(&mut self) {
+        if !self.has_one_session {
+            self.conversation.set_time(self.now_ms());
+        }
+    }
+
     fn now_ms(&self) -> u64 {
         milliseconds(now() - self.started_at)
     }
@@ -270,9 +321,7 @@ impl Driver {
     }
 
     fn take(&mut self, request: PipelineRequest) {
-        if !self.has_one_session {
-            self.conversation.set_time(self.now_ms());
-        }
+        self.set_time();
         match request {
             PipelineRequest::RetryFor(time) => {
                 self.limit.set_limit_ms(milliseconds(time));
@@ -294,11 +343,7 @@ impl Driver {
 
     /// Connects to a server, and uses the connection until it ends.
     async fn visit(&mut self, server: &Arc<str>) -> Ended {
-        let upstream = Upstream {
-            servers: self.config.servers.iter().map(|server| server.as_str().into()).collect(),
-            tls: self.config.tls.clone(),
-            login: self.config.login.clone(),
-        };
+        let upstream = self.upstream();
         match timeout(CONNECT_TIMEOUT, upstream.connect(server)).await {
             Err(_) => Ended::Failed(format!("no connection to {server}")),
             Ok(Err(error)) => Ended::Failed(format!("{server}: {error}")),
@@ -312,6 +357,7 @@ impl Driver {
         let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
         let limits = ReplyLimits { reply_bytes_max: self.config.reply_bytes_max, ..ReplyLimits::default() };
         let mut decoder = ReplyDecoder::new(limits);
+        self.set_time();
         self.conversation.connected(&mut output);
         self.limit.connected(self.now_ms());
         // TLS can buffer bytes after they were written.
@@ -349,7 +395,7 @@ impl Driver {
                             self.conversation.was_idle();
                         }
                     }
-                    let Some(request) = request else { return Ended::Closed };
+                    let Some(request) = request else { return self.leave(reader.unsplit(writer), output).await };
                     self.take(request);
                     self.conversation.send(&mut output);
                 }
@@ -357,7 +403,7 @@ impl Driver {
                     // Count the pause from the start of this health check, so that slow checks do not delay
                     // the next check and use up the time limit.
                     heard_at = now();
-                    question = Some(Box::pin(async { Finding::Condition(upstream.condition(server).await) }));
+                    question = Some(Box::pin(check(upstream, server, self.limit.patience())));
                 }
                 finding = answer_to(&mut question) => match self.on_finding(finding, upstream, server) {
                     Ok(next) => question = next,
@@ -365,6 +411,20 @@ impl Driver {
                 },
             }
         }
+    }
+
+    /// Closes the session behind the last commands, and waits until the server has closed the connection.
+    async fn leave(&mut self, mut socket: Box<dyn Socket>, mut output: BytesMut) -> Ended {
+        if !self.has_one_session {
+            self.conversation.close_session(&mut output);
+        }
+        let leaving = async {
+            socket.write_all_buf(&mut output).await?;
+            socket.shutdown().await?;
+            tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
+        };
+        drop(timeout(CLOSING_TIMEOUT, leaving).await);
+        Ended::Closed
     }
 
     /// Finds out why the connection was closed or has broken, and reports a crash to the relay.
@@ -392,8 +452,8 @@ impl Driver {
         server: &'a Arc<str>,
     ) -> Result<Option<Question<'a>>, Ended> {
         let silent = || Ended::Failed(format!("{server} does not answer"));
-        let condition = match finding {
-            Finding::Condition(condition) => condition,
+        let (condition, time) = match finding {
+            Finding::Condition(condition, time) => (condition, time),
             Finding::Better(Some(other)) => {
                 self.servers.prefer(&other);
                 return Err(silent());
@@ -410,7 +470,11 @@ impl Driver {
         } else {
             self.limit.server_failed(self.now_ms());
         }
-        Ok(Some(Box::pin(async move { Finding::Better(upstream.better_than(server, condition).await) })))
+        let patience = self.limit.patience();
+        self.limit.check_took(time);
+        Ok(Some(Box::pin(
+            async move { Finding::Better(upstream.better_than(server, condition, patience).await) },
+        )))
     }
 
     fn read(
@@ -438,6 +502,7 @@ impl Driver {
                     self.limit.restart();
                     self.answer(batch, Ok(answers));
                     self.hand_out();
+                    self.close_released_sessions();
                 }
                 Received::Unavailable(text) => {
                     return Err(Ended::Unavailable(String::from_utf8_lossy(&text).into()));
@@ -448,6 +513,11 @@ impl Driver {
         self.conversation.send(output);
         Ok(())
     }
+}
+
+async fn check(upstream: &Upstream, server: &Arc<str>, patience: Duration) -> Finding {
+    let began_at = now();
+    Finding::Condition(upstream.condition(server, patience).await, now() - began_at)
 }
 
 /// Waits for the running health check. Without a health check, never completes.

@@ -34,7 +34,8 @@ use crate::pipeline::{Pipeline, Unanswered};
 /// is true. The command may have run, or may still run. After `SESSIONEXPIRED`, the command may have run,
 /// too.
 ///
-/// A background task on the current runtime does the work. The task ends when the last clone is dropped.
+/// A background task on the current runtime does the work. When the last clone is dropped, the task closes
+/// the session and ends.
 #[derive(Debug, Clone)]
 pub struct Redis {
     pipeline: Pipeline,
@@ -63,6 +64,12 @@ impl Redis {
     /// Outside of a tokio runtime.
     pub fn with_config(config: Config) -> io::Result<Self> {
         Ok(Self { pipeline: Pipeline::new(config)? })
+    }
+
+    /// Drops this clone, and waits until all others are dropped and the session is closed. A program should
+    /// do that before its runtime ends, or the session stays until it expires.
+    pub async fn close(self) {
+        self.pipeline.close().await;
     }
 
     /// Sets how long commands are retried if no server answers.

@@ -53,10 +53,7 @@
 //!   │                      └─ SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
 //!   ├─ is XREAD BLOCK … $ ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤
 //!   ├─ was stopped (2) ────── one or two probes ───► AwaitingOutcome ────── last reply ─────┤
-//!   └─ subscribes ─────────── the subscriptions ───► AwaitingMessages ───── refused ────────┤
-//!                            last subscription ends,   │        ▲ pong, but the client      │
-//!                            the relay sends PING      ▼        │ has subscribed again      │
-//!                                                    AwaitingPong ───────── pong ───────────┘
+//!   └─ listens (4) ────────── that command ────────► AwaitingMessages ───── refused ────────┘
 //! ```
 //!
 //! 1. The server does not yet count the commands on this connection. `SESSION USE` is also repeated after an
@@ -65,6 +62,7 @@
 //!    `STORED` before, so the relay tries the option when it begins to use a session on a connection.
 //! 2. Two servers have crashed during the command, so it is not sent to a third.
 //! 3. A relay with a pool first waits in `AwaitingPool` until its caller offers a spare session, or none.
+//! 4. `MONITOR`, or a `SESSION USE` of the client.
 //!
 //! # Files
 //!
@@ -79,16 +77,24 @@
 //! | `settings.rs` | remembers the commands that set up each connection |
 //! | `session_age.rs` | replaces a session before it can expire |
 //! | `session_pool.rs` | shares sessions with the other relays of a proxy |
+//! | `released_sessions.rs` | hands over the sessions that the relay no longer uses, so that they are closed |
+//! | `acknowledgements.rs` | lets the servers forget the large replies of an idle client |
+//! | `timeouts.rs` | keeps the deadline of a blocking command across retries |
+//! | `doubts.rs` | answers `INDOUBT` if no retry can show whether a command has run |
 //! | `crashes.rs` | stops a command that crashes servers, and finds out whether it has run |
-//! | `listening.rs` | passes on the commands and messages of a subscriber |
+//! | `subscriptions.rs` | tells messages from replies, and disconnects a subscriber that has lost its server |
+//! | `listening.rs` | passes everything on for a monitor, or a client with its own session |
 //! | `waiting.rs` | supports the caller's timers |
 //! | `reply.rs` | inspects replies, decoded or not |
 
+mod acknowledgements;
 mod crashes;
+mod doubts;
 mod effect;
 mod listening;
 mod read_order;
 mod received;
+mod released_sessions;
 mod reply;
 mod request;
 mod sending;
@@ -96,6 +102,8 @@ mod session_age;
 mod session_pool;
 mod settings;
 mod state;
+mod subscriptions;
+mod timeouts;
 mod waiting;
 
 use std::collections::VecDeque;
@@ -103,15 +111,15 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 
 use effect::Effect;
-use listening::Listener;
 use read_order::ReadOrder;
+pub use released_sessions::ReleasedSession;
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
 pub(crate) use request::take_number;
 use request::{Request, Role};
-use session_pool::Pool;
-pub use session_pool::ReleasedSession;
 use settings::Setting;
 use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};
+use subscriptions::Subscriptions;
+use timeouts::Timeout;
 
 /// The shortest TTL of a session. If an idle session expires, the next command opens another session, and
 /// nothing is lost.
@@ -193,6 +201,8 @@ struct Command {
     transaction: Vec<Command>,
     /// This `EXEC` is known to have run, and is sent again only for its complete reply.
     has_run: bool,
+    /// Set for a blocking command with a deadline.
+    timeout: Option<Box<Timeout>>,
 }
 
 impl Command {
@@ -208,6 +218,7 @@ impl Command {
             refusal: None,
             transaction: Vec::new(),
             has_run: false,
+            timeout: None,
         }
     }
 
@@ -223,9 +234,11 @@ impl Command {
 pub struct Relay {
     state: ConnectionState,
     session: Option<Bytes>,
-    /// Set if the relay shares sessions with other relays.
-    pool: Option<Pool>,
-    /// The caller's monotonic clock when the client sent its latest command.
+    /// The relay shares sessions with other relays.
+    has_pool: bool,
+    /// The sessions that the relay no longer uses, until the caller takes them.
+    released: Vec<ReleasedSession>,
+    /// The caller's monotonic clock at the client's latest command, or when the connection began.
     now_ms: u64,
     /// The value of `now_ms` when the session was requested.
     session_since_ms: u64,
@@ -237,6 +250,10 @@ pub struct Relay {
     kept_max: u64,
     /// The number of commands since the last `SESSION USE`. The server keeps their replies.
     kept: u64,
+    /// The size of the replies that the session has stored since the relay last acknowledged them.
+    stored_bytes: u64,
+    /// The next reply answers the relay's acknowledgement, whatever the connection state.
+    awaits_acknowledgement: bool,
     /// The server has accepted `SESSION USE`, so it numbers the commands on this connection as the relay
     /// does.
     is_counted: bool,
@@ -250,13 +267,20 @@ pub struct Relay {
     sends_transaction: bool,
     /// The server has accepted `MULTI`, and has not yet answered the end of the transaction.
     is_queueing: bool,
+    /// The server has refused a command of this transaction that was sent before.
+    has_refused_retry: bool,
     settings: Vec<Setting>,
+    /// The last answered command was `CLIENT CACHING YES`, which belongs to the next command.
+    caches_next: bool,
     watch: Watch,
     /// A connection has ended since the last successful `SESSION USE`.
     has_lost_connection: bool,
     client_transaction: ClientTransaction,
     reply_mode: ReplyMode,
-    listener: Listener,
+    subscriptions: Subscriptions,
+    /// The client was subscribed or listening when a connection ended. It is disconnected as soon as the
+    /// queue is empty.
+    has_missed_messages: bool,
     reads: ReadOrder,
     /// The client is a router, which checks the answer to each setting (a command such as `SELECT`).
     is_behind_router: bool,
@@ -276,25 +300,31 @@ impl Relay {
         Self {
             state: ConnectionState::Disconnected,
             session: None,
-            pool: None,
+            has_pool: false,
+            released: Vec::new(),
             now_ms: 0,
             session_since_ms: 0,
             ttl_ms: SESSION_TTL_MS,
             latest: 0,
             kept_max: kept_answers_max,
             kept: 0,
+            stored_bytes: 0,
+            awaits_acknowledgement: false,
             is_counted: false,
             commands: VecDeque::new(),
             sent: 0,
             answered: 0,
             sends_transaction: false,
             is_queueing: false,
+            has_refused_retry: false,
             settings: Vec::new(),
+            caches_next: false,
             watch: Watch::None,
             has_lost_connection: false,
             client_transaction: ClientTransaction::None,
             reply_mode: ReplyMode::On,
-            listener: Listener::default(),
+            subscriptions: Subscriptions::default(),
+            has_missed_messages: false,
             reads: ReadOrder::default(),
             is_behind_router: false,
             is_over: false,
@@ -323,25 +353,6 @@ impl Relay {
         self.session.is_none() && !self.has_lost_connection
     }
 
-    /// Whether all commands of the client were sent on this connection.
-    #[must_use]
-    pub fn has_sent_all(&self) -> bool {
-        match self.state {
-            ConnectionState::AwaitingReplies => self.sent == self.commands.len(),
-            ConnectionState::AwaitingMessages { .. } => true,
-            ConnectionState::Disconnected
-            | ConnectionState::AwaitingSetup(_)
-            | ConnectionState::AwaitingSessionClose
-            | ConnectionState::AwaitingPool
-            | ConnectionState::AwaitingSessionOpen
-            | ConnectionState::AwaitingStoring
-            | ConnectionState::AwaitingSessionUse
-            | ConnectionState::AwaitingLastEntry
-            | ConnectionState::AwaitingOutcome(_)
-            | ConnectionState::AwaitingPong => false,
-        }
-    }
-
     /// Takes the session from the relay. Returns the session and its highest sequence number if the
     /// connection [is clean](Self::is_clean), so that another relay can continue the session.
     pub fn leave_session(&mut self) -> Option<(Bytes, u64)> {
@@ -352,8 +363,10 @@ impl Relay {
     /// are watched, and the client has not logged in.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        // In `AwaitingMessages`, a message for the subscriber would be mistaken for a reply.
+        // A late message or reply would be mistaken for a reply to the next client.
         self.state == ConnectionState::AwaitingReplies
+            && !self.is_subscribed()
+            && !self.awaits_acknowledgement
             && self.commands.is_empty()
             && self.watch == Watch::None
             && !self.has_login()
@@ -369,26 +382,6 @@ impl Relay {
     #[must_use]
     pub fn needs_connection(&self) -> bool {
         self.state == ConnectionState::Disconnected && !self.is_over && (!self.is_idle() || self.caches())
-    }
-
-    /// Whether the relay expects a reply. The reply may take long, but the caller must check the health of a
-    /// silent server.
-    #[must_use]
-    pub fn is_waiting(&self) -> bool {
-        match self.state {
-            ConnectionState::Disconnected => false,
-            ConnectionState::AwaitingReplies => self.answered < self.sent,
-            ConnectionState::AwaitingMessages { .. }
-            | ConnectionState::AwaitingPong
-            | ConnectionState::AwaitingSetup(_)
-            | ConnectionState::AwaitingSessionClose
-            | ConnectionState::AwaitingPool
-            | ConnectionState::AwaitingSessionOpen
-            | ConnectionState::AwaitingStoring
-            | ConnectionState::AwaitingSessionUse
-            | ConnectionState::AwaitingLastEntry
-            | ConnectionState::AwaitingOutcome(_) => true,
-        }
     }
 
     /// Whether the relay uses a connection. If not, the caller closes any connection that is still open.
@@ -415,14 +408,6 @@ impl Relay {
         self.session.as_ref().is_some_and(|session| session.ends_with(PARALLEL_OFFER))
     }
 
-    /// Whether the client has begun to receive messages.
-    fn is_listening(&self) -> bool {
-        matches!(
-            self.state,
-            ConnectionState::AwaitingMessages { has_first_reply: true, .. } | ConnectionState::AwaitingPong
-        )
-    }
-
     // ---- the client ---------------------------------------------------------------------------------------
 
     /// Accepts a command from the client, encoded as an array of strings.
@@ -444,6 +429,9 @@ impl Relay {
     }
 
     fn add<R: Reply>(&mut self, mut request: Request, refusal: Option<Bytes>, out: &mut Output<R>) {
+        if self.has_missed_messages {
+            return;
+        }
         let ends_transaction = request.ends_transaction() || request.role == Role::Reset;
         if self.client_transaction == ClientTransaction::Aborted {
             request.abort();
@@ -456,13 +444,11 @@ impl Relay {
         } else if request.role == Role::Multi {
             self.client_transaction = ClientTransaction::Open;
         }
-        if let ConnectionState::AwaitingMessages { has_first_reply, .. } = self.state {
-            let is_next = self.subscriptions() == self.commands.len() && request.role == Role::Listen;
-            if has_first_reply || is_next {
-                self.state = ConnectionState::AwaitingMessages {
-                    has_first_reply,
-                    is_unsubscribing: self.pass(&request, out),
-                };
+        if let ConnectionState::AwaitingMessages { has_first_reply } = self.state {
+            if has_first_reply
+                || self.listening_commands() == self.commands.len() && request.role == Role::Listen
+            {
+                out.server.extend_from_slice(&request.bytes);
             }
             if has_first_reply {
                 return;
@@ -473,7 +459,8 @@ impl Relay {
         if self.commands.is_empty() {
             self.commands.reserve_exact(1);
         }
-        self.commands.push_back(Command { is_silent, refusal, ..Command::new(request) });
+        let timeout = if request.blocks() { self.timeout_of(&request) } else { None };
+        self.commands.push_back(Command { is_silent, refusal, timeout, ..Command::new(request) });
         self.send(out);
     }
 
@@ -491,6 +478,7 @@ impl Relay {
         // Redis libraries send `SELECT` or a login without checking the answer. Without that setting, the
         // next commands would run in another database, or as another user.
         self.is_over |= !self.is_behind_router && self.commands.iter().any(Command::changes_settings);
+        self.is_over |= self.has_missed_messages;
         // After `EXEC`, `DISCARD` or `UNWATCH`, the client assumes that nothing is watched, whatever the
         // answer.
         let is_end =
@@ -512,12 +500,14 @@ impl Relay {
     // ---- the connection -----------------------------------------------------------------------------------
 
     /// Begins on a new connection. The relay sends the commands in `first`, such as a login, and then the
-    /// client's settings. Each of these commands must get exactly one reply.
+    /// client's settings. Each of these commands must get exactly one reply. [`Self::set_time`] should
+    /// precede this call, so that a blocking command keeps its deadline.
     pub fn connected<R: Reply>(&mut self, first: &[Bytes], out: &mut Output<R>) {
-        let settings = self.settings.iter().map(|setting| &setting.bytes);
-        first.iter().chain(settings).for_each(|bytes| out.server.extend_from_slice(bytes));
+        first.iter().for_each(|bytes| out.server.extend_from_slice(bytes));
+        let count = first.len() + self.send_settings(out);
         self.reads.connected(self.commands.front().is_some_and(|command| command.number > 0));
-        let count = first.len() + self.settings.len();
+        self.awaits_acknowledgement = false;
+        self.shorten_timeout();
         self.state =
             if count > 0 { ConnectionState::AwaitingSetup(count) } else { ConnectionState::AwaitingReplies };
         self.send(out);
@@ -535,9 +525,11 @@ impl Relay {
             command.closed += u32::from(!blocks);
             self.is_over |= command.closed >= CLOSED_MAX;
         }
-        // A subscriber may have missed messages. The subscriber is disconnected, and its Redis library
-        // subscribes again.
-        self.is_over |= self.is_listening();
+        if self.is_listening() {
+            (self.is_over, self.has_missed_messages) = (true, true);
+        }
+        self.doubt_change_of_users();
+        self.lose_subscriptions();
         if self.caches() && self.state != ConnectionState::Disconnected {
             out.client.push(Answer::Forget);
         }

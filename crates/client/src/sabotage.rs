@@ -2,17 +2,10 @@
 
 use quorate_raft::sabotage::is_on;
 
-use crate::relay::Reply;
-
-/// When the client leaves its last ordinary channel or its last sharded channel, the relay assumes that no
-/// subscription of the other kind is left either.
-pub(crate) fn is_subscribed() -> Option<bool> {
-    is_on("subscription-kinds-mixed").then_some(false)
-}
-
-/// The relay does not recognise the array with which a server answers the `PING` of a subscriber.
-pub(crate) fn is_answer_to_mark(reply: &impl Reply) -> Option<bool> {
-    (is_on("subscription-kinds-mixed") && reply.length().is_some()).then_some(false)
+/// The relay overlooks the subscriptions to sharded channels, so it takes a subscriber for an ordinary
+/// client.
+pub(crate) fn sharded_channels() -> Option<i64> {
+    is_on("subscription-kinds-mixed").then_some(0)
 }
 
 /// `ONCE … EXEC` does not end the transaction for the relay.
@@ -72,12 +65,32 @@ pub(crate) fn with_starts() -> Option<Option<bytes::Bytes>> {
     is_on("stream-start-forgotten").then_some(None)
 }
 
-/// After a subscription, the relay uses the numbers that the server has given to the subscriber's writes.
-pub(crate) fn skip_numbers_of_subscriber() -> Option<()> {
-    is_on("subscriber-numbers-reused").then_some(())
+/// The relay sends the writes of a subscriber in RESP3 without sequence numbers.
+pub(crate) fn is_restricted(is_subscribed: bool) -> Option<bool> {
+    is_on("subscriber-writes-unnumbered").then_some(is_subscribed)
+}
+
+/// The relay does not ask for the element that an attempt with a longer timeout has taken.
+pub(crate) fn try_earlier_timeout() -> Option<bool> {
+    is_on("earlier-timeouts-forgotten").then_some(false)
+}
+
+/// The client gets the refusal of a retry, although the first attempt may have run.
+pub(crate) fn doubt_refusal() -> Option<()> {
+    is_on("refused-retry-is-final").then_some(())
+}
+
+/// `ONCE` is sent behind a write that may have to be retried.
+pub(crate) fn mixes_once() -> Option<bool> {
+    is_on("once-overtakes-retry").then_some(false)
 }
 
 /// The next client of a spare session begins with the last number of the previous client.
 pub(crate) fn latest(latest: u64) -> Option<u64> {
     is_on("spare-session-repeats-number").then(|| latest.saturating_sub(1))
+}
+
+/// The relay releases only the sessions that another relay can continue.
+pub(crate) fn is_released(is_settled: bool) -> Option<bool> {
+    is_on("doubtful-session-forgotten").then_some(is_settled)
 }

@@ -12,6 +12,11 @@ use std::time::Duration;
 /// longer than this time, the server has accepted the command.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
+/// The shortest and the longest time that a health check may take.
+const PATIENCE_MS_MIN: u64 = 1_000;
+const PATIENCE_MS_MAX: u64 = 4_000;
+/// A health check that takes longer than [`PATIENCE_MS_MIN`] takes at most this part of the limit.
+const CHECKS_PER_LIMIT: u64 = 8;
 /// The beginning of the error with which a group refuses commands after its split. The number of groups
 /// follows.
 const SPLIT_REFUSAL: &[u8] = b"TRYAGAIN the number of groups has grown to ";
@@ -48,13 +53,22 @@ pub struct TimeLimit {
     prospect: Prospect,
     /// The highest number of groups that an error has named.
     groups: u8,
+    /// How long a health check needs, as far as the earlier checks show.
+    check_ms: u64,
 }
 
 impl TimeLimit {
     /// Creates a limit that gives up commands when no server could answer them for `limit_ms`.
     #[must_use]
     pub fn new(limit_ms: u64) -> Self {
-        Self { limit_ms, failing_since_ms: None, connected_at_ms: 0, prospect: Prospect::Trying, groups: 0 }
+        Self {
+            limit_ms,
+            failing_since_ms: None,
+            connected_at_ms: 0,
+            prospect: Prospect::Trying,
+            groups: 0,
+            check_ms: 0,
+        }
     }
 
     /// Changes the limit, also for the commands that are waiting.
@@ -64,7 +78,19 @@ impl TimeLimit {
 
     /// Restarts the limit, because a command has received its answer or no command is waiting.
     pub fn restart(&mut self) {
-        self.failing_since_ms = None;
+        (self.failing_since_ms, self.check_ms) = (None, 0);
+    }
+
+    /// How long the next health check of a client library may take. This time grows while all servers are
+    /// slow, because slow servers must not use up the limit.
+    pub(crate) fn patience(&self) -> Duration {
+        let longest_ms = (self.limit_ms / CHECKS_PER_LIMIT).clamp(PATIENCE_MS_MIN, PATIENCE_MS_MAX);
+        Duration::from_millis(self.check_ms.saturating_mul(2).clamp(PATIENCE_MS_MIN, longest_ms))
+    }
+
+    /// Reports how long a health check has taken, whatever its result.
+    pub(crate) fn check_took(&mut self, time: Duration) {
+        self.check_ms = milliseconds(time);
     }
 
     /// Reports that a connection to a server has begun.
@@ -139,6 +165,20 @@ mod tests {
         assert!(!limit.is_over(31_999) && limit.is_over(32_000));
         limit.restart();
         assert!(!limit.is_over(u64::MAX));
+    }
+
+    #[test]
+    fn the_patience_follows_the_checks_until_a_command_is_answered() {
+        let patience = |limit: &mut TimeLimit, took_ms| {
+            limit.check_took(Duration::from_millis(took_ms));
+            milliseconds(limit.patience())
+        };
+        let mut limit = TimeLimit::new(30_000);
+        let times = [1_000, 2_000, 3_750, 1_200, 5, 2_000].map(|took_ms| patience(&mut limit, took_ms));
+        assert_eq!(times, [2_000, 3_750, 3_750, 2_400, 1_000, 3_750]);
+        limit.restart();
+        assert_eq!(limit.patience(), Duration::from_secs(1));
+        assert_eq!(patience(&mut TimeLimit::new(2_000), 1_000), 1_000);
     }
 
     #[test]

@@ -18,11 +18,14 @@ use tokio::time::{sleep, timeout};
 use crate::connection::{Stream, Target, connect};
 use crate::event::Login;
 use crate::message::Refusal;
-use crate::relay::Relay;
+use crate::relay::{Relay, ReleasedSession};
 use crate::tls::Tls;
 
 /// How long a server may be silent before it gets a health check, and how long the check may take.
 pub const SILENCE: Duration = Duration::from_secs(1);
+
+/// How long closing a session may take when its client has left. After that, the session is left to expire.
+pub(crate) const CLOSING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After this time without a command, a connection may have ended unnoticed ([`Relay::was_idle`]).
 pub const IDLE_AFTER: Duration = Duration::from_secs(5);
@@ -110,11 +113,23 @@ impl Upstream {
 
     /// Whether to leave a silent server, because another server is in a better condition.
     pub async fn is_worse(&self, server: &Arc<str>) -> bool {
-        self.better_than(server, self.condition(server).await).await.is_some()
+        self.better_than(server, self.condition(server, SILENCE).await, SILENCE).await.is_some()
     }
 
-    pub(crate) async fn condition(&self, server: &Arc<str>) -> Condition {
-        match timeout(SILENCE, self.ask(server)).await {
+    /// Closes a session on a new connection. If that fails, the session expires.
+    pub(crate) async fn close(self, server: Arc<str>, session: ReleasedSession) {
+        let closing = async {
+            let mut socket = self.connect(&server).await.ok()?.ok()?;
+            if !session.login.is_empty() {
+                call(&mut socket, &session.login).await.ok()?;
+            }
+            call(&mut socket, &[&b"SESSION"[..], b"CLOSE", &session.id]).await.ok()
+        };
+        drop(timeout(CLOSING_TIMEOUT, closing).await);
+    }
+
+    pub(crate) async fn condition(&self, server: &Arc<str>, patience: Duration) -> Condition {
+        match timeout(patience, self.ask(server)).await {
             Ok(Ok(Ok(Frame::Error(text)))) if text.starts_with(NEEDS_ALL_GROUPS) => Condition::LacksGroups,
             Ok(Ok(Ok(Frame::Error(text)))) if Relay::is_temporary(&text) => Condition::Unwell,
             Ok(Ok(Err(Refusal { text, .. }))) if Relay::is_temporary(text.as_bytes()) => Condition::Unwell,
@@ -125,14 +140,21 @@ impl Upstream {
 
     /// Checks the other servers in parallel, and returns the first server whose condition is better than
     /// `condition`.
-    pub(crate) async fn better_than(&self, server: &Arc<str>, condition: Condition) -> Option<Arc<str>> {
+    pub(crate) async fn better_than(
+        &self,
+        server: &Arc<str>,
+        condition: Condition,
+        patience: Duration,
+    ) -> Option<Arc<str>> {
         if condition == Condition::Well {
             return None;
         }
         let mut checks = JoinSet::new();
         for other in self.servers.iter().filter(|other| *other != server).cloned() {
             let upstream = self.clone();
-            checks.spawn(async move { (upstream.condition(&other).await > condition).then_some(other) });
+            checks.spawn(
+                async move { (upstream.condition(&other, patience).await > condition).then_some(other) },
+            );
         }
         while let Some(check) = checks.join_next().await {
             if let Ok(Some(other)) = check {
@@ -166,7 +188,7 @@ impl Upstream {
     }
 }
 
-async fn call(socket: &mut Box<dyn Socket>, words: &[&str]) -> io::Result<Frame> {
+async fn call(socket: &mut Box<dyn Socket>, words: &[impl AsRef<[u8]>]) -> io::Result<Frame> {
     let mut bytes = BytesMut::new();
     encode_command(&mut bytes, words);
     socket.write_all_buf(&mut bytes).await?;

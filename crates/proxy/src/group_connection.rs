@@ -131,8 +131,7 @@ impl GroupConnection {
         self.inbox.is_empty() && self.relay.is_idle()
     }
 
-    /// Whether the group connection has ended. That also ends the connection of the client, unless the
-    /// client has only used it for subscriptions that have ended.
+    /// Whether the group connection has ended. That also ends the connection of the client.
     pub(crate) fn is_over(&self) -> bool {
         let is_done = self.is_ending && (self.relay.is_idle() || self.link.is_none());
         self.relay.is_over() || self.has_missed || is_done
@@ -274,8 +273,8 @@ impl GroupConnection {
 
     /// When the waiting commands fail, unless a server answers.
     fn deadline(&mut self) -> Option<Instant> {
-        // A subscriber and a client with its own session always count as waiting, because the relay does not
-        // count their answers.
+        // A subscriber always counts as waiting. So does a client with its own session, because the relay
+        // does not count its answers.
         if self.relay.is_idle() && !self.relay.is_waiting() {
             self.limit.restart();
             return None;
@@ -297,7 +296,11 @@ impl GroupConnection {
         // While a virtual connection is not read, the server holds back its later commands. On a TCP
         // connection, the server would only keep the replies instead of the proxy. Messages cannot be held
         // back.
-        if !room.takes_replies && link.shared().is_some() && !self.relay.is_idle() {
+        if !room.takes_replies
+            && link.shared().is_some()
+            && !self.relay.is_idle()
+            && !self.relay.is_subscribed()
+        {
             return false;
         }
         let read = link.read(context).and_then(|has_more| self.pass_replies().map(|()| has_more));
@@ -390,7 +393,9 @@ impl GroupConnection {
         match outcome {
             Outcome::Connected { transport, server, clean_up: mut first } => {
                 self.link = Some(Link::new(transport, server, context));
-                self.limit.connected(self.group.clock_ms(Instant::now()));
+                let now_ms = self.group.clock_ms(Instant::now());
+                self.limit.connected(now_ms);
+                self.relay.set_time(now_ms);
                 self.out.server.clear();
                 first.extend(self.expectation());
                 self.relay.connected(&first, &mut self.out);

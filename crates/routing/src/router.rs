@@ -41,7 +41,7 @@ use crate::debugger::Debugger;
 use crate::node::Node;
 use crate::replies::{OK, command, encoded, error, is_error, name_full_group};
 use crate::reply_order::ReplyOrder;
-use crate::round::{Round, Unsettled};
+use crate::round::{Merge, Round, Unsettled};
 use crate::scan::scanned;
 use crate::scripts::SentScripts;
 use crate::session::Session;
@@ -260,12 +260,8 @@ impl Router {
     }
 
     /// Tells the router that the connection to this group has ended, which also ends the client's connection.
-    /// Either the client has missed messages, or a server has closed the connection on purpose. The exception
-    /// is a former subscriber that expects nothing from that group.
+    /// Either the client has missed messages, or a server has closed the connection on purpose.
     pub fn lost(&mut self, group: u8) {
-        if self.has_only_listened_in(group) {
-            return self.forget_connection(group);
-        }
         if group == self.current && !self.sent.is_empty() {
             self.sent.clear();
             self.parallel.abandon_all();
@@ -464,6 +460,7 @@ impl Router {
             Target::Refused(text) => self.answer(error(text), out),
             // The router answers the remaining commands itself, or needs all group connections for them.
             _ if !self.sent.is_empty() => false,
+            Target::All(Merge::Settled) if self.is_acknowledgement() => self.acknowledge(out),
             Target::All(merge) => self.begin_round(merge, out),
             Target::Subscription { kind, begins } => self.begin_subscription(kind, begins),
             Target::Use => self.begin_session(out),

@@ -162,9 +162,9 @@ impl Session {
         self.storing.set(group, self.stores_reads || self.storing.contains(group));
     }
 
-    /// Records that no group connection uses the session any more.
-    pub(crate) fn forget_connections(&mut self) {
-        (self.counted, self.renewable, self.storing) = Default::default();
+    /// Whether this group has received a command since the client's last `SESSION USE`.
+    pub(crate) fn is_used_in(&self, group: u8) -> bool {
+        self.counted[usize::from(group - 1)].is_some()
     }
 
     /// Records that the connection to this group has ended.

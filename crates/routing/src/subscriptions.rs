@@ -42,8 +42,6 @@ pub(crate) struct Subscriptions {
     name_bytes: usize,
     /// The groups in which the client listens, or is about to.
     groups: GroupSet,
-    /// The groups in which the client has listened until its last subscription ended.
-    former_groups: GroupSet,
     /// The kind of the command in flight, and whether that command subscribes.
     changing: Option<(Kind, bool)>,
     /// Messages that must not come before the confirmation of their subscription.
@@ -64,10 +62,6 @@ impl Drop for Subscriptions {
 impl Subscriptions {
     pub(crate) fn groups(&self) -> GroupSet {
         self.groups
-    }
-
-    pub(crate) fn former_groups(&self) -> GroupSet {
-        self.former_groups
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -104,8 +98,7 @@ impl Subscriptions {
             }
         }
         if self.name_bytes == 0 {
-            let ended = std::mem::take(&mut self.groups);
-            self.former_groups = self.former_groups.iter().chain(ended.iter()).collect();
+            self.groups = GroupSet::default();
         }
         std::mem::take(&mut self.held)
     }

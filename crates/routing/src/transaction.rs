@@ -39,6 +39,8 @@ pub(crate) struct Transaction {
     /// memory with the commands that a relay holds.
     pub(crate) sent: Vec<Bytes>,
     sent_bytes: usize,
+    /// The relay has given the transaction up, and no longer holds its commands.
+    pub(crate) is_given_up: bool,
 }
 
 /// More than the bytes of the largest transaction. Up to here, the relay counts the memory of sent commands.
@@ -57,12 +59,12 @@ impl Transaction {
             held_bytes: 0,
             sent: Vec::new(),
             sent_bytes: 0,
+            is_given_up: false,
         }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        // A relay that has given the transaction up no longer holds its commands.
-        let unshared = self.sent_bytes.saturating_sub(SHARED_BYTES_MAX);
+        let unshared = self.sent_bytes.saturating_sub(if self.is_given_up { 0 } else { SHARED_BYTES_MAX });
         self.held_bytes + unshared + self.changes.len() * size_of::<Change>()
     }
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Sequence
+from copy import copy
 from typing import Any
 
 import redis
@@ -39,14 +40,12 @@ class Opener(Connection):
     """Opens sockets as redis-py does, with all its options."""
 
     def open(self, host: str, port: int, timeout: float | None) -> socket.socket:
-        usual = self.socket_connect_timeout
-        self.host, self.port = host, port
-        self.socket_connect_timeout = timeout or usual
-        try:
-            opened: socket.socket = self._connect()
-            return opened
-        finally:
-            self.socket_connect_timeout = usual
+        # A copy, because another thread may open a socket to close a session.
+        own = copy(self)
+        own.host, own.port = host, port
+        own.socket_connect_timeout = timeout or self.socket_connect_timeout
+        opened: socket.socket = own._connect()
+        return opened
 
 
 class EncryptedOpener(Opener, SSLConnection):

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Sequence
+from copy import copy
 from typing import Any
 
 import redis.asyncio as redis
@@ -38,16 +39,16 @@ class Opener(Connection):
     """Opens streams as redis-py does, with all its options."""
 
     async def open(self, host: str, port: int, timeout: float | None) -> Streams:
-        usual = self.socket_connect_timeout
-        self.host, self.port = host, port
-        self.socket_connect_timeout = timeout or usual
+        # A copy, because another task may open streams to close a session.
+        own = copy(self)
+        own.host, own.port = host, port
+        own.socket_connect_timeout = timeout or self.socket_connect_timeout
         try:
-            await self._connect()
-            assert self._reader is not None and self._writer is not None
-            return self._reader, self._writer
+            await own._connect()
+            assert own._reader is not None and own._writer is not None
+            return own._reader, own._writer
         finally:
-            self.socket_connect_timeout = usual
-            self._reader = self._writer = None
+            own._reader = own._writer = None
 
 
 class EncryptedOpener(Opener, SSLConnection):

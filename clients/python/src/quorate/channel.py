@@ -11,15 +11,17 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from ssl import SSLSocket, SSLWantReadError, SSLWantWriteError
 from typing import Any
 
 from redis.exceptions import RedisError
 
-from .frames import Commands, NotRedis, Replies, encoded
-from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict, logins
+from .frames import Commands, NotRedis, Replies
+from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict
+from .leaving import close_session
 from .reply import FORGET
-from .servers import IDLE_AFTER, SILENCE, Attempts, has_ended, missing_file
+from .servers import CLOSING_TIMEOUT, IDLE_AFTER, SILENCE, Attempts, has_ended, missing_file
 
 READ_BYTES = 1 << 16
 # After a pause of this many seconds, a command first checks whether the server has closed the
@@ -303,6 +305,7 @@ class Channel:
             self._inbox.append(error or answer)  # type: ignore[arg-type]
             if error is None and answer != FORGET:
                 self._attempts.succeeded()
+                self._close_released()
         relay.to_client.clear()
 
     def _write(self) -> None:
@@ -367,6 +370,7 @@ class Channel:
         self._socket, self._replies, self._unsent = connection, Replies(), b""
         self._silent_since = time.monotonic()
         attempts.connected()
+        self.relay.now_ms = 1000 * self._silent_since
         self.relay.connected()
         self._pass_on()
 
@@ -374,11 +378,35 @@ class Channel:
         """Closes the session together with the connection, because the cluster limits the number of
         sessions.
         """
-        session = self.relay.last_session
-        is_usable = self._socket is not None and not self._unsent and not self._is_closed
-        if session is not None and is_usable and self._pid == os.getpid():
-            self._unsent = encoded(b"SESSION", b"CLOSE", session)
+        if self._is_closed or self._pid != os.getpid():
+            return
+        if self._unsent:
+            # A part of a command is still unsent, so no further command can follow.
+            self.relay.lost()
+        self.relay.to_server.clear()
+        close_session(self.relay)
+        if self._socket is not None and self.relay.to_server:
+            if self.relay.awaits_acknowledgement:
+                # Closing a socket with unread bytes would reset the connection.
+                with suppress(OSError):
+                    read(self._socket)
+            self._unsent = self.relay.to_server.pop()
             self._write()
+        self._close_released()
+
+    def _close_released(self) -> None:
+        """Closes the sessions that the relay has released, without making the application wait."""
+        while self.relay.released:
+            arguments = self._attempts.address, self.relay.released.pop()
+            # No thread can start while the interpreter exits. The session then expires.
+            with suppress(RuntimeError):
+                threading.Thread(target=self._close_elsewhere, args=arguments, name="quorate").start()
+
+    def _close_elsewhere(self, address: tuple[str, int], commands: list[bytes]) -> None:
+        deadline = time.monotonic() + CLOSING_TIMEOUT
+        with suppress(OSError, RedisError, NotRedis), self._open(*address, CLOSING_TIMEOUT) as connection:
+            connection.setblocking(False)
+            last_answer(connection, commands, deadline)
 
     def _disconnect(self, is_alive: bool = False, has_crashed: bool = False) -> None:
         if self._socket is not None:
@@ -415,12 +443,14 @@ class Channel:
     def _look_after_the_server(self) -> None:
         """Checks a silent server, and moves to another server only if its condition is better."""
         attempts, began = self._attempts, time.monotonic()
-        condition = self._check(attempts.at)
+        patience = attempts.limit.patience
+        condition = self._check(attempts.at, patience)
+        attempts.limit.check_time = time.monotonic() - began
         attempts.checked(condition, self.relay)
         for place in [] if condition is Condition.WELL else attempts.others():
             if self._socket is None or wait_for(self._socket, False, 0):
                 return
-            if self._check(place) > condition:
+            if self._check(place, patience) > condition:
                 attempts.at = place
                 self._disconnect()
                 return
@@ -432,19 +462,19 @@ class Channel:
         # next check and use up the time limit.
         self._silent_since = began
 
-    def _check(self, place: int) -> Condition:
+    def _check(self, place: int, patience: float = SILENCE) -> Condition:
         """Runs a health check on a second connection."""
-        deadline = time.monotonic() + SILENCE
+        deadline = time.monotonic() + patience
         is_new = self._second is None or self._second[0] != place
         try:
             if is_new:
                 self._close_second()
-                connection = self._open(*self._attempts.servers[place], SILENCE)
+                connection = self._open(*self._attempts.servers[place], patience)
                 connection.setblocking(False)
                 self._second = place, connection
             assert self._second is not None
             _, connection = self._second
-            commands = [*logins(self.relay), READ] if is_new else [READ]
+            commands = [*self.relay.settings.logins, READ] if is_new else [READ]
             condition = condition_after_read(last_answer(connection, commands, deadline))
             if condition is None:
                 return condition_after_verdict(last_answer(connection, [VERDICT], deadline))
@@ -452,7 +482,7 @@ class Channel:
         except (OSError, RedisError, NotRedis) as error:
             self._close_second()
             is_final = is_new or isinstance(error, socket.timeout)
-            return Condition.UNWELL if is_final else self._check(place)
+            return Condition.UNWELL if is_final else self._check(place, patience)
 
     def _close_second(self) -> None:
         if self._second is not None:

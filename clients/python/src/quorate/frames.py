@@ -36,7 +36,7 @@ _long = re.compile(rb"\$(\d+)\r\n")
 # Commands that affect the connection. `request.Role` says how.
 _special = re.compile(
     rb"\*\d+\r\n\$\d+\r\n(?i:multi|exec|discard|watch|unwatch|auth|hello|select|client|reset|quit|xread|session"
-    rb"|once|monitor|[ps]?subscribe|[ps]?unsubscribe)\r\n"
+    rb"|acl|once|monitor|[ps]?subscribe|[ps]?unsubscribe)\r\n"
 )
 # Common read-only commands. A client that sends only these needs no session.
 _read = re.compile(

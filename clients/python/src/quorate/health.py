@@ -31,11 +31,6 @@ class Condition(IntEnum):
     WELL = 2
 
 
-def logins(relay: Relay) -> list[bytes]:
-    """The commands that a health check's connection begins with. Each command gets one reply."""
-    return [data for data, is_login in relay.settings.values() if is_login]
-
-
 def is_blocked(relay: Relay) -> bool:
     """Whether the client waits in a blocking command or for messages, so that a long silence is no
     sign of a failed server.

@@ -27,8 +27,8 @@ KEPT_READS_MAX = 32
 # A read that cannot be stored needs a retry. So a caller that retries for fewer seconds than this
 # gets no stored reads.
 RETRY_MIN = 1.0
-# The storing of reads ends before these commands. A subscriber's commands have no numbers, a login
-# ends the session, and a client that caches must not get an old reply.
+# The storing of reads ends before these commands. The commands of a client that listens have no
+# numbers, a login ends the session, and a client that caches must not get an old reply.
 _ENDS_STORING = (Role.LISTEN, Role.SETTING, Role.LOGIN)
 
 

@@ -5,8 +5,11 @@ series of ordinary commands, or of short replies, that is handled as one element
 from __future__ import annotations
 
 from .crashes import on_outcome, refuse_transaction
+from .doubts import RETRY_REFUSED, doubt_refusal, note_temporary_error
+from .effect import Effect
 from .frames import encoded, split_replies, texts
-from .listening import note, on_message, on_pong_or_message
+from .leaving import IDLE_BYTES_PER_ANSWER, acknowledge
+from .listening import on_message
 from .reply import (
     NEVER_RUN,
     NOT_SENT,
@@ -16,10 +19,13 @@ from .reply import (
     TEMPORARY,
     UNKNOWN_WORD,
     error_of,
+    subscriptions_in,
 )
 from .request import Command, Role
 from .sending import forget_session, send
 from .state import ClientTransaction, ConnectionState, RelayState, Storing, Watch
+from .subscriptions import awaits_confirmation, confirm, is_message
+from .timeouts import try_earlier_timeout
 
 NEEDS_ALL_GROUPS = b"a session that can be saved needs all groups, and one of them cannot serve"
 
@@ -27,17 +33,24 @@ NEEDS_ALL_GROUPS = b"a session that can be saved needs all groups, and one of th
 def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
     """Handles replies, and returns the reason if the relay must leave this server."""
     kind = reply[0]
-    if kind == ord(">") and relay.state is not ConnectionState.AWAITING_MESSAGES:
-        if relay.state is not ConnectionState.AWAITING_SETUP:
-            note(relay, reply)
-            relay.to_client.append(reply)
-        return None
+    if kind in b">*":
+        if _on_confirmation(relay, reply):
+            return None
+        if is_message(relay, reply) and relay.state is not ConnectionState.AWAITING_MESSAGES:
+            if relay.state is not ConnectionState.AWAITING_SETUP:
+                relay.to_client.append(reply)
+            return None
+    if relay.awaits_acknowledgement and kind != ord(">"):
+        # After an error, the replies stay until the next write acknowledges them.
+        relay.awaits_acknowledgement = False
+        return receive(relay, split_replies(reply, 1)[1], count - 1) if count > 1 else None
     error = error_of(reply) if kind in b"-!" else None
     if relay.skips_reply and relay.state is ConnectionState.AWAITING_REPLIES:
         return _on_renewal(relay, reply, count, error)
     if error is not None and _tries_again(relay, error):
         if error.startswith(NOT_STORED):
             relay.storing = Storing.REFUSED
+        note_temporary_error(relay, error)
         return error
     while count > 1 and relay.state is not ConnectionState.AWAITING_REPLIES:
         first, reply = split_replies(reply, 1)
@@ -75,11 +88,26 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
             _answer_next_with(relay, answer)
     elif relay.state is ConnectionState.AWAITING_MESSAGES:
         on_message(relay, reply, error)
-    elif relay.state is ConnectionState.AWAITING_PONG:
-        on_pong_or_message(relay, reply, error)
     if reason is None:
         send(relay)
+        if relay.stored_bytes > relay.kept_max * IDLE_BYTES_PER_ANSWER:
+            acknowledge(relay)
     return reason
+
+
+def _on_confirmation(relay: RelayState, reply: bytes) -> bool:
+    """Handles the reply if it confirms that a subscription begins or ends, and returns whether it
+    does.
+    """
+    count = subscriptions_in(reply) if awaits_confirmation(relay) else None
+    if count is None:
+        return False
+    relay.to_client.append(reply)
+    if confirm(relay, count):
+        relay.answered += 1
+        _retire_answered(relay, True)
+    send(relay)
+    return True
 
 
 def _on_renewal(relay: RelayState, reply: bytes, count: int, error: bytes | None) -> bytes | None:
@@ -96,7 +124,7 @@ def _on_renewal(relay: RelayState, reply: bytes, count: int, error: bytes | None
 
 def _tries_again(relay: RelayState, error: bytes) -> bool:
     """Whether the relay retries the command that gets this error."""
-    if relay.gets_messages or not error.startswith((*TEMPORARY, NOT_SENT)):
+    if relay.passes_everything or not error.startswith((*TEMPORARY, NOT_SENT)):
         return False
     if (
         error.startswith(NOT_SENT)
@@ -228,6 +256,21 @@ def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) 
         taken, others = min(count, command.count - relay.partial_replies), b""
         if taken < count:
             reply, others = split_replies(reply, taken)
+        is_nil = reply in (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
+        is_stored = command.effect >= Effect.WRITE or relay.stores_reads and command.effect is Effect.READ
+        size = len(reply) if command.number and is_stored else 0
+        if error is not None and (command.sends > 1 or 0 < command.number <= relay.latest_elsewhere):
+            if try_earlier_timeout(command, error):
+                return error
+            is_beginning = command.role is Role.MULTI and not relay.is_queueing
+            if is_beginning and command.sends > 1 and error.startswith(b"NOPERM"):
+                # The commands of the transaction would run one by one, although it may have run.
+                # Nothing is in flight behind a retried `MULTI`.
+                relay.sent, relay.sends_transaction, relay.is_counted = 0, False, False
+                _answer_next_with(relay, RETRY_REFUSED % error)
+                return None
+            reply = doubt_refusal(relay, command, error) or reply
+        relay.stored_bytes += size
         if not command.is_answered and not command.is_silent:
             relay.to_client.append(reply)
         relay.partial_replies += taken
@@ -236,9 +279,7 @@ def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) 
             relay.partial_replies = 0
             command.is_answered = True
             relay.answered += 1
-            _conclude(
-                relay, command.role, error is not None, reply in (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
-            )
+            _conclude(relay, command.role, error is not None, is_nil)
             if count and relay.answered < relay.sent < len(relay.commands):
                 # The next step must not depend on whether the replies have arrived together.
                 send(relay)
@@ -251,6 +292,7 @@ def _conclude(relay: RelayState, role: Role, is_failed: bool, is_nil: bool) -> N
     if role is not Role.ORDINARY:
         if role is Role.MULTI:
             relay.is_queueing |= not is_failed
+            relay.has_refused_retry = False
         elif role is Role.WATCH and not is_failed:
             relay.watch = Watch.ACTIVE
         elif role is Role.UNWATCH and not relay.is_queueing:
@@ -274,6 +316,7 @@ def _retire_answered(relay: RelayState, has_run: bool) -> None:
     while relay.answered:
         relay.answered -= 1
         command = relay.commands.popleft()
+        relay.caches_next = has_run and command.role is Role.CACHING
         if has_run and command.role is not Role.ORDINARY:
             relay.remember(command, is_transaction)
 

@@ -22,15 +22,18 @@ from collections import deque
 from collections.abc import Iterable
 
 from .crashes import count_crash, stop
+from .doubts import doubt_change_of_users
 from .effect import NEVER_STORED, Effect
-from .frames import is_special, leading_reads, split_commands, texts
-from .listening import pass_on, subscriptions
+from .frames import encoded, is_special, leading_reads, split_commands, texts
+from .listening import listening_commands
 from .read_order import RETRY_MIN, preview
 from .received import divide, may_have_run, receive
 from .reply import FORGET, NoReply
 from .request import REFUSALS, Command, Role, role_of
 from .sending import forget_session, send, send_next
 from .state import ClientTransaction, ConnectionState, RelayState, ReplyMode, Storing, Watch
+from .subscriptions import lose_subscriptions
+from .timeouts import shorten_timeout, timeout_of
 
 # The most commands that another process may have sent after saving the state of the session.
 SAVED_AHEAD_MAX = 1_000_000
@@ -44,6 +47,7 @@ SESSION_RESERVE = 90.0
 RETRY_RESERVE = 30.0
 # The longest TTL that a server accepts.
 SESSION_TTL_MAX = 86_400.0
+CACHING = encoded(b"CLIENT", b"CACHING", b"YES")
 
 
 class Relay(RelayState):
@@ -71,6 +75,8 @@ class Relay(RelayState):
             self._accept(data, count, effect)
 
     def _accept(self, data: bytes, count: int, effect: Effect) -> None:
+        if self.has_missed_messages:
+            return
         if count == 1 and is_special(data):
             self._special(data, effect)
             return
@@ -94,6 +100,7 @@ class Relay(RelayState):
             or last.effect is not effect
             or effect in NEVER_STORED
             or last.is_answered
+            or last.is_once
             or last.is_silent != (self.reply_mode is ReplyMode.OFF)
         ):
             self._add(Command((data, count), Role.ORDINARY, effect, False))
@@ -127,6 +134,9 @@ class Relay(RelayState):
         """
         has_sent_all = self.sent == len(self.commands)
         is_ready = self.state is ConnectionState.AWAITING_REPLIES and has_sent_all
+        if self.answered < self.sent:
+            previous = self.commands[self.sent - 1]
+            is_ready &= previous.role is not Role.SUBSCRIPTION and not previous.is_once
         reads = leading_reads(data) if is_ready and not self.is_saved else 0
         if reads:
             first, data = split_commands(data, reads)
@@ -138,6 +148,7 @@ class Relay(RelayState):
     def _special(self, data: bytes, effect: Effect) -> None:
         words = [word.lower() for word in texts(data)]
         command = Command((data, 1), role_of(words), effect, False)
+        command.is_once = words[0] == b"once"
         if command.role is Role.WATCH and self.is_saved:
             # A restarted process repeats its commands, and would find the watched keys changed,
             # perhaps by the transaction's own first attempt.
@@ -149,8 +160,8 @@ class Relay(RelayState):
             command.answer = REFUSALS[words[0], words[1]]
         elif command.role is Role.CLIENT_REPLY:
             command.answer = words[2]
-        elif command.role is Role.LISTEN:
-            self.is_subscribing = True
+        elif command.role in (Role.LISTEN, Role.SUBSCRIPTION):
+            self.has_listened = True
         self._add(command)
 
     def _add(self, command: Command) -> None:
@@ -165,9 +176,9 @@ class Relay(RelayState):
             if is_aborted:
                 self.watch = Watch.NONE
         if self.state is ConnectionState.AWAITING_MESSAGES:
-            is_next = role is Role.LISTEN and subscriptions(self) == len(self.commands)
+            is_next = role is Role.LISTEN and listening_commands(self) == len(self.commands)
             if self.has_first_reply or is_next:
-                pass_on(self, command)
+                self.to_server.append(command.data)
             if self.has_first_reply:
                 return
         mode = ReplyMode(command.answer) if role is Role.CLIENT_REPLY else self.reply_mode
@@ -177,6 +188,8 @@ class Relay(RelayState):
         elif self.reply_mode is not ReplyMode.OFF:
             # `SKIP` ends with the command after it. As in Redis, `SKIP` does not end `OFF`.
             self.reply_mode = ReplyMode.SKIP if role is Role.CLIENT_REPLY else ReplyMode.ON
+        if command.blocks:
+            command.timeout = timeout_of(self, command)
         self.commands.append(command)
         send(self)
 
@@ -205,7 +218,7 @@ class Relay(RelayState):
             # The sequence numbers of these commands must not be used for other commands.
             forget_session(self)
         self.commands.clear()
-        self.is_subscribing = False
+        self.is_over |= self.has_missed_messages
         # The rest of a transaction must not run without its beginning.
         if self.client_transaction is ClientTransaction.OPEN:
             self.client_transaction = ClientTransaction.ABORTED
@@ -217,9 +230,8 @@ class Relay(RelayState):
         From here on, every command has a sequence number, so that another process counts in the
         same way.
         """
+        self.end_session()
         self.is_saved = self.is_beginning = True
-        self.is_counted = False
-        self.session = None
         if state:
             session, _, number = state.partition(":")
             if not (session and number.isdigit()):
@@ -247,12 +259,17 @@ class Relay(RelayState):
 
     def connected(self, *first: bytes) -> None:
         """Begins on a new connection. The relay sends the commands in `first`, such as a login, and
-        then the client's settings. Each of these commands must get exactly one reply.
+        then the client's settings. Each of these commands must get exactly one reply. `now_ms`
+        should be up to date, so that a blocking command keeps its deadline.
         """
         commands = [*first, *(data for data, _ in self.settings.values())]
+        if self.caches_next:
+            # Otherwise the client would cache the next reply, and get no invalidation for it.
+            commands.append(CACHING)
         self.to_server += commands
         self.stores_reads &= bool(self.commands and self.commands[0].number)
-        self.skips_reply = False
+        self.skips_reply = self.awaits_acknowledgement = False
+        shorten_timeout(self)
         if self.storing is Storing.ACCEPTED:
             self.storing = Storing.UNKNOWN
         self.setup_replies_missing = len(commands)
@@ -278,9 +295,10 @@ class Relay(RelayState):
             if command.effect is not Effect.BLOCKING_WRITE and command.role is not Role.READ_NEW:
                 command.closed += 1
             self.is_over |= command.closed >= CLOSED_MAX
-        # A subscriber may have missed messages. The subscriber is disconnected, and its Redis
-        # library subscribes again.
-        self.is_over |= self.gets_messages
+        if self.passes_everything:
+            self.is_over = self.has_missed_messages = True
+        doubt_change_of_users(self)
+        lose_subscriptions(self)
         if self.caches and self.state is not ConnectionState.DISCONNECTED:
             self.to_client.append(FORGET)
         self.state = ConnectionState.DISCONNECTED
@@ -303,7 +321,7 @@ class Relay(RelayState):
             in_progress = [one for command in sent for one in command.singles()]
             self.commands = deque(commands[: self.answered] + in_progress + commands[self.sent :])
         elif self.state is ConnectionState.AWAITING_MESSAGES and not self.has_first_reply:
-            in_progress = commands[: subscriptions(self)]
+            in_progress = commands[: listening_commands(self)]
         count_crash(in_progress, is_soon)
         self.lost()
         if stop(self):

@@ -27,7 +27,7 @@ REFUSED_LOGIN = (b"WRONGPASS", b"NOAUTH", b"NOPERM")
 FORGET = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
 # The reply to a command that begins or ends a subscription: the command's name, the channel, and
 # the number of subscriptions.
-_confirmation = re.compile(rb"[*>]3\r\n\$\d+\r\n([ps]?)(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n")
+_confirmation = re.compile(rb"[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n")
 
 
 class NoReply(Enum):
@@ -53,12 +53,10 @@ def length_of(reply: bytes) -> int | None:
     return length if length >= 0 else None
 
 
-def subscriptions_in(reply: bytes) -> tuple[bool, int] | None:
-    """For a confirmation that a subscription begins or ends: whether the channel is sharded, and
-    how many subscriptions the client has.
-    """
+def subscriptions_in(reply: bytes) -> int | None:
+    """For a confirmation that a subscription begins or ends: how many subscriptions the client has."""
     found = _confirmation.match(reply)
     if found is None:
         return None
-    count = reply[found.end() + (int(found[2]) + 2 if found[2] else 0) :]
-    return (found[1] == b"s", int(count[1:])) if count[:1] == b":" else None
+    count = reply[found.end() + (int(found[1]) + 2 if found[1] else 0) :]
+    return int(count[1:]) if count[:1] == b":" else None

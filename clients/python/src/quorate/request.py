@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from .effect import Effect
@@ -22,9 +23,15 @@ class Role(Enum):
     # The command configures the connection, so every new connection begins with it.
     SETTING = auto()
     LOGIN = auto()
-    # Commands pass without sequence numbers from here on: the client subscribes, monitors, or
-    # numbers its commands itself with `SESSION USE`.
+    # Commands pass without sequence numbers from here on: the client monitors, or numbers its
+    # commands itself with `SESSION USE`.
     LISTEN = auto()
+    # The command begins or ends subscriptions.
+    SUBSCRIPTION = auto()
+    # `CLIENT CACHING YES`, which belongs to the next command.
+    CACHING = auto()
+    # `ACL SETUSER` or `ACL DELUSER`, whose reply no session stores.
+    CHANGE_OF_USERS = auto()
     # `XREAD BLOCK`, which can wait for entries that are added after the call.
     READ_NEW = auto()
     # `CLIENT REPLY`
@@ -64,16 +71,19 @@ REFUSALS = {(b"client", b"maint_notifications"): NO_NOTIFICATIONS, (b"session", 
 FOR_RELAY = (Role.RESET, Role.QUIT, Role.CLIENT_REPLY, Role.ANSWERED)
 # The numbers of the databases of a server.
 DATABASES = [b"%d" % number for number in range(16)]
-# The prefix of the change feed. The feed is read like a stream, but its positions are not entry
-# ids.
-FEED = b"__changes@"
 
 
 def role_of(words: list[bytes]) -> Role:
     """The role of a command. `words` are in lower case."""
     name, first = words[0], words[1] if len(words) > 1 else b""
-    if name.endswith(b"subscribe") or name == b"session" and first == b"use":
+    if name.endswith(b"subscribe"):
+        return Role.SUBSCRIPTION
+    if name == b"session" and first == b"use":
         return Role.LISTEN
+    if name == b"acl" and first in (b"setuser", b"deluser"):
+        return Role.CHANGE_OF_USERS
+    if words[:3] == [b"client", b"caching", b"yes"]:
+        return Role.CACHING
     if name == b"multi" and len(words) > 1:
         # The server refuses `MULTI` with arguments, so no transaction begins.
         return Role.ORDINARY
@@ -111,6 +121,17 @@ class Settings(dict[bytes, tuple[bytes, bool]]):
 
     has_cache = False
 
+    @property
+    def knows_messages(self) -> bool:
+        """Whether the client has chosen RESP3, so that it can read push messages."""
+        hellos = [data for name, (data, _) in self.items() if name.startswith(b"hello")]
+        return bool(hellos) and list(texts(hellos[-1]))[1:2] == [b"3"]
+
+    @property
+    def logins(self) -> list[bytes]:
+        """The commands with which the client has logged in."""
+        return [data for data, is_login in self.values() if is_login]
+
     def remember(self, command: Command) -> None:
         words = [word.lower() for word in texts(command.data)]
         if len(words) == 1:
@@ -130,6 +151,26 @@ class Settings(dict[bytes, tuple[bytes, bool]]):
         self[name] = (command.data, command.role is Role.LOGIN)
 
 
+@dataclass
+class Timeout:
+    """The timeout of a blocking command in the queue."""
+
+    # The index of the timeout among the words of the command.
+    place: int
+    is_in_seconds: bool
+    # The timeout that the client has named, and the timeout that the command names now.
+    length_ms: int
+    left_ms: int
+    # When the wait began. Unknown if the command stood behind another blocking command.
+    since_ms: float | None
+    # The command was sent with its present timeout.
+    is_sent: bool = False
+    # The other timeouts with which the command may have run, oldest first.
+    earlier: list[bytes] = field(default_factory=list)
+    # An earlier attempt has run, so the timeout is no longer shortened.
+    has_run: bool = False
+
+
 class Command:
     """A command of the client, or a *run*: several ordinary commands with the same effect that
     were sent in a row.
@@ -143,11 +184,13 @@ class Command:
         "effect",
         "has_run",
         "is_answered",
+        "is_once",
         "is_silent",
         "number",
         "parts",
         "role",
         "sends",
+        "timeout",
         "transaction",
     )
 
@@ -175,6 +218,11 @@ class Command:
         self.transaction: Sequence[Command] = ()
         # This `EXEC` is known to have run, and is sent again only for its complete reply.
         self.has_run = False
+        # The command is `ONCE`, which runs in a session of the client instead of the relay's
+        # session. It is never part of a run.
+        self.is_once = False
+        # Set for a blocking command with a deadline.
+        self.timeout: Timeout | None = None
 
     @property
     def data(self) -> bytes:
@@ -200,11 +248,10 @@ class Command:
         return words[0].lower() == b"select" and words[1] not in DATABASES
 
     @property
-    def is_once(self) -> bool:
-        """Whether the command is `ONCE`, which runs in a session of the client instead of the
-        relay's session.
-        """
-        return next(texts(self.parts[0][0])).lower() == b"once"
+    def blocks(self) -> bool:
+        """Whether the command may wait for an element or an entry. Nothing blocks in a transaction."""
+        is_read = self.role is Role.READ_NEW and self.effect is not Effect.NEITHER
+        return is_read or self.effect is Effect.BLOCKING_WRITE
 
     @property
     def is_split_write(self) -> bool:
@@ -262,9 +309,9 @@ class Command:
         self.parts, self.count = first, count
         return rest
 
-    def unknown_start(self) -> tuple[bytes, int, list[bytes]] | None:
-        """The key of the first stream that `XREAD` reads from `$`, the index of that `$`, and all
-        words.
+    def unknown_start(self) -> tuple[bytes, int] | None:
+        """The key of the first stream or change feed that `XREAD` reads from `$`, and the index of
+        that `$` among the words.
 
         A retry with `$` would miss the entries that were added since the first attempt.
         """
@@ -275,9 +322,8 @@ class Command:
         keys = names.index(b"streams") + 1
         ids = keys + (len(words) - keys) // 2
         for place in range(ids, len(words)):
-            key = words[place + keys - ids]
-            if words[place] == b"$" and not key.startswith(FEED):
-                return key, place, words
+            if words[place] == b"$":
+                return words[place + keys - ids], place
         return None
 
     def start_after(self, reply: bytes) -> None:
@@ -289,12 +335,10 @@ class Command:
             # The command is sent unchanged, and the server answers it with the same error.
             self.role = Role.ORDINARY
             return
-        _, place, words = start
         found = list(texts(reply))
-        words[place] = found[1] if len(found) > 1 else b"0-0"
+        self.replace_word(start[1], found[1] if len(found) > 1 else b"0-0")
+
+    def replace_word(self, place: int, word: bytes) -> None:
+        words = list(texts(self.data))
+        words[place] = word
         self.parts = [(encoded(*words), 1)]
-
-
-def ends_subscription(command: Command) -> bool:
-    """Whether the command ends a subscription."""
-    return next(texts(command.data)).lower() in (b"unsubscribe", b"punsubscribe", b"sunsubscribe")

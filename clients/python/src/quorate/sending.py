@@ -6,7 +6,7 @@ from collections import deque
 
 from .crashes import STOPPED, ask_for_outcome, refuse
 from .frames import encoded, leading_reads
-from .listening import send_subscriptions
+from .listening import begin_listening
 from .read_order import (
     must_renew,
     must_stop_storing,
@@ -17,6 +17,7 @@ from .read_order import (
 )
 from .request import FOR_RELAY, Command, Role, Settings
 from .state import ConnectionState, RelayState, Storing, Watch
+from .subscriptions import forget_subscriptions
 
 # The TTL of a session that another process may continue: one day.
 SAVED_TTL_MS = 86_400_000
@@ -32,17 +33,13 @@ def send(relay: RelayState) -> None:
     ):
         is_quiet = relay.answered == relay.sent
         if relay.sent == len(relay.commands):
+            relay.is_over |= relay.has_missed_messages and not relay.commands
             if relay.is_beginning and relay.state is ConnectionState.AWAITING_REPLIES and is_quiet:
                 _ask_for_session(relay)
             return
         command = relay.commands[relay.sent]
         role = command.role
-        if (
-            relay.is_counted
-            and relay.sent
-            and relay.commands[relay.sent - 1].role is Role.LOGIN
-            and not is_quiet
-        ):
+        if not is_quiet and waits_behind(relay, relay.commands[relay.sent - 1], command):
             return
         if role in FOR_RELAY:
             if not is_quiet:
@@ -58,13 +55,16 @@ def send(relay: RelayState) -> None:
             if is_quiet:
                 ask_for_outcome(relay)
             return
+        if role is Role.SUBSCRIPTION or relay.is_restricted:
+            send_next(relay, command)
+            continue
         if relay.stores_reads and must_stop_storing(relay, command):
             if is_quiet:
                 _ask_for_session(relay)
             return
         if role is Role.LISTEN and not relay.sends_transaction:
             if is_quiet:
-                send_subscriptions(relay)
+                begin_listening(relay)
             return
         if relay.has_old_session and _may_replace_session(relay, command):
             if command.count > 1 and leading_reads(command.data):
@@ -93,6 +93,22 @@ def send(relay: RelayState) -> None:
         if relay.is_counted and not _keeps_order(relay, command, is_quiet):
             return
         send_next(relay, command)
+
+
+def waits_behind(relay: RelayState, previous: Command, command: Command) -> bool:
+    """Whether the command must wait for the reply to the previous command, which is in flight.
+
+    A login ends the session. A retried `MULTI` can be refused. `ONCE` has no place in the order of
+    the session's commands. The subscriptions decide what a server accepts. A change of the users
+    must not share the fate of an earlier command, because it is not retried.
+    """
+    return (
+        (previous.role is Role.LOGIN and relay.is_counted)
+        or (previous.role is Role.MULTI and previous.sends > 1)
+        or previous.is_once != command.is_once
+        or (previous.role is Role.SUBSCRIPTION) != (command.role is Role.SUBSCRIPTION)
+        or command.role is Role.CHANGE_OF_USERS
+    )
 
 
 def _keeps_order(relay: RelayState, command: Command, is_quiet: bool) -> bool:
@@ -144,6 +160,7 @@ def _may_replace_session(relay: RelayState, command: Command) -> bool:
 def _replace_session(relay: RelayState) -> None:
     """Closes the session, all of whose commands are answered, and opens another session."""
     relay.to_server.append(encoded(b"SESSION", b"CLOSE", relay.session or b""))
+    relay.session = None
     forget_session(relay)
     _ask_for_session(relay)
     relay.state = ConnectionState.AWAITING_SESSION_CLOSE
@@ -151,7 +168,7 @@ def _replace_session(relay: RelayState) -> None:
 
 def send_next(relay: RelayState, command: Command) -> None:
     room = relay.kept_max - relay.kept
-    if relay.is_counted and not relay.sends_transaction and command.count > room:
+    if relay.is_counted and not relay.sends_transaction and command.count > room > 0:
         relay.commands.insert(relay.sent + 1, command.split(room))
     relay.to_server += [data for data, _ in command.parts]
     relay.sent += 1
@@ -161,6 +178,8 @@ def send_next(relay: RelayState, command: Command) -> None:
         command.number = relay.latest + 1
         relay.latest += command.count
     command.sends += 1
+    if command.timeout is not None:
+        command.timeout.is_sent = True
     note_sent(relay, command.effect, relay.answered + 1 == relay.sent)
     relay.kept += command.count
     if command.role is Role.MULTI:
@@ -202,8 +221,8 @@ def _session_use(relay: RelayState, stores_reads: bool) -> bytes:
 
 
 def forget_session(relay: RelayState) -> None:
-    relay.session, relay.is_counted = None, False
-    relay.latest = relay.latest_elsewhere = 0
+    relay.end_session()
+    relay.latest_elsewhere = 0
     for command in relay.commands:
         command.number = command.sends = 0
 
@@ -222,9 +241,10 @@ def _answer_locally(relay: RelayState) -> None:
         relay.is_over = True
     elif command.role is Role.RESET:
         # The next connection begins without any settings, so its user may be another one.
-        if not relay.is_saved and any(is_login for _, is_login in relay.settings.values()):
-            relay.session, relay.latest = None, 0
-        relay.settings = Settings()
+        if not relay.is_saved and relay.settings.logins:
+            relay.end_session()
+        relay.settings, relay.caches_next = Settings(), False
+        forget_subscriptions(relay)
         relay.commands = deque(list(relay.commands)[relay.sent :])
         relay.sent = relay.answered = 0
         relay.watch = Watch.NONE

@@ -24,8 +24,11 @@ from .reply import Answer, NoReply
 from .time_limit import TimeLimit
 
 # A command may take any time. But after this many seconds of silence, the client runs a health
-# check on another connection. This is also the time limit of the check.
+# check on another connection.
 SILENCE = 1.0
+# How many seconds closing a session may take on a connection of its own. After that, the session is
+# left to expire.
+CLOSING_TIMEOUT = 2.0
 CONNECT_TIMEOUT = 3.0
 # After this time without a command, in seconds, a connection may have ended unnoticed
 # (`Relay.was_idle`).

@@ -9,6 +9,7 @@ from enum import Enum, auto
 from itertools import islice
 
 from .effect import Effect
+from .frames import encoded
 from .reply import Answer
 from .request import Command, Role, Settings
 
@@ -18,6 +19,8 @@ SESSION_TTL_MS = 600_000
 # After this many commands, the relay sends `SESSION USE` again, so that the server can forget their
 # stored replies. The server stores at most 64 MiB of replies.
 KEPT_ANSWERS_MAX = 1_000
+# The most released sessions that wait for the caller. Further sessions are left to expire.
+RELEASED_MAX = 64
 
 
 class ConnectionState(Enum):
@@ -49,11 +52,9 @@ class ConnectionState(Enum):
     AWAITING_OUTCOME = auto()
     # The replies to the client's commands, if any are in flight. This is the normal state.
     AWAITING_REPLIES = auto()
-    # Messages for a subscriber. Commands and replies pass unchanged, without sequence numbers.
+    # Anything, for a client that listens. Commands and replies pass unchanged, without sequence
+    # numbers.
     AWAITING_MESSAGES = auto()
-    # The reply to the relay's own `PING` after the last subscription has ended. Messages can
-    # precede it.
-    AWAITING_PONG = auto()
 
 
 class ClientTransaction(Enum):
@@ -132,23 +133,24 @@ class RelayState:
         self.setup_replies_missing = 0
         # In `AWAITING_OUTCOME`: the probe that was sent.
         self.probe: Probe | None = None
-        # The client has sent a command that subscribes, and has not stopped listening since.
-        self.is_subscribing = False
-        # In `AWAITING_MESSAGES`: whether the first reply has come, and whether the command that was
-        # sent last ends a subscription.
-        self.has_first_reply = self.is_unsubscribing = False
-        # Whether the client is subscribed to channels or patterns, and whether it is subscribed to
-        # sharded channels, which a server counts separately.
-        self.has_channels = self.has_shards = False
-        # The subscriber has changed the connection, for example with `SELECT`. The relay does not
-        # know whether the server has accepted the change. So the client cannot move to another
-        # connection, even after the last subscription.
-        self.is_pinned = False
-        # The subscriber has sent a command that may write.
-        self.has_written = False
+        # The client has sent a command that subscribes or listens at some time.
+        self.has_listened = False
+        # In `AWAITING_MESSAGES`: whether the first reply has come.
+        self.has_first_reply = False
+        # The numbers of the client's subscriptions on this connection, and whether there is any.
+        self.channels = self.patterns = self.sharded_channels = 0
+        self.is_subscribed = False
+        # How many confirmations the oldest command in flight has.
+        self.confirmations = 0
+        # The client was subscribed or listening when a connection ended. It is disconnected as soon
+        # as the queue is empty.
+        self.has_missed_messages = False
+        # For each session that the relay no longer uses, the commands that close it. The caller
+        # sends them on a connection of their own.
+        self.released: list[list[bytes]] = []
         self.session: bytes | None = None
-        # The caller's monotonic clock when the client sent its latest command, and when the session
-        # was requested.
+        # The caller's monotonic clock at the client's latest command or when the connection began,
+        # and when the session was requested.
         self.now_ms = self.session_since_ms = 0.0
         # The highest sequence number that was sent in this session.
         self.latest = 0
@@ -161,6 +163,10 @@ class RelayState:
         self.kept_max = kept_answers_max
         # The number of commands since the last `SESSION USE`. The server keeps their replies.
         self.kept = 0
+        # The size of the replies that the session has stored since the relay last acknowledged them.
+        self.stored_bytes = 0
+        # The next reply answers the relay's acknowledgement, whatever the connection state.
+        self.awaits_acknowledgement = False
         # The server has accepted `SESSION USE`, so it numbers the commands on this connection as
         # the relay does.
         self.is_counted = False
@@ -176,7 +182,11 @@ class RelayState:
         self.sends_transaction = False
         # The server has accepted `MULTI`, and has not yet answered the end of the transaction.
         self.is_queueing = False
+        # The server has refused a command of this transaction that was sent before.
+        self.has_refused_retry = False
         self.settings = Settings()
+        # The last answered command was `CLIENT CACHING YES`, which belongs to the next command.
+        self.caches_next = False
         self.watch = Watch.NONE
         self.client_transaction = ClientTransaction.NONE
         self.reply_mode = ReplyMode.ON
@@ -212,9 +222,11 @@ class RelayState:
         return self.session is not None and self.session.endswith(b",parallel")
 
     @property
-    def last_session(self) -> bytes | None:
-        """The session to close when the client disconnects."""
-        return self.session if self.is_counted and not self.is_saved else None
+    def is_restricted(self) -> bool:
+        """Whether the client is a subscriber in RESP2. A server refuses its commands, except for
+        `PING` and those about subscriptions. So they need no session.
+        """
+        return self.is_subscribed and not self.settings.knows_messages
 
     @property
     def is_idle(self) -> bool:
@@ -223,10 +235,12 @@ class RelayState:
 
     @property
     def is_listening(self) -> bool:
-        """Whether the client waits for messages."""
-        return self.is_subscribing or self.state in (
-            ConnectionState.AWAITING_MESSAGES,
-            ConnectionState.AWAITING_PONG,
+        """Whether the client waits for messages, or is about to."""
+        return self.has_listened and (
+            self.is_subscribed
+            or self.has_missed_messages
+            or self.state is ConnectionState.AWAITING_MESSAGES
+            or any(command.role in (Role.SUBSCRIPTION, Role.LISTEN) for command in self.commands)
         )
 
     def was_idle(self) -> None:
@@ -257,12 +271,9 @@ class RelayState:
         return is_old and self.session is not None and not self.is_saved
 
     @property
-    def gets_messages(self) -> bool:
-        return (
-            self.state is ConnectionState.AWAITING_PONG
-            or self.state is ConnectionState.AWAITING_MESSAGES
-            and self.has_first_reply
-        )
+    def passes_everything(self) -> bool:
+        """Whether the server has begun to answer a client that listens."""
+        return self.state is ConnectionState.AWAITING_MESSAGES and self.has_first_reply
 
     @property
     def needs_connection(self) -> bool:
@@ -273,11 +284,11 @@ class RelayState:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether the relay expects a reply. The reply may take long, but the caller must check the
-        health of a silent server.
+        """Whether the relay expects a reply or a message. That may take long, but the caller must
+        check the health of a silent server.
         """
         if self.state is ConnectionState.AWAITING_REPLIES:
-            return self.answered < self.sent
+            return self.answered < self.sent or self.is_subscribed
         return self.state is not ConnectionState.DISCONNECTED
 
     def end_of_transaction(self, place: int) -> int | None:
@@ -292,8 +303,16 @@ class RelayState:
         """
         if command.role not in (Role.SETTING, Role.LOGIN):
             return
-        if not (is_in_transaction and command.selects_no_database):
-            self.settings.remember(command)
         if command.role is Role.LOGIN:
             # A session belongs to one user, so the commands after a login need another session.
-            self.session, self.latest, self.is_counted = None, 0, False
+            self.end_session()
+        if not (is_in_transaction and command.selects_no_database):
+            self.settings.remember(command)
+        # A subscriber that has returned to RESP2 cannot repeat `SESSION USE`.
+        self.is_counted &= not self.is_restricted
+
+    def end_session(self) -> None:
+        """Stops using the session, and releases it unless another process may continue it."""
+        if self.session is not None and not self.is_saved and len(self.released) < RELEASED_MAX:
+            self.released.append([*self.settings.logins[-1:], encoded(b"SESSION", b"CLOSE", self.session)])
+        self.session, self.latest, self.stored_bytes, self.is_counted = None, 0, 0, False

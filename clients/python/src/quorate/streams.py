@@ -6,14 +6,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import closing, suppress
 from typing import Any
 
 from redis.exceptions import RedisError
 
-from .frames import Commands, NotRedis, Replies, encoded
-from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict, logins
+from .frames import Commands, NotRedis, Replies
+from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict
+from .leaving import close_session
 from .reply import FORGET
-from .servers import IDLE_AFTER, SILENCE, Attempts, has_ended, missing_file
+from .servers import CLOSING_TIMEOUT, IDLE_AFTER, SILENCE, Attempts, has_ended, missing_file
 
 READ_BYTES = 1 << 16
 
@@ -80,6 +82,8 @@ class Channel:
         self._second: tuple[int, Streams] | None = None
         # Completes when the session for `continue_session` is accepted or refused.
         self._beginning: asyncio.Future[None] | None = None
+        # The tasks that close the sessions which the relay has released.
+        self._closers: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
     # ---- called by redis-py ----------------------------------------------------------------------
@@ -107,15 +111,21 @@ class Channel:
         for one in (self._task, self._timer):
             if one is not None:
                 one.cancel()
+        if self._loss is not None:
+            self.relay.lost()
+        # Close the session, because the cluster limits the number of sessions.
+        close_session(self.relay)
         if self.connection is not None:
-            session = self.relay.last_session
-            if session is not None:
-                # Close the session, because the cluster limits the number of sessions.
-                self.connection.transport.write(encoded(b"SESSION", b"CLOSE", session))
+            if self.relay.to_server:
+                self.connection.transport.write(self.relay.to_server.pop())
             self.connection.transport.close()
+        self._close_released()
 
     async def wait_closed(self) -> None:
         await asyncio.sleep(0)
+        # After a failure, the application must not wait for a server that may be silent.
+        if self._closers and self.reader.exception() is None:
+            await asyncio.wait(self._closers)
 
     def is_closing(self) -> bool:
         return self._is_closed
@@ -203,12 +213,29 @@ class Channel:
                 self.reader.feed_data(answer)  # type: ignore[arg-type]
                 if answer != FORGET:
                     self._attempts.succeeded()
+                    self._close_released()
         if relay.is_over:
             self._end()
         if self._beginning is not None and not relay.is_beginning:
             self._beginning.set_result(None)
             self._beginning = None
         self._wake()
+
+    def _close_released(self) -> None:
+        """Begins to close the sessions that the relay has released."""
+        while self.relay.released and not self._loop.is_closed():
+            task = self._loop.create_task(self._close_elsewhere(self.relay.released.pop()))
+            self._closers.add(task)
+            task.add_done_callback(self._closers.discard)
+
+    async def _close_elsewhere(self, commands: list[bytes]) -> None:
+        async def send() -> None:
+            streams = await self._open(*self._attempts.address, CLOSING_TIMEOUT)
+            with closing(streams[1]):
+                await last_answer(streams, commands)
+
+        with suppress(OSError, RedisError, NotRedis, asyncio.TimeoutError):
+            await asyncio.wait_for(send(), CLOSING_TIMEOUT)
 
     def _end(self) -> None:
         """Disconnects redis-py."""
@@ -283,6 +310,7 @@ class Channel:
         self.connection, self._replies = ServerConnection(self, writer), Replies()
         self._silent_since = self._loop.time()
         attempts.connected()
+        self.relay.now_ms = 1000 * self._silent_since
         self.relay.connected()
         self._pass_on()
 
@@ -321,12 +349,14 @@ class Channel:
     async def _look_after_the_server(self) -> None:
         """Checks a silent server, and moves to another server only if its condition is better."""
         attempts, began = self._attempts, self._loop.time()
-        condition = await self._check(attempts.at)
+        patience = attempts.limit.patience
+        condition = await self._check(attempts.at, patience)
         if not self._is_silent or self.connection is None:
             return
+        attempts.limit.check_time = self._loop.time() - began
         attempts.checked(condition, self.relay)
         for place in [] if condition is Condition.WELL else attempts.others():
-            is_better = await self._check(place) > condition
+            is_better = await self._check(place, patience) > condition
             if not self._is_silent or self.connection is None:
                 return
             if is_better:
@@ -341,25 +371,25 @@ class Channel:
         # next check and use up the time limit.
         self._silent_since = began
 
-    async def _check(self, place: int) -> Condition:
+    async def _check(self, place: int, patience: float = SILENCE) -> Condition:
         """Runs a health check on a second connection."""
         is_new = self._second is None or self._second[0] != place
         try:
-            return await asyncio.wait_for(self._ask(place, is_new), SILENCE)
+            return await asyncio.wait_for(self._ask(place, is_new, patience), patience)
         except asyncio.TimeoutError:
             is_new = True
         except (OSError, RedisError, NotRedis):
             pass
         self._close_second()
-        return Condition.UNWELL if is_new else await self._check(place)
+        return Condition.UNWELL if is_new else await self._check(place, patience)
 
-    async def _ask(self, place: int, is_new: bool) -> Condition:
+    async def _ask(self, place: int, is_new: bool, patience: float) -> Condition:
         if is_new:
             self._close_second()
-            self._second = place, await self._open(*self._attempts.servers[place], SILENCE)
+            self._second = place, await self._open(*self._attempts.servers[place], patience)
         assert self._second is not None
         _, streams = self._second
-        commands = [*logins(self.relay), READ] if is_new else [READ]
+        commands = [*self.relay.settings.logins, READ] if is_new else [READ]
         condition = condition_after_read(await last_answer(streams, commands))
         if condition is None:
             return condition_after_verdict(await last_answer(streams, [VERDICT]))

@@ -16,6 +16,11 @@ ACCEPTED_AFTER = 5.0
 # The error with which a group refuses commands after its split.
 SPLIT_REFUSAL = re.compile(r"TRYAGAIN the number of groups has grown to (\d\d?) ")
 GROUPS_MAX = 16
+# The shortest and the longest time that a health check may take.
+PATIENCE_MIN = 1.0
+PATIENCE_MAX = 4.0
+# A health check that takes longer than `PATIENCE_MIN` takes at most this part of the limit.
+CHECKS_PER_LIMIT = 8
 
 
 class Prospect(Enum):
@@ -39,10 +44,19 @@ class TimeLimit:
         self._prospect = Prospect.TRYING
         # The highest number of groups that an error has named.
         self._groups = 0
+        # How long the last health check of the silent server has taken, whatever its result.
+        self.check_time = 0.0
+
+    @property
+    def patience(self) -> float:
+        """How long the next health check may take. This time grows while all servers are slow,
+        because slow servers must not use up the limit.
+        """
+        return max(PATIENCE_MIN, min(2 * self.check_time, self._limit / CHECKS_PER_LIMIT, PATIENCE_MAX))
 
     def restart(self) -> None:
         """Restarts the limit, because a command has received its answer or no command is waiting."""
-        self._failing_since = None
+        self._failing_since, self.check_time = None, 0.0
 
     def connected(self, now: float) -> None:
         self._connected_at, self._prospect = now, Prospect.TRYING

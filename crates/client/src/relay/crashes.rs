@@ -20,7 +20,7 @@ const IN_DOUBT: &str = "INDOUBT the command may have run: two servers have crash
      Their logs say why";
 
 /// The end of the error for a sequence number that another command has used.
-const TAKEN: &[u8] = b"used for another command";
+pub(super) const TAKEN: &[u8] = b"used for another command";
 
 /// A harmless command that is sent with the sequence number of a stopped command. A probe uses up the number,
 /// so the stopped command never runs if it has not run yet.
@@ -49,7 +49,7 @@ impl Relay {
     pub fn crashed<R: Reply>(&mut self, is_soon: bool, out: &mut Output<R>) {
         let in_progress = match self.state {
             ConnectionState::AwaitingReplies => self.answered..self.sent,
-            ConnectionState::AwaitingMessages { has_first_reply: false, .. } => 0..self.subscriptions(),
+            ConnectionState::AwaitingMessages { has_first_reply: false } => 0..self.listening_commands(),
             ConnectionState::AwaitingMessages { .. }
             | ConnectionState::Disconnected
             | ConnectionState::AwaitingSetup(_)
@@ -59,8 +59,7 @@ impl Relay {
             | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
             | ConnectionState::AwaitingLastEntry
-            | ConnectionState::AwaitingOutcome(_)
-            | ConnectionState::AwaitingPong => 0..0,
+            | ConnectionState::AwaitingOutcome(_) => 0..0,
         };
         for command in self.commands.range_mut(in_progress).filter(|command| !command.is_setting()) {
             let counts = is_soon || !command.request.waits();
@@ -227,7 +226,7 @@ impl Command {
     /// The role of a stopped write that may have run. `ONCE` carries a sequence number of the client, which
     /// only the client may probe.
     fn stopped(&self, is_transaction: bool) -> Role {
-        if self.request.is_once() { Role::Refused(IN_DOUBT) } else { Role::Stopped { is_transaction } }
+        if self.request.is_once { Role::Refused(IN_DOUBT) } else { Role::Stopped { is_transaction } }
     }
 
     fn stop_in_transaction(&mut self, has_perhaps_run: bool) {

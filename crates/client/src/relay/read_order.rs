@@ -88,8 +88,8 @@ impl Relay {
         self.reads.has_unstored && (effect.writes() || self.reads.stores && effect != Effect::Neither)
     }
 
-    /// Whether the storing of reads must end before this command. A subscriber's commands have no numbers, a
-    /// login ends the session, and a client that caches must not get an old reply.
+    /// Whether the storing of reads must end before this command. The commands of a client that listens have
+    /// no numbers, a login ends the session, and a client that caches must not get an old reply.
     pub(super) fn must_stop_storing(&self, command: &Command) -> bool {
         let role = command.request.role;
         self.reads.stores

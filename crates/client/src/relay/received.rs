@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::crashes::STOPPED;
+use super::effect::Effect;
 use super::read_order::Storing;
 use super::reply::Reply;
 use super::request::{Request, Role};
@@ -52,13 +53,25 @@ impl Relay {
 
     #[inline]
     fn receive<R: Reply>(&mut self, reply: R, is_final: bool, out: &mut Output<R>) -> Result<(), Leave> {
-        if reply.is_push() && !matches!(self.state, ConnectionState::AwaitingMessages { .. }) {
-            // Drop a push message during the setup: the caller may reuse connections, so the message is meant
-            // for the previous client.
+        if self.awaits_confirmation()
+            && let Some((_, count)) = reply.subscriptions()
+        {
+            self.on_confirmation(reply, count, out);
+            self.send(out);
+            return Ok(());
+        }
+        let is_message = self.is_message(&reply);
+        if is_message && !matches!(self.state, ConnectionState::AwaitingMessages { .. }) {
+            // Drop a message during the setup: the caller may reuse connections, so the message is meant for
+            // the previous client.
             if !matches!(self.state, ConnectionState::AwaitingSetup(_)) {
-                self.listener.note(&reply);
                 out.client.push(Answer::Reply(reply));
             }
+            return Ok(());
+        }
+        if self.awaits_acknowledgement && !is_message {
+            // After an error, the replies stay until the next write acknowledges them.
+            self.awaits_acknowledgement = false;
             return Ok(());
         }
         if self.reads.skips_reply && self.state == ConnectionState::AwaitingReplies {
@@ -71,6 +84,7 @@ impl Relay {
                 // This attempt has not reached a server.
                 self.commands[self.answered].sends -= 1;
             }
+            self.note_temporary_error(error);
             return Err(Leave(Bytes::copy_from_slice(error)));
         }
         match self.state {
@@ -102,12 +116,14 @@ impl Relay {
             }
             ConnectionState::AwaitingOutcome(probe) => self.on_outcome(reply, probe, out),
             ConnectionState::AwaitingReplies => self.on_reply(reply, out)?,
-            ConnectionState::AwaitingMessages { has_first_reply, is_unsubscribing } => {
-                self.on_message(reply, has_first_reply, is_unsubscribing, out);
+            ConnectionState::AwaitingMessages { has_first_reply } => {
+                self.on_message(reply, has_first_reply, out);
             }
-            ConnectionState::AwaitingPong => self.on_pong_or_message(reply, out),
         }
         self.send(out);
+        if self.stores_much() {
+            self.acknowledge(out);
+        }
         Ok(())
     }
 
@@ -198,7 +214,7 @@ impl Relay {
 
     /// Refuses the rest of a transaction whose `MULTI` could not be sent. Otherwise, those commands would run
     /// one by one. `has_begun` means that the client got `OK` for `MULTI` on an earlier connection.
-    fn refuse_transaction(&mut self, error: &Bytes, has_begun: bool) {
+    pub(super) fn refuse_transaction(&mut self, error: &Bytes, has_begun: bool) {
         let end = self.end_of_transaction(0);
         let count = end.map_or(self.commands.len(), |end| end + 1);
         for command in self.commands.range_mut(..count).filter(|command| !command.request.is_for_relay()) {
@@ -240,6 +256,20 @@ impl Relay {
             self.forget_session();
             return Err(error);
         }
+        if let Some(error) = reply.error().filter(|_| command.sends > 1) {
+            if command.try_earlier_timeout(error) {
+                return Err(Leave(Bytes::copy_from_slice(error)));
+            }
+            if self.doubt_transaction(error, out) {
+                return Ok(());
+            }
+            self.doubt_refusal(error);
+        }
+        let command = &mut self.commands[self.answered];
+        let effect = command.request.effect;
+        if command.number > 0 && (effect.writes() || self.reads.stores && effect == Effect::Read) {
+            self.stored_bytes += reply.size() as u64;
+        }
         let is_nil = reply.is_nil();
         let is_wanted = !command.is_answered && !command.is_silent;
         if is_wanted {
@@ -257,6 +287,7 @@ impl Relay {
         }
         self.is_queueing |= role == Role::Multi && !is_failed;
         self.is_queueing &= !has_ended;
+        self.has_refused_retry &= role != Role::Multi;
         if !self.is_queueing {
             let has_run = !is_failed && !is_nil && role != Role::Discard;
             self.retire_answered(has_run);
@@ -269,11 +300,13 @@ impl Relay {
     }
 
     /// Removes the answered commands from the queue. If they have run, remembers the settings among them.
-    fn retire_answered(&mut self, has_run: bool) {
+    pub(super) fn retire_answered(&mut self, has_run: bool) {
         self.sent -= self.answered;
         let is_transaction = self.answered > 1;
         for _ in 0..std::mem::take(&mut self.answered) {
+            self.caches_next = false;
             if let Some(command) = self.commands.pop_front().filter(|_| has_run) {
+                self.caches_next = command.request.role == Role::Caching;
                 self.remember(&command.request, is_transaction);
             }
         }

@@ -27,7 +27,14 @@ pub trait Reply {
     fn length(&self) -> Option<usize> {
         None
     }
+    /// About how many bytes the reply has.
+    fn size(&self) -> usize {
+        0
+    }
 }
+
+/// The fewest bytes around a value: its type, and the end of its line.
+const FRAMING_BYTES: usize = 3;
 
 impl Reply for Frame {
     fn error(&self) -> Option<&[u8]> {
@@ -66,6 +73,18 @@ impl Reply for Frame {
 
     fn length(&self) -> Option<usize> {
         if let Self::Array(items) = self { Some(items.len()) } else { None }
+    }
+
+    fn size(&self) -> usize {
+        let content = match self {
+            Self::Array(items) | Self::Set(items) | Self::Push(items) => items.iter().map(Self::size).sum(),
+            Self::Map(pairs) => pairs.iter().map(|(key, value)| key.size() + value.size()).sum(),
+            Self::Simple(text) | Self::Error(text) | Self::Bulk(text) | Self::Verbatim { text, .. } => {
+                text.len()
+            }
+            Self::Integer(_) | Self::Null | Self::Double(_) | Self::Boolean(_) | Self::BigNumber(_) => 0,
+        };
+        FRAMING_BYTES + content
     }
 }
 
@@ -147,6 +166,10 @@ impl Reply for RawReply {
     fn length(&self) -> Option<usize> {
         let line = self.0.strip_prefix(b"*")?;
         length(&line[..memchr(b'\r', line)?]).ok()?
+    }
+
+    fn size(&self) -> usize {
+        self.0.len()
     }
 }
 

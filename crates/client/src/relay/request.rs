@@ -23,9 +23,15 @@ pub(super) enum Role {
     Setting {
         is_login: bool,
     },
-    /// Commands pass without sequence numbers from here on: the client subscribes, monitors, or numbers its
-    /// commands itself with `SESSION USE`.
+    /// Commands pass without sequence numbers from here on: the client monitors, or numbers its commands
+    /// itself with `SESSION USE`.
     Listen,
+    /// The command begins or ends subscriptions.
+    Subscription,
+    /// `CLIENT CACHING YES`, which belongs to the next command.
+    Caching,
+    /// `ACL SETUSER` or `ACL DELUSER`, whose reply no session stores.
+    ChangeOfUsers,
     /// `XREAD BLOCK`, which can wait for entries that are added after the call.
     ReadNew,
     /// `CLIENT REPLY`, with its argument.
@@ -51,8 +57,6 @@ const NO_NOTIFICATIONS: &str =
 const OWN_NUMBERS: &str = "ERR SESSION AT must follow SESSION USE";
 /// How many databases a server has.
 const DATABASES: u8 = 16;
-/// The prefix of the change feed. The feed is read like a stream, but its positions are not entry ids.
-const FEED: &[u8] = b"__changes@";
 
 /// Common read-only commands. A client that sends only these needs no session.
 #[rustfmt::skip]
@@ -89,26 +93,25 @@ impl Deref for Lowercase {
     }
 }
 
-/// The bytes of a command, its role and its effect.
+/// The bytes of a command, and how the relay classifies it.
 #[derive(Debug, Clone)]
 pub(super) struct Request {
     pub(super) bytes: Bytes,
     pub(super) role: Role,
     pub(super) effect: Effect,
+    /// The command is `ONCE`, which runs in a session of the client instead of the relay's session.
+    pub(super) is_once: bool,
 }
 
 impl Request {
     pub(super) fn new(bytes: Bytes) -> Self {
-        let mut request = Self { role: Role::Ordinary, effect: Effect::Neither, bytes };
+        let mut request = Self { role: Role::Ordinary, effect: Effect::Neither, is_once: false, bytes };
         let mut words = words(&request.bytes).map(Lowercase::of);
         let name = words.next().unwrap_or_default();
         // The other words matter only for a command with subcommands. For all others, they are a key and a
         // value.
-        let mut words = words.take(if matches!(&*name, b"client" | b"session" | b"function" | b"script") {
-            2
-        } else {
-            0
-        });
+        let has_subcommands = matches!(&*name, b"acl" | b"client" | b"session" | b"function" | b"script");
+        let mut words = words.take(if has_subcommands { 2 } else { 0 });
         let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         drop(words);
         request.role = match &*name {
@@ -131,7 +134,10 @@ impl Request {
             b"client" if *first == *b"maint_notifications" => Role::Refused(NO_NOTIFICATIONS),
             b"client" if CLIENT_SETTINGS.contains(&&*first) => Role::Setting { is_login: false },
             b"subscribe" | b"psubscribe" | b"ssubscribe" | b"unsubscribe" | b"punsubscribe"
-            | b"sunsubscribe" | b"monitor" => Role::Listen,
+            | b"sunsubscribe" => Role::Subscription,
+            b"client" if *first == *b"caching" && *second == *b"yes" => Role::Caching,
+            b"acl" if matches!(&*first, b"setuser" | b"deluser") => Role::ChangeOfUsers,
+            b"monitor" => Role::Listen,
             b"session" if *first == *b"use" => Role::Listen,
             b"session" if *first == *b"at" => Role::Refused(OWN_NUMBERS),
             b"reset" => Role::Reset,
@@ -139,7 +145,8 @@ impl Request {
             b"xread" if request.has_word(b"block") => Role::ReadNew,
             _ => Role::Ordinary,
         };
-        if matches!(request.role, Role::Ordinary | Role::ReadNew) || *name == *b"once" {
+        request.is_once = *name == *b"once";
+        if matches!(request.role, Role::Ordinary | Role::ReadNew) || request.is_once {
             request.effect = Effect::of(&name, &first);
         }
         request
@@ -155,11 +162,6 @@ impl Request {
         words(&self.bytes).next().is_some_and(|own| own.eq_ignore_ascii_case(name))
     }
 
-    /// Whether the command is `ONCE`, which runs in a session of the client instead of the relay's session.
-    pub(super) fn is_once(&self) -> bool {
-        self.is_named(b"once")
-    }
-
     /// Whether the command is a write that a proxy with parallel groups may split by group.
     pub(super) fn is_split_write(&self) -> bool {
         sabotage!(is_split_write());
@@ -170,7 +172,7 @@ impl Request {
     /// session.
     pub(super) fn names_session(&self) -> bool {
         sabotage!(names_session());
-        self.is_once() || self.is_named(b"session")
+        self.is_once || self.is_named(b"session")
     }
 
     /// Whether the command in `ONCE <session> <sequence> <acknowledged> <command>` is `EXEC`.
@@ -245,20 +247,13 @@ impl Request {
         words[..length.min(words.len())].join(&b' ')
     }
 
-    pub(super) fn ends_subscription(&self) -> bool {
-        let ends = [&b"unsubscribe"[..], b"punsubscribe", b"sunsubscribe"];
-        words(&self.bytes).next().is_some_and(|name| ends.iter().any(|end| name.eq_ignore_ascii_case(end)))
-    }
-
-    /// The key of the first stream that `XREAD` reads from `$`, and the index of that `$` among the words. A
-    /// retry with `$` would miss the entries that were added since the first attempt.
+    /// The key of the first stream or change feed that `XREAD` reads from `$`, and the index of that `$`
+    /// among the words. A retry with `$` would miss the entries that were added since the first attempt.
     pub(super) fn unknown_start(&self) -> Option<(&[u8], usize)> {
         let words: Vec<&[u8]> = words(&self.bytes).collect();
         let keys = 1 + words.iter().position(|word| word.eq_ignore_ascii_case(b"streams"))?;
         let ids = keys + (words.len() - keys) / 2;
-        (ids..words.len())
-            .find(|place| words[*place] == b"$" && !words[place + keys - ids].starts_with(FEED))
-            .map(|place| (words[place + keys - ids], place))
+        (ids..words.len()).find(|place| words[*place] == b"$").map(|place| (words[place + keys - ids], place))
     }
 
     /// For an `XREAD` that waits: this error, followed by ` STREAMS` and the ids after which the command
@@ -281,8 +276,12 @@ impl Request {
             return;
         };
         let id = last.second_text().unwrap_or_else(|| Bytes::from_static(b"0-0"));
+        self.replace_word(place, &id);
+    }
+
+    pub(super) fn replace_word(&mut self, place: usize, word: &[u8]) {
         let mut words: Vec<&[u8]> = words(&self.bytes).collect();
-        words[place] = &id;
+        words[place] = word;
         let mut bytes = BytesMut::new();
         encode_command(&mut bytes, &words);
         self.bytes = bytes.freeze();

@@ -5,9 +5,10 @@ use quorate_resp::encode_command;
 
 use super::crashes::STOPPED;
 use super::reply::Reply;
-use super::request::Role;
+use super::request::{Request, Role};
 use super::state::{ConnectionState, Watch};
-use super::{Answer, Output, Relay};
+use super::subscriptions::Subscriptions;
+use super::{Answer, Command, Output, Relay};
 
 /// The relay's step for the next command.
 enum Step {
@@ -17,7 +18,7 @@ enum Step {
     Renew,
     ReplaceSession,
     AskForLastEntry,
-    SendSubscriptions,
+    BeginListening,
     AskForOutcome,
     AnswerLocally,
 }
@@ -26,6 +27,7 @@ impl Relay {
     /// Takes steps until the queue is sent, or the relay must wait for a reply or a connection.
     pub(super) fn send<R: Reply>(&mut self, out: &mut Output<R>) {
         while matches!(self.state, ConnectionState::AwaitingReplies | ConnectionState::Disconnected) {
+            self.is_over |= self.has_missed_messages && self.commands.is_empty();
             match self.next_step() {
                 Step::AnswerLocally => self.answer_locally(out),
                 _ if self.state == ConnectionState::Disconnected => return,
@@ -36,7 +38,7 @@ impl Relay {
                 Step::ReplaceSession => self.replace_session(out),
                 Step::AskForOutcome => self.ask_for_outcome(out),
                 Step::AskForLastEntry => self.ask_for_last_entry(out),
-                Step::SendSubscriptions => self.send_subscriptions(out),
+                Step::BeginListening => self.begin_listening(out),
             }
         }
     }
@@ -45,20 +47,20 @@ impl Relay {
         let Some(command) = self.commands.get(self.sent) else { return Step::Wait };
         let is_quiet = self.answered == self.sent;
         let when_quiet = |next| if is_quiet { next } else { Step::Wait };
-        let follows_login =
-            self.is_counted && self.sent > 0 && self.commands[self.sent - 1].request.is_login();
         let has_room = self.kept < self.kept_max || self.sends_transaction;
         let request = &command.request;
-        if follows_login && !is_quiet {
+        if !is_quiet && self.waits_behind(&self.commands[self.sent - 1], request) {
             Step::Wait
         } else if request.is_for_relay() {
             when_quiet(Step::AnswerLocally)
         } else if matches!(request.role, Role::Stopped { .. }) {
             when_quiet(if command.number > 0 { Step::AskForOutcome } else { Step::AnswerLocally })
+        } else if request.role == Role::Subscription || self.is_restricted() {
+            Step::Send
         } else if self.must_stop_storing(command) {
             when_quiet(Step::AskForSession)
         } else if request.role == Role::Listen && !self.sends_transaction {
-            when_quiet(Step::SendSubscriptions)
+            when_quiet(Step::BeginListening)
         } else if matches!(request.role, Role::Setting { .. }) && !self.is_counted {
             // Settings go before the session, because opening a session may need the login.
             Step::Send
@@ -87,6 +89,18 @@ impl Relay {
         }
     }
 
+    /// Whether the next command must wait for the reply to the previous command, which is in flight.
+    fn waits_behind(&self, Command { request: previous, sends, .. }: &Command, next: &Request) -> bool {
+        // A login ends the session. A retried `MULTI` can be refused. `ONCE` has no place in the order of the
+        // session's commands. The subscriptions decide what a server accepts. A change of the users must not
+        // share the fate of an earlier command, because it is not retried.
+        previous.is_login() && self.is_counted
+            || previous.role == Role::Multi && *sends > 1
+            || mixes_once(previous, next)
+            || (previous.role == Role::Subscription) != (next.role == Role::Subscription)
+            || next.role == Role::ChangeOfUsers
+    }
+
     pub(super) fn send_next<R>(&mut self, out: &mut Output<R>) {
         let command = &mut self.commands[self.sent];
         out.server.extend_from_slice(&command.request.bytes);
@@ -99,6 +113,9 @@ impl Relay {
             command.number = self.latest;
         }
         command.sends += 1;
+        if let Some(timeout) = &mut command.timeout {
+            timeout.is_sent = true;
+        }
         self.reads.sent(command.request.effect, self.answered + 1 == self.sent);
         self.kept += 1;
         self.sends_transaction |= command.request.role == Role::Multi;
@@ -108,7 +125,7 @@ impl Relay {
     pub(super) fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
         // If a spare session turns out to have ended, as after a restore, the other spare sessions have ended
         // too. The relay has left its server then, and so does not ask the pool again.
-        if self.pool.is_some() && self.is_new() {
+        if self.has_pool && self.is_new() {
             self.state = ConnectionState::AwaitingPool;
             return;
         }
@@ -192,6 +209,7 @@ impl Relay {
                 self.end_session(true);
             }
             self.settings.clear();
+            (self.subscriptions, self.caches_next) = (Subscriptions::default(), false);
             self.commands.drain(..self.sent);
             (self.sent, self.answered, self.watch) = (0, 0, Watch::None);
             (self.state, self.is_queueing, self.is_counted) = (ConnectionState::Disconnected, false, false);
@@ -202,4 +220,9 @@ impl Relay {
             out.client.push(answer);
         }
     }
+}
+
+fn mixes_once(previous: &Request, next: &Request) -> bool {
+    sabotage!(mixes_once());
+    previous.is_once != next.is_once
 }

@@ -27,8 +27,8 @@ impl Relay {
         self.reads.is_impatient = retry_ms < RETRY_MS_MIN;
     }
 
-    /// Tells the relay the time of a monotonic clock, before each command of the client. A relay that is
-    /// never told the time keeps its session until the session expires.
+    /// Tells the relay the time of a monotonic clock, before each command of the client and each new
+    /// connection. A relay that is never told the time keeps its session until the session expires.
     pub fn set_time(&mut self, now_ms: u64) {
         sabotage!(set_time());
         self.now_ms = now_ms;
@@ -67,12 +67,12 @@ impl Relay {
 
     /// Closes the session, all of whose commands are answered, and opens another session.
     pub(super) fn replace_session<R>(&mut self, out: &mut Output<R>) {
-        if self.pool.is_some() {
+        if self.has_pool {
             // The caller closes the session, even if this connection breaks.
             return self.forget_session();
         }
-        let session = self.session.as_deref().unwrap_or_default();
-        encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", session]);
+        let session = self.session.take().unwrap_or_default();
+        encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", &session]);
         self.forget_session();
         self.open_session(out);
         self.state = ConnectionState::AwaitingSessionClose;

@@ -1,30 +1,13 @@
 //! The relays of a proxy share their sessions. Many applications connect for each request, and opening and
 //! closing a session would cost each request two more writes.
 //!
-//! A relay with a pool asks its caller before it opens a session, and hands back each session that it no
-//! longer uses. The caller gives such a session to a later relay with the same login, or closes it.
-
-use bytes::Bytes;
+//! A relay with a pool asks its caller before it opens a session. The caller gives each session that a relay
+//! has released to a later relay with the same login, or closes it.
 
 use super::read_order::Storing;
 use super::reply::Reply;
 use super::state::ConnectionState;
-use super::{Output, Relay};
-
-/// A session that its relay no longer uses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReleasedSession {
-    /// The argument for `SESSION CLOSE`.
-    pub id: Bytes,
-    /// The [login](Relay::login) of the session's user. No other user can continue or close the session.
-    pub login: Vec<Bytes>,
-    /// Whether another relay may continue the session. If not, a command of the session may be in doubt.
-    pub is_reusable: bool,
-    /// The highest sequence number that was sent.
-    latest: u64,
-    /// When the session was requested, by the clock of [`Relay::set_time`].
-    since_ms: u64,
-}
+use super::{Output, Relay, ReleasedSession};
 
 impl ReleasedSession {
     fn latest(&self) -> u64 {
@@ -33,19 +16,12 @@ impl ReleasedSession {
     }
 }
 
-/// The state of a relay that has a pool.
-#[derive(Debug, Default)]
-pub(super) struct Pool {
-    /// The sessions that the caller has not taken yet.
-    released: Vec<ReleasedSession>,
-}
-
 impl Relay {
     /// Makes the relay share sessions with other relays, which must have the same clock and the same
     /// [`Self::retry_for`].
     #[must_use]
     pub fn with_pool(self) -> Self {
-        Self { pool: Some(Pool::default()), ..self }
+        Self { has_pool: true, ..self }
     }
 
     /// Whether the relay waits for [`Self::offer_session`]. A server has accepted the client's login by then.
@@ -73,38 +49,6 @@ impl Relay {
     #[must_use]
     pub fn is_opening_session(&self) -> bool {
         self.state == ConnectionState::AwaitingSessionOpen
-    }
-
-    /// Takes a session that the relay has released.
-    pub fn take_released_session(&mut self) -> Option<ReleasedSession> {
-        self.pool.as_mut()?.released.pop()
-    }
-
-    /// Releases the session, because the caller closes the connection for good.
-    pub fn release_session(&mut self) {
-        // A transaction without `EXEC` and watched keys end with the connection, and leave nothing in doubt.
-        let is_settled =
-            matches!(self.state, ConnectionState::AwaitingReplies | ConnectionState::Disconnected)
-                && self.is_idle();
-        self.end_session(is_settled);
-    }
-
-    /// Stops using the session. With a pool, the caller reuses or closes the session; otherwise it expires.
-    /// `is_settled` says that no command can arrive in this session any more.
-    pub(super) fn end_session(&mut self, is_settled: bool) {
-        if let Some(id) = self.session.take().filter(|_| self.pool.is_some()) {
-            let released = ReleasedSession {
-                id,
-                login: self.login(),
-                // The server numbers the commands of a subscriber, but the relay does not wait for their
-                // replies.
-                is_reusable: is_settled && !self.listener.has_begun,
-                latest: self.latest,
-                since_ms: self.session_since_ms,
-            };
-            self.pool.get_or_insert_default().released.push(released);
-        }
-        (self.latest, self.is_counted) = (0, false);
     }
 }
 
@@ -196,7 +140,7 @@ mod tests {
             ("MULTI", None, true),
             ("RESET", None, true),
             ("QUIT", None, true),
-            ("SUBSCRIBE news", None, false),
+            ("MONITOR", None, false),
             ("MULTI", Some("EXEC"), false),
             ("PING", Some("BLPOP jobs 0"), false),
         ] {

@@ -3,8 +3,10 @@
 
 use bytes::Bytes;
 
-use super::Relay;
 use super::request::{Request, Role, words};
+use super::{Output, Relay};
+
+const CACHING: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n$3\r\nYES\r\n";
 
 /// A command that every new connection begins with.
 #[derive(Debug)]
@@ -48,6 +50,16 @@ impl Relay {
         self.settings.iter().any(|setting| setting.name.starts_with(b"client tracking"))
     }
 
+    /// Sends the settings on a new connection, and returns their number. Without `CLIENT CACHING YES`, the
+    /// client would cache the reply to its next command, and get no invalidation for it.
+    pub(super) fn send_settings<R>(&self, out: &mut Output<R>) -> usize {
+        self.settings.iter().for_each(|setting| out.server.extend_from_slice(&setting.bytes));
+        if self.caches_next {
+            out.server.extend_from_slice(CACHING);
+        }
+        self.settings.len() + usize::from(self.caches_next)
+    }
+
     /// Notes that this command has run. If the command is a setting, every later connection begins with it.
     pub(super) fn remember(&mut self, request: &Request, is_in_transaction: bool) {
         let Role::Setting { is_login } = request.role else { return };
@@ -76,5 +88,7 @@ impl Relay {
             Some(other) => *other = setting,
             None => self.settings.push(setting),
         }
+        // A subscriber that has returned to RESP2 cannot repeat `SESSION USE`.
+        self.is_counted &= !self.is_restricted();
     }
 }

@@ -28,15 +28,11 @@ pub(super) enum ConnectionState {
     AwaitingOutcome(Probe),
     /// The replies to the client's commands, if any are in flight. This is the normal state.
     AwaitingReplies,
-    /// Messages for a subscriber. Commands and replies pass unchanged, without sequence numbers.
+    /// Anything, for a client that listens. Commands and replies pass unchanged, without sequence numbers.
     AwaitingMessages {
-        /// Until the first reply, the subscriptions stay in the queue and can be retried.
+        /// Until the first reply, the commands that began this state stay in the queue and can be retried.
         has_first_reply: bool,
-        /// The command that was sent last ends a subscription.
-        is_unsubscribing: bool,
     },
-    /// The reply to the relay's own `PING` after the last subscription has ended. Messages can precede it.
-    AwaitingPong,
 }
 
 /// Whether the next command that the client sends belongs to a transaction.

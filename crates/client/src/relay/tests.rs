@@ -109,6 +109,7 @@ impl Run {
             Some(("login", command)) => self.login = vec![encoded(command)],
             Some(("client", command)) => self.relay.command(encoded(command), &mut out),
             Some(("pipeline", commands)) => self.relay.pipeline(commands.split(", ").map(encoded), &mut out),
+            Some(("application", "leaves")) => self.relay.close_session(&mut out),
             Some(("server", "connected")) => {
                 self.is_connecting = false;
                 self.relay.connected(&self.login, &mut out);
@@ -137,6 +138,12 @@ impl Run {
                 if text.contains(' ') { format!("\"{text}\"") } else { text }
             });
             writeln!(lines, "→ server: {}", words.collect::<Vec<_>>().join(" ")).unwrap();
+        }
+        while let Some(ReleasedSession { id, login, .. }) = self.relay.take_released_session() {
+            let login = login.join(&b' ');
+            let separator = if login.is_empty() { "" } else { ", " };
+            let (login, id) = (login.escape_ascii(), id.escape_ascii());
+            writeln!(lines, "→ another connection: {login}{separator}SESSION CLOSE {id}").unwrap();
         }
         for answer in out.client {
             let text = match answer {

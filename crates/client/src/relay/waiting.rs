@@ -6,6 +6,43 @@ use super::request::words;
 use super::state::ConnectionState;
 
 impl Relay {
+    /// Whether all commands of the client were sent on this connection.
+    #[must_use]
+    pub fn has_sent_all(&self) -> bool {
+        match self.state {
+            ConnectionState::AwaitingReplies => self.sent == self.commands.len(),
+            ConnectionState::AwaitingMessages { .. } => true,
+            ConnectionState::Disconnected
+            | ConnectionState::AwaitingSetup(_)
+            | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingPool
+            | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingStoring
+            | ConnectionState::AwaitingSessionUse
+            | ConnectionState::AwaitingLastEntry
+            | ConnectionState::AwaitingOutcome(_) => false,
+        }
+    }
+
+    /// Whether the relay expects a reply or a message. That may take long, but the caller must check the
+    /// health of a silent server.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        match self.state {
+            ConnectionState::Disconnected => false,
+            ConnectionState::AwaitingReplies => self.answered < self.sent || self.is_subscribed(),
+            ConnectionState::AwaitingMessages { .. }
+            | ConnectionState::AwaitingSetup(_)
+            | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingPool
+            | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingStoring
+            | ConnectionState::AwaitingSessionUse
+            | ConnectionState::AwaitingLastEntry
+            | ConnectionState::AwaitingOutcome(_) => true,
+        }
+    }
+
     /// Whether the client waits in a blocking command or for messages, so that a long silence is no sign of a
     /// failed server.
     #[must_use]
@@ -18,8 +55,10 @@ impl Relay {
     /// end with a timeout. A command that is only queued in a transaction does not count.
     #[must_use]
     pub fn awaited_access(&self) -> Option<&[u8]> {
-        let is_answer = self.state == ConnectionState::AwaitingReplies && !self.reads.skips_reply;
-        let request = &self.commands.get(self.answered).filter(|_| is_answer && self.is_waiting())?.request;
+        let is_own = self.reads.skips_reply || self.awaits_acknowledgement;
+        let is_answer = self.state == ConnectionState::AwaitingReplies && !is_own;
+        let request =
+            &self.commands.get(self.answered).filter(|_| is_answer && self.answered < self.sent)?.request;
         words(&request.bytes).next().filter(|_| matches!(request.effect, Effect::Read | Effect::Write))
     }
 

@@ -14,6 +14,8 @@ const DATA: &[&str] = &[
     "PING",
     "BLPOP jobs 0",
     "INCR n#, BRPOP jobs 0, INCR n#",
+    "BLPOP jobs 5",
+    "BZMPOP 2.5 1 jobs MIN, BRPOP jobs 700.00019",
     "SET block wait",
     "DEL a b, mset a 1 b 2, UNLINK a b",
     "FLUSHALL",
@@ -46,6 +48,9 @@ const SETTINGS: &[&str] = &[
     "HELLO 3, CLIENT TRACKING ON",
     "CLIENT TRACKING ON BCAST PREFIX a",
     "CLIENT TRACKING OFF",
+    "CLIENT CACHING YES, GET a",
+    "ACL SETUSER app off",
+    "INCR n#, acl deluser app, ACL LIST, INCR n#",
     "RESET",
 ];
 const SUBSCRIPTIONS: &[&str] = &[
@@ -57,6 +62,8 @@ const SUBSCRIPTIONS: &[&str] = &[
     "UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE",
     "SUNSUBSCRIBE",
     "SUBSCRIBE secret",
+    "HELLO 3, SUBSCRIBE a, INCR n#, GET a, INCR n#",
+    "HELLO 3, PSUBSCRIBE a* b*, MULTI, INCR n#, EXEC, HELLO 2, INCR n#",
 ];
 const SESSIONS_AND_STREAMS: &[&str] = &[
     "ONCE own # 0 INCR n#",
@@ -68,6 +75,8 @@ const SESSIONS_AND_STREAMS: &[&str] = &[
     "xread block 0 streams a b $ $, INCR n#",
     "XREAD BLOCK 0 STREAMS __changes@0__:* $",
     "XREAD STREAMS a 0",
+    "XREAD BLOCK 3000 STREAMS a $",
+    "XREADGROUP GROUP block c BLOCK 900 STREAMS a >",
 ];
 const ODDITIES: &[&str] = &[
     "MULTI",
@@ -81,6 +90,8 @@ const ODDITIES: &[&str] = &[
     "CLIENT REPLY OFF, INCR n#, INCR n#, CLIENT REPLY ON",
     "CLIENT MAINT_NOTIFICATIONS ON",
     "CLIENT PAUSE 1",
+    "MONITOR",
+    "MULTI, ACL SETUSER app on, BLPOP jobs 5, EXEC",
     "MULTI, INCR n#, RESET",
     "MULTI, SUBSCRIBE a, EXEC",
     "INCR n#, QUIT",

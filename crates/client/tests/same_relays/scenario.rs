@@ -107,14 +107,18 @@ impl Scenario {
 
     /// The application sends a few commands together.
     fn send(&mut self) {
+        self.let_time_pass();
+        let count = self.dice.pick(&[1, 1, 2, 4, 8]);
+        let commands: Vec<_> = (0..count).map(|_| self.application.next_command(&mut self.dice)).collect();
+        self.pipeline(&commands);
+    }
+
+    fn let_time_pass(&mut self) {
         if self.dice.percent(20) {
             self.now_ms += self.dice.pick(&[600, 2_000, SESSION_TTL_MS / 3, SESSION_TTL_MS]);
             self.relay.set_time(self.now_ms);
             self.note("time", &self.now_ms.to_string());
         }
-        let count = self.dice.pick(&[1, 1, 2, 4, 8]);
-        let commands: Vec<_> = (0..count).map(|_| self.application.next_command(&mut self.dice)).collect();
-        self.pipeline(&commands);
     }
 
     fn pipeline(&mut self, commands: &[Vec<String>]) {
@@ -164,6 +168,7 @@ impl Scenario {
 
     /// Something goes wrong. `crashes` is the percentage of connections that end with a crash.
     fn fail(&mut self, crashes: u64) {
+        self.let_time_pass();
         match self.dice.below(20) {
             0 => self.cluster.expire_sessions(),
             1 => {

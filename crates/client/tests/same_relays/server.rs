@@ -45,6 +45,8 @@ pub(crate) struct Connection {
     is_tracking: bool,
     /// The number of the last command.
     number: Option<Number>,
+    /// The commands up to this number were sent before.
+    repeated: u64,
     has_lost_watch: bool,
     stores_reads: bool,
     transaction: Option<Vec<Vec<String>>>,
@@ -107,8 +109,13 @@ impl Connection {
         if dice.percent(cluster.failures) {
             self.halt.get_or_insert(dice.pick(&TEMPORARY));
         }
+        let refusals = if self.is_retry() { 8 * cluster.failures } else { cluster.failures };
         let reply = match self.halt {
             Some(error) => error.to_owned(),
+            None if self.transaction.is_some() && words[0] == "incr" && dice.percent(refusals) => {
+                self.has_refused = true;
+                "-NOPERM no incr^".to_owned()
+            }
             None if self.transaction.is_some() => self.collect(&words, cluster),
             None => self.answer(&words, cluster, dice),
         };
@@ -139,7 +146,6 @@ impl Connection {
         match texts[..] {
             ["subscribe", "secret"] => return "-NOPERM no such channel^".to_owned(),
             [name, ..] if name.ends_with("subscribe") => return self.subscribe(name, &texts[1..]),
-            ["ping", _] if fails => return "-NOPERM no permissions to run the 'ping' command^".to_owned(),
             ["ping", ..] if is_limited => return format!("*2^$4^pong^{}", bulk(texts.get(1).unwrap_or(&""))),
             ["ping", text] => return bulk(text),
             ["reset"] => self.subscriptions.clear(),
@@ -153,6 +159,7 @@ impl Connection {
                 return format!("{}^$5^proto^:2^", if self.is_resp3 { "%1" } else { "*2" });
             }
             ["client", "tracking", mode, ..] => self.is_tracking = mode == "on",
+            ["multi"] if fails && self.is_retry() => return "-NOPERM no multi^".to_owned(),
             ["multi"] => (self.transaction, self.has_refused) = (Some(Vec::new()), false),
             ["session", "open" | "use", ..] | ["once", _, _, _, "discard"] if fails => {
                 return "-OOM no memory^".to_owned();
@@ -172,7 +179,8 @@ impl Connection {
             ["session", "use", .., "parallel"] if dice.percent(10) => return "-ERR syntax error^".to_owned(),
             // Only a proxy notices an expired session as early as `SESSION USE`.
             ["session", _, id, ..] if cluster.has_ended(id) && dice.percent(50) => return EXPIRED.to_owned(),
-            ["session", "use", id, first, ..] => {
+            ["session", "use", id, first, latest, ..] => {
+                self.repeated = latest.parse().expect("a number");
                 self.number = Some((id.to_owned(), first.parse::<u64>().expect("a number") - 1));
                 self.has_lost_watch |= texts.contains(&"watched");
                 self.stores_reads = texts.contains(&"stored");
@@ -188,6 +196,10 @@ impl Connection {
             ["incr", _] if fails && dice.percent(50) && self.has_never_run(cluster) => {
                 return (*self.halt.insert(NEVER_RUN)).to_owned();
             }
+            ["incr", _] if fails && dice.percent(30) => return "-NOPERM no incr^".to_owned(),
+            ["blpop" | "brpop" | "bzmpop" | "xreadgroup", ..] if dice.percent(30) => {
+                return "-ERR it was used for another command^".to_owned();
+            }
             // A proxy of version 0.2 goes on after this error.
             ["incr", _] if fails => return UNSENT.to_owned(),
             ["incr" | "set" | "del" | "mset" | "unlink" | "blpop" | "brpop" | "flushall", ..] => {
@@ -202,6 +214,10 @@ impl Connection {
             _ => {}
         }
         OK.to_owned()
+    }
+
+    fn is_retry(&self) -> bool {
+        self.number.as_ref().is_some_and(|(_, number)| *number <= self.repeated)
     }
 
     /// Whether neither the current command nor a later one of its session has run.
@@ -248,7 +264,7 @@ impl Connection {
             ["multi" | "watch", ..] => "-ERR not in a transaction^".to_owned(),
             [name, ..]
                 if name.ends_with("subscribe")
-                    || ["nosuch", "auth", "hello", "once", "session"].contains(&name) =>
+                    || ["nosuch", "auth", "hello", "once", "session", "acl"].contains(&name) =>
             {
                 self.has_refused = true;
                 "-ERR not in a transaction^".to_owned()

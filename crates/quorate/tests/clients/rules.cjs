@@ -8,6 +8,7 @@ const path = require("node:path");
 
 const [, , folder, rules] = process.argv;
 const { Frames, Slice, encode, texts } = require(path.join(folder, "frames.js"));
+const { closeSession } = require(path.join(folder, "leaving.js"));
 const { Relay, FORGET, UNKNOWN, UNSENT } = require(path.join(folder, "relay.js"));
 
 const OWN = new Map([
@@ -67,6 +68,7 @@ class Run {
     const [, subject, what] = /^([\w ]+): ?(.*)$/.exec(line);
     if (subject === "window") this.relay = new Relay(Number(what), Number(what));
     else if (subject === "continue") this.relay.continueSession(what === "a new session" ? "" : what);
+    else if (subject === "application") closeSession(this.relay);
     else if (subject === "state") lines.push(`→ ${this.relay.savedState() || "none"}`);
     else if (subject === "retry for") this.relay.retryFor(1000 * parseInt(what, 10));
     else if (subject === "login") this.login = [command(what)];
@@ -86,6 +88,9 @@ class Run {
     }
     const words = (bytes) => texts(bytes).map((word) => (word.includes(" ") ? `"${word}"` : String(word)));
     for (const bytes of this.relay.toServer.splice(0)) lines.push(`→ server: ${words(bytes).join(" ")}`);
+    for (const commands of this.relay.released.splice(0)) {
+      lines.push(`→ another connection: ${commands.map((bytes) => words(bytes).join(" ")).join(", ")}`);
+    }
     for (const bytes of this.relay.toClient.splice(0)) lines.push(`→ client: ${OWN.get(bytes) ?? shown(bytes)}`);
     if (this.relay.isOver) lines.push("→ client: closed");
     if (this.relay.needsConnection && !this.isConnecting) {

@@ -8,6 +8,7 @@ import re
 import sys
 
 from quorate.frames import Commands, Replies, encoded, texts
+from quorate.leaving import close_session
 from quorate.relay import Relay
 from quorate.reply import FORGET, NoReply
 
@@ -85,6 +86,8 @@ class Run:
             self.login = [command(what)]
         elif subject == "continue":
             self.relay.continue_session("" if what == "a new session" else what)
+        elif subject == "application":
+            close_session(self.relay)
         elif subject == "state":
             return [f"→ {self.relay.saved_state() or 'none'}"]
         elif subject == "client":
@@ -121,6 +124,9 @@ class Run:
                 lines.append("→ server: " + " ".join(f'"{word}"' if " " in word else word for word in shown))
                 words = words[length:]
                 data = data[len(encoded(*[word.encode() for word in shown])) :]
+        while self.relay.released:
+            commands = [b" ".join(texts(one)).decode() for one in self.relay.released.pop()]
+            lines.append(f"→ another connection: {', '.join(commands)}")
         for answer in self.relay.to_client:
             shown = ANSWERS.get(answer)
             while shown is None and answer:

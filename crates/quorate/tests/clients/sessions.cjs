@@ -36,6 +36,26 @@ const scenarios = {
     assert.strictEqual(await count(), 0);
     for (const db of clients) db.disconnect();
   },
+  async "in any state"() {
+    for (const user of ["app", "other"]) await plain.acl("SETUSER", user, "on", ">secret", "~*", "&*", "+@all");
+    const ways = [
+      (db) => db.watch("n"),
+      (db) => db.multi({ pipeline: false }),
+      (db) => db.subscribe("news"),
+      (db) => db.call("RESET"),
+      (db) => db.auth("other", "secret"),
+      async (db) => {
+        db.blpop("jobs", 0).catch(() => {});
+        await new Promise(setImmediate);
+      },
+    ];
+    for (const way of ways) {
+      const db = new Redis(servers, { username: "app", password: "secret" });
+      await db.incr("n");
+      await way(db);
+      db.disconnect();
+    }
+  },
   async "end of the process"() {
     const program = `const db = new (require(${JSON.stringify(folder)}).Redis)(${JSON.stringify(servers)});
       db.incr("n").then(() => process.exit());`;

@@ -66,6 +66,37 @@ def forgotten_with_asyncio(servers):
     asyncio.run(run())
 
 
+# The last commands of a client that has logged in and written. It reads the reply to each but `BLPOP`.
+WAYS_TO_LEAVE = (["WATCH n"], ["MULTI", "INCR n"], ["SUBSCRIBE news"], ["BLPOP jobs 0"], ["RESET"], ["AUTH other secret"])
+
+
+def in_any_state(servers):
+    for commands in WAYS_TO_LEAVE:
+        connection = Redis(servers, username="app", password="secret").connection_pool.make_connection()
+        for command in ["INCR n", *commands]:
+            connection.send_command(*command.split())
+            if not command.startswith("BLPOP"):
+                connection.read_response(**({"push_request": True} if is_push(connection, command) else {}))
+        connection.disconnect()
+
+
+def in_any_state_with_asyncio(servers):
+    async def run():
+        for commands in WAYS_TO_LEAVE:
+            connection = quorate.asyncio.Redis(servers, username="app", password="secret").connection_pool.make_connection()
+            for command in ["INCR n", *commands]:
+                await connection.send_command(*command.split())
+                if not command.startswith("BLPOP"):
+                    await connection.read_response(**({"push_request": True} if is_push(connection, command) else {}))
+            await connection.disconnect()
+
+    asyncio.run(run())
+
+
+def is_push(connection, command):
+    return command.startswith("SUBSCRIBE") and str(getattr(connection, "protocol", 2)) == "3"
+
+
 def ended(servers):
     program = f"import quorate; db = quorate.Redis({servers!r}); db.incr('n')"
     for end in ("", "; raise SystemExit(1)"):
@@ -78,7 +109,10 @@ def count():
 
 servers = sys.argv[1]
 plain = redis.Redis.from_url(f"redis://{servers.split(',')[0].strip()}")
-for scenario in (closed, left_with, forgotten, disconnected, read_only, with_asyncio, forgotten_with_asyncio, ended):
+for user in ("app", "other"):
+    plain.execute_command("ACL", "SETUSER", user, "on", ">secret", "~*", "&*", "+@all")
+scenarios = (closed, left_with, forgotten, disconnected, read_only, with_asyncio, forgotten_with_asyncio)
+for scenario in (*scenarios, in_any_state, in_any_state_with_asyncio, ended):
     scenario(servers)
     deadline = time.monotonic() + 5
     while count() > 0:

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_port;
 pub(crate) mod javascript_library;
+mod lost_replies;
 pub(crate) mod maintenance_notices;
 pub(crate) mod outages;
 pub(crate) mod proxy;
@@ -14,3 +15,4 @@ pub(crate) mod sentinel;
 mod shared_connections;
 mod short_connections;
 mod slow_servers;
+mod unseen_sessions;

@@ -13,12 +13,13 @@ const GIVEN_UP: [&[u8]; 2] = [b"-INDOUBT", b"-ERR the command was not sent"];
 
 impl Router {
     /// Ends the client's connection if `reply` says that a relay has given up a command that changes a
-    /// setting.
+    /// setting. Also notes that the relay has dropped an open transaction.
     pub(super) fn end_if_setting_is_given_up(&mut self, expected: &Expected, reply: &[u8]) {
         sabotage!(end_if_setting_is_given_up());
         if !GIVEN_UP.iter().any(|start| reply.starts_with(start)) {
             return;
         }
+        self.transaction.iter_mut().for_each(|transaction| transaction.is_given_up = true);
         if let Expected::Any(_, changes) | Expected::Exec(changes) = expected {
             self.is_ending |= !changes.is_empty();
         } else if matches!(expected, Expected::Setting(setting) if setting.is_needed()) {
@@ -31,5 +32,25 @@ impl Router {
         let words = self.next_words();
         !words.is_empty()
             && matches!(Target::of(words, self.settings.database(), self.sharding), Target::Change(_))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_keyspace::Sharding;
+
+    use super::*;
+    use crate::Output;
+
+    #[test]
+    fn the_copies_of_a_transaction_that_was_given_up_count_as_memory() {
+        let mut router = Router::new(Sharding::new(1, false).unwrap(), (1..=1).collect(), "", None);
+        let (mut out, value) = (Output::default(), "v".repeat(1 << 20));
+        router.command(Ok(vec!["MULTI".into()]), &mut out);
+        router.command(Ok(vec!["SET".into(), "k".into(), value.into()]), &mut out);
+        router.received(1, "+OK\r\n".into(), &mut out);
+        assert!(router.memory_bytes() < 1 << 20, "the relay counts the command");
+        router.received(1, "-INDOUBT no server has answered\r\n".into(), &mut out);
+        assert!(router.memory_bytes() >= 1 << 20);
     }
 }

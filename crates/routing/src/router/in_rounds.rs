@@ -152,9 +152,6 @@ impl Router {
                 return false;
             }
             messages = self.subscriptions.end_change(&round.words[1..], failed.is_empty());
-            // After the last subscription has ended, the relay of each group connection numbers the commands
-            // itself again.
-            self.session.iter_mut().for_each(Session::forget_connections);
         }
         self.learn_from(&round);
         self.rounds += 1;

@@ -49,6 +49,32 @@ impl Router {
         self.upkeep.1 = id;
     }
 
+    /// Whether the next command, a `ONCE … DISCARD`, only acknowledges the replies of an idle client: it uses
+    /// up its own sequence number, which no other command can have had.
+    pub(super) fn is_acknowledgement(&self) -> bool {
+        let Some(session) = self.session.as_ref().filter(|it| !it.was_sent(it.next)) else { return false };
+        let words = self.next_words();
+        words[1] == session.id && words[2] == session.next.to_string()
+    }
+
+    /// Passes an acknowledgement to the groups that the client has used since its last `SESSION USE`. It
+    /// waits for no reply, because a group that fails must not hold up the client's commands for other
+    /// groups.
+    pub(super) fn acknowledge(&mut self, out: &mut Output) -> bool {
+        let mut words = self.next_words().to_vec();
+        if !self.answer(OK, out) {
+            return false;
+        }
+        for group in self.serving.iter() {
+            let session = self.session.as_ref().filter(|session| session.is_used_in(group));
+            if let Some(part) = session.and_then(|session| part_of(&session.id, group, self.sharding)) {
+                words[1] = part;
+                self.send_aside(group, command(&words), None, out);
+            }
+        }
+        true
+    }
+
     /// Records the id of the session from the answer to `SESSION OPEN`. Returns the answer for the client, in
     /// which the id may offer parallel groups.
     pub(super) fn opened(&mut self, answer: Bytes) -> Bytes {

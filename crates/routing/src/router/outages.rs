@@ -18,14 +18,6 @@ impl Router {
             || self.subscriptions.groups().contains(group)
     }
 
-    /// Whether the client has ended its subscriptions in this group, and needs nothing else from the group
-    /// connection. Its relay counts the client as a subscriber until the server has answered a `PING`, and so
-    /// ends if that server fails first. That can be much later, while a command waits for another group.
-    pub(super) fn has_only_listened_in(&self, group: u8) -> bool {
-        self.subscriptions.former_groups().contains(group)
-            && !(self.is_busy(group) || self.has_aside(group) || self.needs_connection(group))
-    }
-
     /// Stops waiting for the groups that have failed, as far as the commands allow it.
     pub(super) fn leave_failed_groups(&mut self, out: &mut Output) {
         if self.has_failed(self.current) && !self.sent.is_empty() {

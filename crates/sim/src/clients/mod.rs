@@ -16,7 +16,7 @@
 //! | `extensions` | JSON, a Bloom filter and the other commands of Redis 8, in the sessions of `regulars` |
 //! | `relayed`, `relayed_connection` | an application behind the proxy, and its connection |
 //! | `known_replies` | applications behind the proxy that lose replies on purpose: a case for each guarantee |
-//! | `passers_by` | short connections through a proxy, which share sessions, and write while they are subscribed |
+//! | `passers_by` | short connections through a proxy, which share sessions, subscribe, block, and use `ONCE` |
 //! | `messages` | the check of the messages that a subscriber receives |
 //! | `backups` | downloads of backups |
 //! | `archivers` | an archiver that fetches the log |

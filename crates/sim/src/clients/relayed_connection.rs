@@ -120,11 +120,15 @@ impl RelayedConnection {
             encode_command(&mut bytes, words.as_ref());
             bytes.freeze()
         });
-        // The servers of this simulation cannot close a session, so the relay's session never grows old.
-        self.relay.set_time((world.now() / MS).min(SESSION_TTL_MS / 2));
+        self.set_time(world);
         let mut out = Output::default();
         self.relay.pipeline(encoded, &mut out);
         self.send(world, out)
+    }
+
+    /// The servers of this simulation cannot close a session, so the relay's session never grows old.
+    fn set_time(&mut self, world: &World) {
+        self.relay.set_time((world.now() / MS).min(SESSION_TTL_MS / 2));
     }
 
     /// Connects if necessary, and leaves a silent server if the application waits for an answer.
@@ -138,6 +142,7 @@ impl RelayedConnection {
             self.connection = Some(world.dial(self.client, host));
             self.is_watching = false;
             let mut out = Output::default();
+            self.set_time(world);
             self.relay.connected(&[], &mut out);
             if is_on("settings-forgotten") && !self.bugs.is_choosing {
                 out.server = replaced(&mut out.server, |words| {

@@ -28,6 +28,7 @@ use super::client_links::Received;
 use super::network::HostIndex;
 use super::socket_thread::{Mailbox, check_gone};
 use crate::checks::jobs::LISTS;
+use crate::clients::passers_by::COUNTERS;
 use crate::invariants::{Violation, violation};
 
 /// The frontend of a simulated server, and the order in which its clients began to wait.
@@ -204,17 +205,23 @@ impl World {
             self.write_answers(host, from);
             return Ok(());
         }
-        if let [name, word] = words
-            && name == "PING"
-        {
-            let answer = format!("${}\r\n{}\r\n", word.len(), String::from_utf8_lossy(word));
-            side.clients.step(Input::Answered(from, answer.as_bytes()), &mut Output::default());
+        if words[0] == "hello" {
+            side.clients.get_mut(from).into_iter().for_each(|client| client.protocol = Protocol::Resp3);
+            side.clients.step(Input::Answered(from, b"+OK\r\n"), &mut Output::default());
             self.write_answers(host, from);
             return Ok(());
         }
         let level = process.replica.machine().map_or(0, Machine::level);
         if let Some(error) = refusal_of_session(words, level).filter(|_| continues_session(words)) {
             side.clients.step(Input::Refused(from, error), &mut Output::default());
+            self.write_answers(host, from);
+            return Ok(());
+        }
+        let is_revoked =
+            from.0.is_multiple_of(4) && words.get(1).is_some_and(|key| key.starts_with(COUNTERS.as_bytes()));
+        if is_revoked && side.clients.get(from).is_some_and(Client::repeats) {
+            side.clients
+                .step(Input::Refused(from, "NOPERM the permission was revoked"), &mut Output::default());
             self.write_answers(host, from);
             return Ok(());
         }

@@ -11,11 +11,11 @@ use crate::security::client_tls::Certificates;
 use crate::support::programs::{node_with_library, package, run, run_application, script};
 
 const OLDEST: &str = "ioredis@5.4.0";
-const NEWEST: &str = "ioredis@6.2.0";
+pub(super) const NEWEST: &str = "ioredis@6.2.0";
 const TYPES: [&str; 2] = ["typescript@5.9.3", "@types/node@20.19.43"];
 
 /// Runs a script that gets our client library as the first argument.
-fn node(ioredis: &str, name: &str) -> Command {
+pub(super) fn node(ioredis: &str, name: &str) -> Command {
     node_with_library(&[&[ioredis][..], &TYPES].concat(), name)
 }
 

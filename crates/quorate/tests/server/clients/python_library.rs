@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use crate::clients::redis_clients::cluster_for_applications;
 use crate::support::programs::{package, python, run};
 
-const VERSIONS: [&str; 3] = ["redis==5.1.0", "redis==7.4.0", "redis==8.2.1"];
+pub(super) const VERSIONS: [&str; 3] = ["redis==5.1.0", "redis==7.4.0", "redis==8.2.1"];
 
 fn scripts_in(directory: &str) -> Vec<PathBuf> {
     let files = std::fs::read_dir(package(directory)).unwrap().map(|file| file.unwrap().path());

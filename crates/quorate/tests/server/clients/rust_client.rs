@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::{Config, blocking, tcp};
-use quorate_harness::{Cluster, Plan, eventually};
+use quorate_harness::{Cluster, Plan, Server, eventually};
 use redis::{AsyncCommands, Commands, RedisResult, Script};
 
 const ORDERS: u64 = 3_000;
@@ -174,4 +174,34 @@ fn the_deepest_document_arrives_as_nested_arrays() {
     let (reply,): (redis::Value,) = transaction.query(&mut db).unwrap();
     let levels = std::iter::successors(reply.as_sequence(), |items| items.last()?.as_sequence());
     assert_eq!(levels.count(), LEVELS);
+}
+
+#[test]
+fn clients_for_rust_leave_no_sessions_behind() {
+    let server = Server::alone(&[]);
+    server.client().call_all(&["ACL SETUSER app on >secret ~* +@all"]);
+    let sessions = || server.number("quorate_sessions");
+    for last in ["PING", "WATCH n", "AUTH app secret", "RESET"] {
+        let mut db = blocking::Redis::connect([server.address()]).unwrap();
+        for command in ["AUTH app secret", "INCR n", last] {
+            let (name, arguments) = command.split_once(' ').unwrap_or((command, ""));
+            redis::cmd(name).arg(Vec::from_iter(arguments.split_terminator(' '))).exec(&mut db).unwrap();
+        }
+        drop(db);
+        assert_eq!(sessions(), 0, "{last}");
+    }
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let mut db = tcp::Redis::connect([server.address()]).unwrap();
+        let is_blocked = async {
+            while server.number("blocked_clients") == 0 {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            reply = db.blpop::<_, ()>("jobs", 0.0) => panic!("{reply:?}"),
+            () = is_blocked => assert_eq!(sessions(), 1),
+        }
+        db.close().await;
+    });
+    assert_eq!(sessions(), 0);
 }

@@ -1,4 +1,4 @@
-//! A proxy tells slow servers from failed ones.
+//! A proxy and the client libraries tell slow servers from failed ones.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -7,8 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_client::blocking;
 use quorate_harness::{Cluster, Server, ask, eventually, free_port, pause, wait_closely, wait_until, words};
 use quorate_resp::Frame;
+
+use super::javascript_library::{NEWEST, node};
+use super::python_library::VERSIONS;
+use crate::support::programs::{python, run};
 
 /// Longer than the usual health checks may take.
 const SLOW_MS: u64 = 1_200;
@@ -105,4 +110,27 @@ fn replies_prove_that_a_server_serves_only_if_they_needed_a_majority() {
         (outages() > before).then_some(())
     });
     client.is_refused(&["INCR", "n"], "INDOUBT");
+}
+
+/// With the usual patience, every health check would fail, and the clients would give up after 18 seconds.
+#[test]
+fn client_libraries_wait_for_slow_servers() {
+    const RETRY_SECONDS: u64 = 16;
+    const BLOCKED_SECONDS: u64 = 21;
+    let (server, delays) = (Server::alone(&[]), Arc::new(Delays::default()));
+    let address = delays.before(&server);
+    delays.of_all_ms.store(SLOW_MS, SeqCst);
+    let arguments = [address.clone(), RETRY_SECONDS.to_string(), BLOCKED_SECONDS.to_string()];
+    thread::scope(|scope| {
+        for mut program in [python(&[VERSIONS[2]], "slow_server.py"), node(NEWEST, "slow_server.cjs")] {
+            program.args(&arguments);
+            scope.spawn(move || assert_eq!(run(&mut program), "no job\n"));
+        }
+        let mut db =
+            blocking::Redis::connect([address]).unwrap().retry_for(Duration::from_secs(RETRY_SECONDS));
+        assert_eq!(
+            redis::cmd("BLPOP").arg("jobs").arg(BLOCKED_SECONDS).query(&mut db),
+            Ok(redis::Value::Nil)
+        );
+    });
 }

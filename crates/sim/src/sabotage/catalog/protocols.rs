@@ -129,6 +129,8 @@ bugs! {
     "eviction-overtakes-policy": Clusters(conditions::tenants), seed 1;
     /// the servers have different limits for a database, so they disagree about OOM
     "own-database-limit": Clusters(conditions::tenants), seed 1;
+    /// a change of a database's settings runs although it names an older version
+    "late-settings-apply": Clusters(conditions::tenants), seed 1;
     /// a changed document keeps its old entry in a search index
     "stale-index-entry": Clusters(conditions::searches), seed 1;
     /// a search returns a key that has expired, but is not removed yet
@@ -169,8 +171,14 @@ bugs! {
     "repeats-unnumbered": Clusters(conditions::relayed), seed 1;
     /// a relay uses the number of a command that it has given up for another one
     "number-used-again": Clusters(conditions::relayed), seed 6;
-    /// a relay uses the numbers again that the server has given to the writes of a subscriber
-    "subscriber-numbers-reused": Clusters(conditions::passers_by), seed 1;
+    /// a relay sends the writes of a subscriber without sequence numbers
+    "subscriber-writes-unnumbered": Clusters(conditions::passers_by), seed 1;
+    /// a relay loses the element that a blocking command has taken before its timeout was shortened
+    "earlier-timeouts-forgotten": Clusters(conditions::passers_by), seed 1;
+    /// a relay passes on the refusal of a retry, although the first attempt has run
+    "refused-retry-is-final": Clusters(conditions::passers_by), seed 1;
+    /// a relay sends ONCE behind a write that must be retried
+    "once-overtakes-retry": Clusters(conditions::passers_by), seed 1;
     /// the next client of a spare session begins with the last number of the previous client
     "spare-session-repeats-number": Clusters(conditions::passers_by), seed 1;
     /// a relay sends a write behind a read whose reply is not stored, and a retry of the read sees the write
