@@ -297,6 +297,9 @@ impl Groups {
             // The sender lives as long as `self`.
             let _ = changes.wait_for(|heard| heard.is_some_and(|sharding| sharding.groups() >= child)).await;
             info!("a split has created group {child}");
+            if let Some(parent) = self.sharding.heard().and_then(|sharding| sharding.parent_of(child)) {
+                sessions::inherit(self.at(usize::from(parent - 1)), state.clone());
+            }
             // The routers must be able to learn of the child before a group connection passes on a refusal.
             self.tell_serving(|news| news.young.set(child, true));
             self.sharding.use_groups(child);

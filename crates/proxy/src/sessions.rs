@@ -3,6 +3,9 @@
 //!
 //! Only its owner can close a session. So a *closer* is a task that logs in as that user, on a connection of
 //! its own, and closes the user's sessions one after the other. Like a client, a closer follows a failover.
+//!
+//! The child of a split begins with copies of its parent's sessions. They are closed together with the
+//! originals.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -67,6 +70,8 @@ struct State {
     spares: VecDeque<Spare>,
     /// An owner has an entry as long as it has a closer.
     backlogs: HashMap<Owner, Backlog>,
+    /// The children of this group's splits, with the time at which the proxy has heard of each.
+    children: Vec<(Arc<Group>, u64)>,
 }
 
 #[derive(Default)]
@@ -120,6 +125,11 @@ impl Sessions {
     }
 }
 
+/// Records that the child of a split may have a copy of each session that its parent has now.
+pub(crate) fn inherit(parent: &Group, child: Arc<Group>) {
+    parent.sessions.lock().children.push((child, parent.clock_ms(Instant::now())));
+}
+
 /// Keeps or closes a session that a relay has released.
 pub(crate) fn release(group: &Arc<Group>, certified: &CertifiedUser, session: ReleasedSession) {
     if session.login.iter().map(Bytes::len).sum::<usize>() > LOGIN_BYTES_MAX {
@@ -128,13 +138,13 @@ pub(crate) fn release(group: &Arc<Group>, certified: &CertifiedUser, session: Re
     let owner = Owner { certified: certified.clone(), login: session.login.clone() };
     let state = &mut *group.sessions.lock();
     if !session.is_reusable {
-        return close(group, state, owner, session.id);
+        return close(group, state, owner, &session);
     }
     state.spares.push_back(Spare { owner, session, since: Instant::now() });
     if state.spares.len() > SPARE_MAX
         && let Some(oldest) = state.spares.pop_front()
     {
-        close(group, state, oldest.owner, oldest.session.id);
+        close(group, state, oldest.owner, &oldest.session);
     }
 }
 
@@ -142,7 +152,7 @@ pub(crate) fn release(group: &Arc<Group>, certified: &CertifiedUser, session: Re
 pub(crate) fn close_spares(group: &Arc<Group>, age: Duration) {
     let state = &mut *group.sessions.lock();
     while let Some(spare) = state.spares.pop_front_if(|spare| spare.since.elapsed() >= age) {
-        close(group, state, spare.owner, spare.session.id);
+        close(group, state, spare.owner, &spare.session);
     }
 }
 
@@ -155,13 +165,16 @@ pub(crate) async fn watch(group: Arc<Group>) {
     }
 }
 
-fn close(group: &Arc<Group>, state: &mut State, owner: Owner, id: Bytes) {
+fn close(group: &Arc<Group>, state: &mut State, owner: Owner, session: &ReleasedSession) {
+    for (child, _) in state.children.iter().filter(|(_, heard_ms)| session.since_ms <= *heard_ms) {
+        close(child, &mut child.sessions.lock(), owner.clone(), session);
+    }
     if *group.sessions.closing.borrow() >= CLOSING_MAX {
         return;
     }
     group.sessions.closing.send_modify(|closing| *closing += 1);
     let backlog = state.backlogs.entry(owner.clone()).or_default();
-    backlog.ids.push_back(id);
+    backlog.ids.push_back(session.id.clone());
     if backlog.closers == 0 {
         backlog.closers = 1;
         Closer::start(group.clone(), owner);

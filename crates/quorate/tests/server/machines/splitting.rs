@@ -208,6 +208,27 @@ fn a_full_group_is_split_as_advised_and_its_archive_has_every_instant() {
 }
 
 #[test]
+fn a_proxy_closes_the_copies_of_its_sessions_in_the_child_of_a_split() {
+    let mut fleet = Fleet::plan_for_splits(2, 3);
+    fleet.apart = vec![1];
+    fleet.start([1]);
+    fleet.succeeds(1, "machines bootstrap");
+    let sessions_of = |group: u16| {
+        let mut server = Client::of(TcpStream::connect((host(1), fleet.ports[0] + 10 * group)).unwrap());
+        server.number("quorate_sessions")
+    };
+    let proxy = fleet.proxy(1, &[]);
+    let mut client = proxy.client();
+    fill(&mut client, "before");
+    fleet.succeeds(1, "machines split --to 3 --yes");
+    assert_ne!(sessions_of(3), 0);
+    fill(&mut client, "after");
+    drop(client);
+    assert!(proxy.stop().success());
+    eventually("the end of the sessions", || (1..=3).all(|group| sessions_of(group) == 0));
+}
+
+#[test]
 fn a_lower_number_of_groups_in_the_settings_is_not_taken_for_a_split() {
     let mut fleet = Fleet::plan(3);
     fleet.apart = vec![1];
