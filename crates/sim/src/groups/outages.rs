@@ -18,6 +18,7 @@
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
 //! | `deserter` | the promise that a worker which has left takes no job |
+//! | `leftovers` | the promise that clients leave nothing behind |
 //! | `workload` | the commands, and the check that each write runs once, in order and in the right database |
 
 mod application;
@@ -28,6 +29,7 @@ mod dispatch;
 mod faults;
 mod group_connection;
 mod health;
+mod leftovers;
 mod network;
 mod package;
 mod proxy;
@@ -238,20 +240,25 @@ impl Scenario {
         self.network.schedule.at(0, Happening::Tick);
         // This loop ends, because every command has a time limit.
         while self.is_sending() || !self.applications.iter().all(Application::is_idle) {
-            match self.network.schedule.next().expect("each tick schedules the next one") {
-                Happening::Tick => self.tick()?,
-                Happening::Wake(process) => self.wake(process)?,
-                Happening::ForReplica(place, event) => {
-                    self.servers[place].give(event);
-                    self.wake(Process::Server(place))?;
-                }
-                Happening::Split => self.split()?,
-                Happening::Fault(fault) => self.strike(fault)?,
-            }
+            self.step()?;
         }
         self.check_lists()?;
         self.splitter.iter().try_for_each(|it| it.states.check(&mut self.network.prng))?;
+        self.check_leftovers()?;
         Ok(self.applications.iter().map(|application| application.workload.confirmed()).sum())
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        match self.network.schedule.next().expect("each tick schedules the next one") {
+            Happening::Tick => self.tick(),
+            Happening::Wake(process) => self.wake(process),
+            Happening::ForReplica(place, event) => {
+                self.servers[place].give(event);
+                self.wake(Process::Server(place))
+            }
+            Happening::Split => self.split(),
+            Happening::Fault(fault) => self.strike(fault),
+        }
     }
 
     /// Whether the applications still send commands.

@@ -71,6 +71,11 @@ impl Machine {
             |(ancestor, last): &(ClusterId, Index)| *ancestor == cluster && key.index <= last.0;
         cluster == self.cluster || self.lineage.ancestors.iter().any(is_inherited)
     }
+
+    /// Whether the client's session with this id exists here, perhaps as a copy from an ancestor.
+    pub fn has_session(&self, id: SessionId) -> bool {
+        self.may_have_session(id) && self.sessions.ttl_ms(id.key).is_some()
+    }
 }
 
 fn is_next(following: Following, index: Index) -> bool {

@@ -131,6 +131,15 @@ impl Application {
         self.check_time_limit(record, network.now())
     }
 
+    /// Closes the connection at the end of the run.
+    pub(super) fn leave(&mut self, network: &mut Network) {
+        match self.connection.take() {
+            Some(Connection::Plain(socket, _)) => network.close(socket),
+            Some(Connection::Package(mut package)) => package.close_with_session(network),
+            None => {}
+        }
+    }
+
     fn send(&mut self, network: &mut Network) {
         let mut requests = Vec::new();
         if self.connection.is_none() {
@@ -255,8 +264,9 @@ impl Application {
         let Some(request) = self.unanswered.front().filter(|_| now > self.first_since + FAILOVER) else {
             return Ok(());
         };
-        // A retry restarts the timeout of a blocking command. Even the failure of an unrelated group can
-        // cause a retry, because the proxy then disconnects client libraries that have used that group.
+        // The timeout of a blocking command restarts if a split moves its key. Even the failure of an
+        // unrelated group can cause a retry, because the proxy then disconnects client libraries that have
+        // used that group.
         let (timeout, since) = if let Expected::Timeout(timeout) = request.expected {
             (timeout, self.first_since.max(record.last_change(self.everything()) + self.time_limit))
         } else {

@@ -42,7 +42,7 @@ impl GroupConnection {
     }
 
     pub(super) fn close(&mut self, network: &mut Network) {
-        self.uplink.close(network);
+        self.uplink.finish(network);
     }
 
     /// Tells the server that the client has left. Returns whether the group connection stays until the server
@@ -60,7 +60,8 @@ impl GroupConnection {
         network: &mut Network,
     ) -> Vec<Bytes> {
         self.uplink.fence.iter_mut().for_each(|fence| fence.known = known_groups);
-        let is_held = !takes_replies && self.uplink.virtual_link().is_some() && !self.uplink.relay.is_idle();
+        let awaits_replies = !self.uplink.relay.is_idle() && !self.uplink.relay.is_subscribed();
+        let is_held = !takes_replies && self.uplink.virtual_link().is_some() && awaits_replies;
         let reading = if is_held { Reading::Nothing } else { self.uplink.read(network) };
         if self.uplink.out.client.iter().any(|answer| matches!(answer, Answer::Reply(_))) {
             self.uplink.restart();

@@ -8,6 +8,7 @@ use quorate_multiplex::{Ending, VirtualId};
 use quorate_replica::Event;
 
 use super::faults::Fault;
+use super::leftovers::KnownSessions;
 use super::sharing::Sharing;
 use crate::world::prng::Prng;
 use crate::world::schedule::{Micros, SECOND, Schedule};
@@ -65,6 +66,7 @@ pub(super) struct Network {
     /// The processes that listen, and the connections that they have not accepted yet.
     backlogs: BTreeMap<Process, Vec<Socket>>,
     pub(super) sharing: Sharing,
+    pub(super) sessions: KnownSessions,
     pub(super) trace: Option<String>,
 }
 
@@ -77,6 +79,7 @@ impl Network {
             ends: Vec::new(),
             backlogs: BTreeMap::new(),
             sharing: Sharing::default(),
+            sessions: KnownSessions::default(),
             trace: is_traced.then(String::new),
         }
     }
@@ -106,6 +109,7 @@ impl Network {
     pub(super) fn close_all(&mut self, process: Process) {
         self.backlogs.remove(&process);
         self.sharing.forget(process);
+        self.sessions.forget(process);
         for at in 0..self.ends.len() {
             if self.ends[at].owner == process {
                 self.close(Socket::Tcp(at));
@@ -139,6 +143,12 @@ impl Network {
 
     pub(super) fn drop_everything(&mut self, at: usize) {
         [at, at ^ 1].into_iter().for_each(|at| self.ends[at].is_stalled = true);
+    }
+
+    /// Whether a firewall drops everything on this connection.
+    pub(super) fn is_stalled(&self, socket: Socket) -> bool {
+        let (Socket::Tcp(at) | Socket::Virtual(at, _)) = socket;
+        self.ends[at].is_stalled
     }
 
     /// Sends these bytes, and removes those that were sent. As with TCP, sending succeeds even if the other

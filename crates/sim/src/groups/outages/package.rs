@@ -51,7 +51,17 @@ impl Package {
 
     pub(super) fn close(&mut self, network: &mut Network) {
         self.end_silence(network);
-        self.uplink.close(network);
+        self.uplink.finish(network);
+    }
+
+    /// Closes the session behind the last command, and then the connection. Without faults, the session ends.
+    pub(super) fn close_with_session(&mut self, network: &mut Network) {
+        if self.uplink.read(network) == Reading::Closed {
+            self.uplink.end_link(End::Left, network);
+        }
+        self.uplink.relay.close_session(&mut self.uplink.out);
+        self.uplink.flush(network);
+        self.close(network);
     }
 
     /// Takes these commands from the application. All earlier commands must have been answered.

@@ -139,6 +139,23 @@ impl Server {
         self.running.as_ref()?.replica.machine()
     }
 
+    /// Describes a client that still occupies this server. A real server notices a stalled connection with
+    /// TCP keepalive, which is not simulated.
+    pub(super) fn leftover_client(&self, network: &Network) -> Option<&'static str> {
+        let Running { clients, connections, .. } = self.running.as_ref()?;
+        let mut open = connections.iter().filter(|(_, connection)| !network.is_stalled(connection.socket));
+        open.find_map(|(id, _)| {
+            let is_in_session = clients.get(*id).is_some_and(|client| client.session().is_some());
+            [
+                (clients.channels().count(*id) > 0, "a subscriber"),
+                (clients.is_waiting(*id), "a blocked client"),
+                (is_in_session, "a connection in a session"),
+            ]
+            .into_iter()
+            .find_map(|(is_left, leftover)| is_left.then_some(leftover))
+        })
+    }
+
     pub(super) fn start(&mut self, network: &mut Network) -> Result<(), String> {
         let nonce = network.prng.draw();
         self.identity = self.identity.booted(nonce);

@@ -30,6 +30,8 @@ pub(super) struct Uplink {
     pub(super) fence: Option<Fence>,
     owner: Process,
     link: Option<Link>,
+    /// The peer of the latest connection.
+    last_peer: Option<Process>,
     pause: Micros,
     /// The next attempt begins at this time, or later.
     paused_until: Micros,
@@ -88,6 +90,7 @@ impl Uplink {
             fence: None,
             owner,
             link: None,
+            last_peer: None,
             pause: 0,
             paused_until: 0,
             used_at: network.now(),
@@ -162,22 +165,40 @@ impl Uplink {
         };
         let (input, replies) = (BytesMut::new(), RawReplies::default());
         self.link = Some(Link { socket, input, replies, peer, since: network.now(), is_rejected: false });
+        self.last_peer = Some(peer);
         self.limit.connected(network.now() / MS);
         let expect = self.fence.as_ref().map(|fence| {
             let mut bytes = BytesMut::new();
             encode_command(&mut bytes, &["GROUP", "EXPECT", &fence.routed.splits().to_string()]);
             bytes.freeze()
         });
+        self.relay.set_time(network.now() / MS * SESSION_FACTOR);
         self.relay.connected(expect.as_slice(), &mut self.out);
         true
     }
 
     /// Sends what the relay wants to send, or closes a connection that it no longer uses.
     pub(super) fn flush(&mut self, network: &mut Network) {
+        self.report_sessions(network);
         match &self.link {
             Some(link) if self.relay.is_connected() => network.send(link.socket, &mut self.out.server),
             Some(_) | None => self.close(network),
         }
+    }
+
+    fn report_sessions(&mut self, network: &mut Network) {
+        let Some(peer) = self.last_peer else { return };
+        self.relay.session().into_iter().for_each(|id| network.sessions.note(id, self.owner, peer));
+        while let Some(session) = self.relay.take_released_session() {
+            network.sessions.release(session.id, self.owner, peer);
+        }
+    }
+
+    /// Closes the connection for good, and releases the session.
+    pub(super) fn finish(&mut self, network: &mut Network) {
+        self.relay.release_session();
+        self.report_sessions(network);
+        self.close(network);
     }
 
     /// Gives the relay what has arrived.

@@ -15,6 +15,8 @@ bugs! {
     "idle-connection-trusted": Groups(outages::run), seed 10;
     /// a retry finds that its session had expired before the first attempt
     "old-session-kept": Groups(outages::run), seed 86;
+    /// a session stays until its TTL, because its relay has given up a command
+    "doubtful-session-forgotten": Groups(outages::run), seed 1;
     /// one failed group makes all proxies look dead
     "health-check-names-key": Groups(outages::run), seed 149;
     /// after an outage, a write is answered with QUEUED

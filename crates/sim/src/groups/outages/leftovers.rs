@@ -1,0 +1,118 @@
+//! The promise that clients leave nothing behind. At the end of a run, all clients leave, and the sessions
+//! that the relays have released are closed. Then no server may have a subscriber, a blocked client or a
+//! connection in a session. Only a session whose owner was killed, or never got its id, may wait for its TTL.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use quorate_resp::encode_command;
+
+use super::network::{Network, Process};
+use super::server::{GROUP_SIZE, Server, servers_of};
+use super::{APPLICATIONS, Scenario};
+use crate::groups::text;
+use crate::world::schedule::{MS, Micros};
+
+/// The time in which a healthy cluster notices that a client has left, or closes a session.
+const SETTLING: Micros = 500 * MS;
+
+/// The sessions whose ids the relays of living processes have received.
+#[derive(Default)]
+pub(super) struct KnownSessions(BTreeMap<Bytes, Known>);
+
+struct Known {
+    owner: Process,
+    /// The server or proxy that has opened the session.
+    peer: Process,
+    is_released: bool,
+}
+
+impl KnownSessions {
+    pub(super) fn note(&mut self, id: &Bytes, owner: Process, peer: Process) {
+        if !self.0.contains_key(id) {
+            self.0.insert(id.clone(), Known { owner, peer, is_released: false });
+        }
+    }
+
+    pub(super) fn release(&mut self, id: Bytes, owner: Process, peer: Process) {
+        self.0.entry(id).or_insert(Known { owner, peer, is_released: true }).is_released = true;
+    }
+
+    /// The sessions that were released since the last call, each with its peer.
+    fn take_released(&mut self) -> Vec<(Bytes, Process)> {
+        let take = |(id, known): (&Bytes, &mut Known)| {
+            std::mem::take(&mut known.is_released).then(|| (id.clone(), known.peer))
+        };
+        self.0.iter_mut().filter_map(take).collect()
+    }
+
+    /// Forgets the sessions of a process that has died.
+    pub(super) fn forget(&mut self, owner: Process) {
+        self.0.retain(|_, known| known.owner != owner);
+    }
+}
+
+impl Scenario {
+    /// Makes all clients leave, and checks that nothing of them remains.
+    pub(super) fn check_leftovers(&mut self) -> Result<(), String> {
+        self.deserter = None;
+        self.couriers.clear();
+        self.applications.iter_mut().for_each(|application| application.leave(&mut self.network));
+        // A proxy may open sessions of its own to close those of the client libraries, so there are two
+        // rounds.
+        for _ in 0..2 {
+            self.network.close_all(Process::Application(APPLICATIONS));
+            self.settle()?;
+            self.close_released_sessions();
+            self.settle()?;
+        }
+        for (place, server) in self.servers.iter().enumerate() {
+            if let Some(leftover) = server.leftover_client(&self.network) {
+                return Err(format!("all clients have left, but server {place} still has {leftover}"));
+            }
+        }
+        let machines: Vec<_> = self.servers.iter().filter_map(Server::machine).collect();
+        for (id, Known { owner, .. }) in &self.network.sessions.0 {
+            // The id of a session through a proxy has a part for each group.
+            let mut parts = id.split(|byte| *byte == b',').filter_map(|part| text(part).parse().ok());
+            if parts.any(|part| machines.iter().any(|machine| machine.has_session(part))) {
+                return Err(format!("{owner:?} leaves the session {} behind", text(id)));
+            }
+        }
+        Ok(())
+    }
+
+    fn settle(&mut self) -> Result<(), String> {
+        let end = self.network.now() + SETTLING;
+        while self.network.now() < end {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Stands for the closers of the proxies, and for the separate connection of a client library.
+    fn close_released_sessions(&mut self) {
+        for (id, peer) in self.network.sessions.take_released() {
+            self.places_of(peer).into_iter().for_each(|place| send_close(place, &id, &mut self.network));
+        }
+    }
+
+    /// The processes that close a session of this peer. The child of a split has copies of its parent's
+    /// sessions.
+    fn places_of(&self, peer: Process) -> Vec<Process> {
+        let Process::Server(place) = peer else { return vec![peer] };
+        let (own, sharding) = ((place / GROUP_SIZE) as u8 + 1, self.settings.sharding());
+        let descends = |group: &u8| {
+            std::iter::successors(Some(*group), |it| sharding.parent_of(*it)).any(|it| it == own)
+        };
+        (1..=self.settings.groups).filter(descends).map(|group| servers_of(group)[0]).collect()
+    }
+}
+
+fn send_close(peer: Process, id: &[u8], network: &mut Network) {
+    let mut command = BytesMut::new();
+    encode_command(&mut command, &[b"SESSION", &b"CLOSE"[..], id]);
+    if let Some(socket) = network.connect(Process::Application(APPLICATIONS), peer, true) {
+        network.send(socket, &mut command);
+    }
+}
