@@ -242,7 +242,7 @@ class Connection extends Duplex {
 
   receive(replies) {
     const { relay } = this;
-    this.heardAt = performance.now();
+    relay.nowMs = this.heardAt = performance.now();
     for (const reply of replies) {
       const { isSaved } = relay;
       const reason = relay.received(reply);

@@ -12,7 +12,7 @@ const { Role, changesSettings, isRead, namesSession, startAfter } = require("./r
 const { send } = require("./sending.js");
 const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
 const { awaitsConfirmation, isMessage } = require("./subscriptions.js");
-const { tryEarlierTimeout } = require("./timeouts.js");
+const { beginNextTimeout, blocks, tryEarlierTimeout } = require("./timeouts.js");
 
 // Handles what a server sends to a relay. Each connection state has its own handler.
 
@@ -245,6 +245,7 @@ function retireAnswered(relay, hasRun) {
   for (; relay.answered > 0; relay.answered -= 1) {
     const command = relay.commands.shift();
     relay.sent -= 1;
+    if (blocks(command)) beginNextTimeout(relay);
     relay.cachesNext = hasRun && command.role === Role.CACHING;
     if (hasRun) relay.remember(command, isTransaction);
   }

@@ -48,7 +48,7 @@ function timeoutOf(relay, { frame }) {
     /** The timeout that the client has named, and the timeout that the command names now. */
     lengthMs,
     leftMs: lengthMs,
-    /** When the wait began. Unknown if the command stands behind another blocking command. */
+    /** When the wait began. Unknown while the command stands behind another blocking command. */
     sinceMs: before < 0 ? relay.nowMs : undefined,
     /** The command was sent with its present timeout. */
     isSent: false,
@@ -63,6 +63,14 @@ function setTimeoutWord(command, word) {
   const words = texts(command.frame);
   words[command.timeout.place] = word;
   command.frame = encode(words);
+}
+
+/** Begins the timeout of the first blocking command in the queue, because an earlier one has ended. */
+function beginNextTimeout({ commands, nowMs }) {
+  let next = 0;
+  while (next < commands.length && !blocks(commands.at(next))) next += 1;
+  const timeout = next < commands.length && commands.at(next).timeout;
+  if (timeout) timeout.sinceMs ??= nowMs;
 }
 
 /** Gives the first blocking command in the queue the time that is left, because a connection begins. */
@@ -93,4 +101,4 @@ function tryEarlierTimeout(command, error) {
   return true;
 }
 
-module.exports = { blocks, shortenTimeout, timeoutOf, tryEarlierTimeout };
+module.exports = { beginNextTimeout, blocks, shortenTimeout, timeoutOf, tryEarlierTimeout };

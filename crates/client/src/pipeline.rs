@@ -483,6 +483,7 @@ impl Driver {
         input: &mut BytesMut,
         output: &mut BytesMut,
     ) -> Result<(), Ended> {
+        self.set_time();
         while let Some(frame) =
             decoder.decode(input).map_err(|error| Ended::Unavailable(error.to_string()))?
         {

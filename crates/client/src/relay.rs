@@ -238,7 +238,7 @@ pub struct Relay {
     has_pool: bool,
     /// The sessions that the relay no longer uses, until the caller takes them.
     released: Vec<ReleasedSession>,
-    /// The caller's monotonic clock at the client's latest command, or when the connection began.
+    /// The caller's monotonic clock at the latest command, reply or new connection.
     now_ms: u64,
     /// The value of `now_ms` when the session was requested.
     session_since_ms: u64,

@@ -336,6 +336,7 @@ class Channel:
             self._lose("the server has closed the connection")
             return
         self._silent_since = time.monotonic()
+        self.relay.now_ms = 1000 * self._silent_since
         self._close_second()
         try:
             for part, count in self._replies.feed(data):

@@ -25,7 +25,7 @@ from .request import Command, Role
 from .sending import forget_session, send
 from .state import ClientTransaction, ConnectionState, RelayState, Storing, Watch
 from .subscriptions import awaits_confirmation, confirm, is_message
-from .timeouts import try_earlier_timeout
+from .timeouts import begin_next_timeout, try_earlier_timeout
 
 NEEDS_ALL_GROUPS = b"a session that can be saved needs all groups, and one of them cannot serve"
 
@@ -316,6 +316,8 @@ def _retire_answered(relay: RelayState, has_run: bool) -> None:
     while relay.answered:
         relay.answered -= 1
         command = relay.commands.popleft()
+        if command.blocks:
+            begin_next_timeout(relay)
         relay.caches_next = has_run and command.role is Role.CACHING
         if has_run and command.role is not Role.ORDINARY:
             relay.remember(command, is_transaction)

@@ -181,6 +181,7 @@ class Channel:
 
     def read(self, data: bytes) -> None:
         self._silent_since = self._loop.time()
+        self.relay.now_ms = 1000 * self._silent_since
         self._close_second()
         try:
             for part, count in self._replies.feed(data):

@@ -55,6 +55,13 @@ def timeout_of(relay: RelayState, command: Command) -> Timeout | None:
     return Timeout(place, is_in_seconds, length_ms, length_ms, since_ms) if length_ms else None
 
 
+def begin_next_timeout(relay: RelayState) -> None:
+    """Begins the timeout of the first blocking command in the queue, because an earlier one has ended."""
+    command = next((one for one in relay.commands if one.blocks), None)
+    if command is not None and command.timeout is not None and command.timeout.since_ms is None:
+        command.timeout.since_ms = relay.now_ms
+
+
 def shorten_timeout(relay: RelayState) -> None:
     """Gives the first blocking command in the queue the time that is left, because a connection
     begins.

@@ -39,6 +39,7 @@ impl Relay {
 
     /// Handles the error with which a group that was split refuses a command. No retry in this group could
     /// succeed, so the client gets the error. That client must be a router, which sends the command again.
+    /// For a blocking command, the error also names the rest of its timeout, and the ids that stand for `$`.
     ///
     /// # Errors
     /// If the relay must leave this server.
@@ -46,7 +47,9 @@ impl Relay {
         let is_answer = self.state == ConnectionState::AwaitingReplies && self.answered < self.sent;
         if is_answer && let Some(error) = refusal.error() {
             let command = &mut self.commands[self.answered];
-            command.refusal = command.refusal.take().or_else(|| command.request.with_starts(error));
+            let timed = command.timeout.as_mut().map(|timeout| timeout.append_to(error, self.now_ms));
+            let with_starts = command.request.with_starts(timed.as_deref().unwrap_or(error));
+            command.refusal = command.refusal.take().or(with_starts).or(timed);
         }
         self.receive(refusal, true, out)
     }
@@ -305,7 +308,11 @@ impl Relay {
         let is_transaction = self.answered > 1;
         for _ in 0..std::mem::take(&mut self.answered) {
             self.caches_next = false;
-            if let Some(command) = self.commands.pop_front().filter(|_| has_run) {
+            let Some(command) = self.commands.pop_front() else { return };
+            if command.request.blocks() {
+                self.begin_next_timeout();
+            }
+            if has_run {
                 self.caches_next = command.request.role == Role::Caching;
                 self.remember(&command.request, is_transaction);
             }

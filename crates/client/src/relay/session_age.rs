@@ -27,8 +27,9 @@ impl Relay {
         self.reads.is_impatient = retry_ms < RETRY_MS_MIN;
     }
 
-    /// Tells the relay the time of a monotonic clock, before each command of the client and each new
-    /// connection. A relay that is never told the time keeps its session until the session expires.
+    /// Tells the relay the time of a monotonic clock, before each command of the client, each new connection,
+    /// and the replies that have just arrived. A relay that is never told the time keeps its session until
+    /// the session expires.
     pub fn set_time(&mut self, now_ms: u64) {
         sabotage!(set_time());
         self.now_ms = now_ms;

@@ -30,7 +30,7 @@ pub(super) struct Timeout {
     length_ms: u64,
     /// The timeout that the command names now.
     left_ms: u64,
-    /// When the wait began. Unknown if the command stood behind another blocking command.
+    /// When the wait began. Unknown while the command stands behind another blocking command.
     since_ms: Option<u64>,
     /// The command was sent with its present timeout.
     pub(super) is_sent: bool,
@@ -38,6 +38,26 @@ pub(super) struct Timeout {
     earlier: VecDeque<Bytes>,
     /// An earlier attempt has run, so the timeout is no longer shortened.
     has_run: bool,
+}
+
+impl Timeout {
+    /// The time that is left. It is at least 1, because a timeout of 0 would never end.
+    fn rest_ms(&mut self, now_ms: u64) -> u64 {
+        let waited_ms = now_ms.saturating_sub(*self.since_ms.get_or_insert(now_ms));
+        self.length_ms.saturating_sub(waited_ms).max(1)
+    }
+
+    /// This time, in the unit of the command.
+    fn word(&self, ms: u64) -> String {
+        if self.is_in_seconds { format!("{}.{:03}", ms / 1_000, ms % 1_000) } else { ms.to_string() }
+    }
+
+    /// This error, followed by ` TIMEOUT`, the index of the timeout among the words, and the time that is
+    /// left.
+    pub(super) fn append_to(&mut self, error: &[u8], now_ms: u64) -> Bytes {
+        let rest_ms = self.rest_ms(now_ms);
+        [error, format!(" TIMEOUT {} {}", self.place, self.word(rest_ms)).as_bytes()].concat().into()
+    }
 }
 
 impl Request {
@@ -91,6 +111,14 @@ impl Relay {
         }))
     }
 
+    /// Begins the timeout of the first blocking command in the queue, because an earlier one has ended.
+    pub(super) fn begin_next_timeout(&mut self) {
+        let next = self.commands.iter_mut().find(|command| command.request.blocks());
+        if let Some(timeout) = next.and_then(|command| command.timeout.as_mut()) {
+            timeout.since_ms.get_or_insert(self.now_ms);
+        }
+    }
+
     /// Gives the first blocking command in the queue the time that is left, because a connection begins.
     pub(super) fn shorten_timeout(&mut self) {
         let Some(Command { request, timeout: Some(timeout), .. }) =
@@ -98,9 +126,7 @@ impl Relay {
         else {
             return;
         };
-        let waited_ms = self.now_ms.saturating_sub(*timeout.since_ms.get_or_insert(self.now_ms));
-        // A timeout of 0 would never end.
-        let left_ms = timeout.length_ms.saturating_sub(waited_ms).max(1);
+        let left_ms = timeout.rest_ms(self.now_ms);
         let is_shorter = left_ms + SHORTENING_MS_MIN <= timeout.left_ms;
         if !is_shorter || timeout.has_run || timeout.earlier.len() + 1 == ATTEMPTS_MAX {
             return;
@@ -108,11 +134,7 @@ impl Relay {
         if timeout.is_sent && request.effect.writes() {
             timeout.earlier.extend(words(&request.bytes).nth(timeout.place).map(Bytes::copy_from_slice));
         }
-        let word = match timeout.is_in_seconds {
-            true => format!("{}.{:03}", left_ms / 1_000, left_ms % 1_000),
-            false => left_ms.to_string(),
-        };
-        request.replace_word(timeout.place, word.as_bytes());
+        request.replace_word(timeout.place, timeout.word(left_ms).as_bytes());
         (timeout.left_ms, timeout.is_sent) = (left_ms, false);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Relay;
 use super::effect::Effect;
-use super::request::words;
+use super::request::{Request, words};
 use super::state::ConnectionState;
 
 impl Relay {
@@ -55,11 +55,23 @@ impl Relay {
     /// end with a timeout. A command that is only queued in a transaction does not count.
     #[must_use]
     pub fn awaited_access(&self) -> Option<&[u8]> {
-        let is_own = self.reads.skips_reply || self.awaits_acknowledgement;
-        let is_answer = self.state == ConnectionState::AwaitingReplies && !is_own;
-        let request =
-            &self.commands.get(self.answered).filter(|_| is_answer && self.answered < self.sent)?.request;
+        let request = self.awaited()?;
         words(&request.bytes).next().filter(|_| matches!(request.effect, Effect::Read | Effect::Write))
+    }
+
+    /// The words of the command that gets the next reply, if that command neither reads nor writes keys.
+    #[must_use]
+    pub fn awaited_command_without_data(&self) -> Option<impl Iterator<Item = &[u8]>> {
+        self.awaited()
+            .filter(|request| request.effect == Effect::Neither)
+            .map(|request| words(&request.bytes))
+    }
+
+    fn awaited(&self) -> Option<&Request> {
+        let is_own = self.reads.skips_reply || self.awaits_acknowledgement;
+        let is_answer =
+            self.state == ConnectionState::AwaitingReplies && !is_own && self.answered < self.sent;
+        self.commands.get(self.answered).filter(|_| is_answer).map(|command| &command.request)
     }
 
     /// Reports that the connection was idle for a while: it may have ended unnoticed, and the session may

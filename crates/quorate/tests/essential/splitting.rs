@@ -164,6 +164,23 @@ fn clients_of_a_proxy_get_no_error_from_a_split() {
 }
 
 #[test]
+fn a_blocking_command_keeps_its_deadline_in_a_split() {
+    let machines = start_two_groups();
+    let (proxy, mut monitor) = (machines.proxy(&[]), machines.groups[0][0].client());
+    answers(&mut monitor, &[("monitor", "+OK")]);
+    let mut next_pop =
+        || std::iter::from_fn(|| monitor.receive()).map(|it| text(&it)).find(|it| it.contains("BLPOP"));
+    let mut worker = proxy.client();
+    worker.send(&["BLPOP", "{b}jobs", "600"]);
+    assert!(next_pop().unwrap().ends_with(r#""600""#));
+    let _child = split(&machines, || {});
+    let retry = next_pop().unwrap();
+    assert!(retry.contains(r#""{b}jobs" "5"#), "{retry}");
+    answers(&mut proxy.client(), &[("rpush {b}jobs job", ":1")]);
+    assert_eq!(text(&items(worker.receive().unwrap())[1]), "job");
+}
+
+#[test]
 fn a_child_follows_an_entry_that_is_larger_than_a_command() {
     let (machines, value) = (start_two_groups(), "v".repeat(VALUE_BYTES_MAX));
     let child =

@@ -122,7 +122,7 @@ impl Router {
                 if copy.is_empty() {
                     return Some(Expected::Replaced(QUEUED));
                 }
-                let waiting = Waiting::new(Ok(with_starts(words_of(&copy), reply)));
+                let waiting = Waiting::new(Ok(continued(words_of(&copy), reply)));
                 self.resending.again.push(Waiting { is_silent, is_overtaken, ..waiting });
             }
             Expected::Exec(_) if is_refusal => {
@@ -297,9 +297,15 @@ fn beginning() -> Option<Bytes> {
     Some(command(&["MULTI"]))
 }
 
-/// Puts the ids into an `XREAD` that its relay has appended to the refusal. They stand for `$`.
-fn with_starts(mut words: Words, refusal: &[u8]) -> Words {
+/// Puts into a blocking command what its relay has appended to the refusal: the rest of the timeout, and the
+/// ids that stand for `$` in `XREAD`.
+fn continued(mut words: Words, refusal: &[u8]) -> Words {
     let text = text_of(refusal);
+    let mut timeout = text.split_once(" TIMEOUT ").into_iter().flat_map(|(_, rest)| rest.split(' '));
+    let word = timeout.next().and_then(|place| words.get_mut(place.parse::<usize>().ok()?));
+    if let Some((word, rest)) = word.zip(timeout.next()) {
+        *word = Bytes::copy_from_slice(rest.as_bytes());
+    }
     let ids = text.split_once(" STREAMS ").map(|(_, ids)| ids.rsplit(' '));
     for (word, id) in words.iter_mut().skip(1).rev().zip(ids.into_iter().flatten()) {
         *word = Bytes::copy_from_slice(id.as_bytes());

@@ -264,9 +264,9 @@ impl Application {
         let Some(request) = self.unanswered.front().filter(|_| now > self.first_since + FAILOVER) else {
             return Ok(());
         };
-        // The timeout of a blocking command restarts if a split moves its key. Even the failure of an
-        // unrelated group can cause a retry, because the proxy then disconnects client libraries that have
-        // used that group.
+        // A blocking command can end late, because its retry needs a server. Even the failure of an unrelated
+        // group can cause a retry, because the proxy then disconnects client libraries that have used that
+        // group.
         let (timeout, since) = if let Expected::Timeout(timeout) = request.expected {
             (timeout, self.first_since.max(record.last_change(self.everything()) + self.time_limit))
         } else {

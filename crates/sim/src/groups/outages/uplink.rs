@@ -207,6 +207,7 @@ impl Uplink {
             return Reading::Nothing;
         };
         let (received, mut reading) = (network.receive(*socket, input), Reading::Nothing);
+        self.relay.set_time(network.now() / MS * SESSION_FACTOR);
         *is_rejected = received == Err(Ending::Closed) && matches!(socket, Socket::Virtual(..));
         while let Some(reply) = replies.decode(input).expect("servers and proxies send valid replies") {
             let is_final =
