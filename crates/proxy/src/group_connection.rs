@@ -5,6 +5,7 @@
 //! is also faster, because the allocator hands out the memory that was freed last, which is still in the
 //! processor's cache.
 
+mod kills;
 mod loss;
 mod pool;
 
@@ -28,6 +29,8 @@ use crate::Group;
 use crate::attempt::{self, Attempt, Outcome};
 use crate::connector::CertifiedUser;
 use crate::link::Link;
+use kills::KnownId;
+pub(crate) use kills::KnownIds;
 use loss::{End, Inquiry};
 
 /// The memory that a command needs in addition to its bytes.
@@ -78,6 +81,8 @@ pub(crate) struct GroupConnection {
     reason: String,
     /// The client must reconnect, because it may have missed invalidations.
     has_missed: bool,
+    /// The id that a server has told the client.
+    known_id: Option<Box<KnownId>>,
 }
 
 /// What the client allows a group connection in one poll.
@@ -116,6 +121,7 @@ impl GroupConnection {
             may_cache: false,
             reason: String::new(),
             has_missed: false,
+            known_id: None,
             group,
         }
     }
@@ -134,7 +140,7 @@ impl GroupConnection {
     /// Whether the group connection has ended. That also ends the connection of the client.
     pub(crate) fn is_over(&self) -> bool {
         let is_done = self.is_ending && (self.relay.is_idle() || self.link.is_none());
-        self.relay.is_over() || self.has_missed || is_done
+        self.relay.is_over() || self.has_missed || is_done || self.is_killed()
     }
 
     /// The memory of the commands and replies in this group connection.
@@ -303,19 +309,25 @@ impl GroupConnection {
         {
             return false;
         }
-        let read = link.read(context).and_then(|has_more| self.pass_replies().map(|()| has_more));
+        let read = link.read(context).and_then(|has_more| self.pass_replies(context).map(|()| has_more));
         read.unwrap_or_else(|ending| {
             self.lose(ending);
             false
         })
     }
 
-    fn pass_replies(&mut self) -> Result<(), Ending> {
+    fn pass_replies(&mut self, context: &Context<'_>) -> Result<(), Ending> {
+        if self.relay.is_waiting() {
+            self.relay.set_time(self.group.clock_ms(Instant::now()));
+        }
         while let Some(link) = &mut self.link
             && let Some(reply) = link.next_reply().map_err(|_| Ending::Closed)?
         {
             if self.group.health.wants_proof() && self.needed_majority(&reply) {
                 self.group.health.has_served();
+            }
+            if self.relay.awaited_command_without_data().is_some() {
+                self.note_ids(&reply, context.waker());
             }
             // The proxy's previous password was removed. The next connection uses the current password.
             let is_outdated = reply.0.starts_with(b"-NOAUTH")

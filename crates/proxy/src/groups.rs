@@ -19,6 +19,7 @@ use tracing::info;
 use crate::connector::Connector;
 use crate::cross_slots::{CrossSlots, ForecastCounts};
 use crate::discovery::Discovery;
+use crate::group_connection::KnownIds;
 use crate::group_waits::GroupWaits;
 use crate::health::Health;
 use crate::known_sharding::KnownSharding;
@@ -98,6 +99,7 @@ impl Groups {
                 settings: settings.clone(),
                 health,
                 sessions: Sessions::default(),
+                known_ids: KnownIds::default(),
                 spare_sockets: PerThread::new(threads, || SpareSockets::new(threads)),
                 connectors: PerThread::new(threads, Connector::default),
                 is_sharing: AtomicBool::new(false),

@@ -173,6 +173,7 @@ struct Group {
     settings: Settings,
     health: Health,
     sessions: Sessions,
+    known_ids: group_connection::KnownIds,
     spare_sockets: PerThread<SpareSockets>,
     connectors: PerThread<Connector>,
     /// Whether the server that was asked last shares connections.

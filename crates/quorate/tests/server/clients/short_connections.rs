@@ -133,6 +133,32 @@ fn nothing_of_a_client_reaches_a_later_client() {
 }
 
 #[test]
+fn a_client_can_be_killed_by_the_id_that_it_was_told() {
+    let server = Server::alone(&[]);
+    let proxy = Server::proxy(&server.address(), &["--threads", "2"]);
+    let (mut killer, mut bystander) = (proxy.client(), proxy.client());
+    bystander.call(&["CLIENT", "ID"]);
+    for (question, is_blocked) in
+        [("CLIENT ID", false), ("CLIENT ID", true), ("CLIENT INFO", false), ("HELLO 3", false)]
+    {
+        let mut victim = proxy.client();
+        let name = format!("victim-{question}-{is_blocked}").replace(' ', "-");
+        assert_eq!(victim.call(&["CLIENT", "SETNAME", &name]), ok());
+        victim.call(&words(question));
+        if is_blocked {
+            victim.send(&["BLPOP", "jobs", "0"]);
+            eventually("the blocked client", || server.number("blocked_clients") == 1);
+        }
+        let list = text(&killer.call(&["CLIENT", "LIST"]));
+        let line = list.lines().find(|line| line.contains(&name)).unwrap();
+        let id = line.split(['=', ' ']).nth(1).unwrap();
+        assert_eq!(killer.call(&["CLIENT", "KILL", "ID", id]), Frame::Integer(1));
+        assert_eq!(victim.receive(), None, "{question}");
+    }
+    assert_eq!(bystander.call(&["INCR", "n"]), Frame::Integer(1));
+}
+
+#[test]
 fn a_spare_session_spares_no_client_its_login() {
     let server = Server::alone(&[]);
     create_users(&server);
