@@ -69,8 +69,8 @@ class Step:
     announced: Mapping[str, Outcome] = field(default_factory=dict)
 
 
-# guarantees.md: a subscriber is disconnected if its server stops, and the clients of a proxy if that proxy stops.
-# splitting.md: a subscriber is disconnected at the takeover.
+# docs/guides/guarantees.md announces these errors: a subscriber is disconnected if its server stops or its group is split, and
+# the clients of a proxy are disconnected if that proxy stops.
 STEPS = [
     Step("replace a machine", replace_machine, {CHAT.name: Outcome.UNSUBSCRIBED}),
     Step("restart all machines", restart_machines, {CHAT.name: Outcome.UNSUBSCRIBED, SHOP.name: Outcome.DISCONNECTED}),

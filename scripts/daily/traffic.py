@@ -86,8 +86,13 @@ class Traffic:
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         """Starts all applications. At the end of the `with` statement, they finish their requests and leave."""
-        self.workers = [Worker(self.installation, it, self.numbers[it.name], self.requests) for it in self.applications for _ in range(it.workers)]
+        self.workers = []
         try:
+            # One after the other, because a start needs much more processor time than a request.
+            for application in self.applications:
+                for _ in range(application.workers):
+                    self.workers.append(Worker(self.installation, application, self.numbers[application.name], self.requests))
+                    self.workers[-1].await_requests(1)
             self.await_progress()
             yield
             self.await_progress()
