@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import statistics
 import time
 from collections import Counter
 from collections.abc import Iterable
@@ -28,8 +27,9 @@ FIELDS = {
 }
 # A proxy keeps spare sessions and connections for a minute. The wait must end long before a TTL of ten minutes does.
 RETURN_SECONDS_MAX = 150
-# One sample a second. The idle figures are medians, because a proxy keeps its last connections for 10 seconds.
-IDLE_SAMPLES = 30
+# The idle figures must be equal in this many samples, one a second. A proxy keeps an unused connection for 10 seconds.
+IDLE_SAMPLES = 15
+SETTLE_SECONDS_MAX = 600
 
 Census = dict[str, int]
 
@@ -55,13 +55,15 @@ def take_census(installation: Installation) -> Census:
 
 def measure_idle(installation: Installation) -> Census:
     installation.fleet.await_health()
-    samples = []
-    for _ in range(IDLE_SAMPLES):
-        time.sleep(1)
+    samples: list[Census] = []
+
+    def has_settled() -> bool:
         samples.append(take_census(installation))
-    medians = {name: statistics.median_low(sample[name] for sample in samples) for name in samples[0]}
-    # A proxy still keeps the spare sessions of the installation's own commands, but an idle cluster has none.
-    return medians | {SESSIONS: 0, SESSION_BYTES: 0}
+        return samples[-IDLE_SAMPLES:].count(samples[-1]) == IDLE_SAMPLES
+
+    wait_until("the figures of the idle cluster stop changing", has_settled, SETTLE_SECONDS_MAX, every=1)
+    # A proxy may still keep the spare sessions of the installation's own commands, but an idle cluster has none.
+    return samples[-1] | {SESSIONS: 0, SESSION_BYTES: 0}
 
 
 def count_sessions(installation: Installation) -> Counter[int]:
