@@ -110,7 +110,8 @@ function handle(relay, reply, error) {
       if (relay.setupRepliesMissing === 0) relay.state = ConnectionState.AWAITING_REPLIES;
       return undefined;
     case ConnectionState.AWAITING_SESSION_CLOSE:
-      // If the session could not be closed, it expires.
+      // If the server refuses to close the session, it expires.
+      relay.replaced = "";
       relay.state = ConnectionState.AWAITING_SESSION_OPEN;
       return undefined;
     case ConnectionState.AWAITING_SESSION_OPEN:

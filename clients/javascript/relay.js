@@ -90,6 +90,8 @@ class Relay {
      * connection of their own.
      */
     this.released = [];
+    /** The previous session, until the server has answered its `SESSION CLOSE`. */
+    this.replaced = "";
     this.reads = new ReadOrder();
     this.session = "";
     /**
@@ -381,6 +383,8 @@ class Relay {
       this.isOver ||= command.closed >= CLOSED_MAX;
     }
     if (this.passesEverything) this.isOver = this.hasMissedMessages = true;
+    this.release(this.replaced);
+    this.replaced = "";
     doubtChangeOfUsers(this);
     loseSubscriptions(this);
     if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
@@ -417,11 +421,16 @@ class Relay {
 
   // ---- for the other modules of the relay -----------------------------------------------------------------
 
+  /** Hands a session to the caller, which closes it on another connection. */
+  release(session) {
+    if (session && this.released.length < RELEASED_MAX) {
+      this.released.push([...this.login.slice(-1), encode(["SESSION", "CLOSE", session])]);
+    }
+  }
+
   /** Stops using the session, and releases it unless another process may continue it. */
   endSession() {
-    if (this.session && !this.isSaved && this.released.length < RELEASED_MAX) {
-      this.released.push([...this.login.slice(-1), encode(["SESSION", "CLOSE", this.session])]);
-    }
+    if (!this.isSaved) this.release(this.session);
     this.session = "";
     this.isCounted = false;
     this.latest = this.latestElsewhere = this.storedBytes = 0;

@@ -119,7 +119,7 @@ function mustReplaceSession(relay, command) {
 /** Closes the session, all of whose commands are answered, and opens another session. */
 function replaceSession(relay) {
   relay.toServer.push(encode(["SESSION", "CLOSE", relay.session]));
-  relay.session = "";
+  [relay.replaced, relay.session] = [relay.session, ""];
   relay.forgetSession();
   askForSession(relay);
   relay.state = ConnectionState.AWAITING_SESSION_CLOSE;

@@ -238,6 +238,8 @@ pub struct Relay {
     has_pool: bool,
     /// The sessions that the relay no longer uses, until the caller takes them.
     released: Vec<ReleasedSession>,
+    /// The previous session, until the server has answered its `SESSION CLOSE`.
+    replaced: Option<Bytes>,
     /// The caller's monotonic clock at the latest command, reply or new connection.
     now_ms: u64,
     /// The value of `now_ms` when the session was requested.
@@ -302,6 +304,7 @@ impl Relay {
             session: None,
             has_pool: false,
             released: Vec::new(),
+            replaced: None,
             now_ms: 0,
             session_since_ms: 0,
             ttl_ms: SESSION_TTL_MS,
@@ -528,6 +531,7 @@ impl Relay {
         if self.is_listening() {
             (self.is_over, self.has_missed_messages) = (true, true);
         }
+        self.release_replaced_session();
         self.doubt_change_of_users();
         self.lose_subscriptions();
         if self.caches() && self.state != ConnectionState::Disconnected {

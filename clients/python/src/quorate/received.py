@@ -68,8 +68,8 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
         if not relay.setup_replies_missing:
             relay.state = ConnectionState.AWAITING_REPLIES
     elif relay.state is ConnectionState.AWAITING_SESSION_CLOSE:
-        # If the session could not be closed, it expires.
-        relay.state = ConnectionState.AWAITING_SESSION_OPEN
+        # If the server refuses to close the session, it expires.
+        relay.replaced, relay.state = None, ConnectionState.AWAITING_SESSION_OPEN
     elif relay.state is ConnectionState.AWAITING_SESSION_OPEN:
         _on_session_open(relay, reply, error)
     elif relay.state is ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:

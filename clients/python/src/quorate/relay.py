@@ -297,6 +297,8 @@ class Relay(RelayState):
             self.is_over |= command.closed >= CLOSED_MAX
         if self.passes_everything:
             self.is_over = self.has_missed_messages = True
+        self.release(self.replaced)
+        self.replaced = None
         doubt_change_of_users(self)
         lose_subscriptions(self)
         if self.caches and self.state is not ConnectionState.DISCONNECTED:

@@ -160,7 +160,7 @@ def _may_replace_session(relay: RelayState, command: Command) -> bool:
 def _replace_session(relay: RelayState) -> None:
     """Closes the session, all of whose commands are answered, and opens another session."""
     relay.to_server.append(encoded(b"SESSION", b"CLOSE", relay.session or b""))
-    relay.session = None
+    relay.replaced, relay.session = relay.session, None
     forget_session(relay)
     _ask_for_session(relay)
     relay.state = ConnectionState.AWAITING_SESSION_CLOSE

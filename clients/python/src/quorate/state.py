@@ -148,6 +148,8 @@ class RelayState:
         # For each session that the relay no longer uses, the commands that close it. The caller
         # sends them on a connection of their own.
         self.released: list[list[bytes]] = []
+        # The previous session, until the server has answered its `SESSION CLOSE`.
+        self.replaced: bytes | None = None
         self.session: bytes | None = None
         # The caller's monotonic clock at the client's latest command or when the connection began,
         # and when the session was requested.
@@ -313,6 +315,11 @@ class RelayState:
 
     def end_session(self) -> None:
         """Stops using the session, and releases it unless another process may continue it."""
-        if self.session is not None and not self.is_saved and len(self.released) < RELEASED_MAX:
-            self.released.append([*self.settings.logins[-1:], encoded(b"SESSION", b"CLOSE", self.session)])
+        if not self.is_saved:
+            self.release(self.session)
         self.session, self.latest, self.stored_bytes, self.is_counted = None, 0, 0, False
+
+    def release(self, session: bytes | None) -> None:
+        """Hands a session to the caller, which closes it on another connection."""
+        if session is not None and len(self.released) < RELEASED_MAX:
+            self.released.append([*self.settings.logins[-1:], encoded(b"SESSION", b"CLOSE", session)])

@@ -106,7 +106,9 @@ impl Relay {
                 };
             }
             // If the session could not be closed, it expires.
-            ConnectionState::AwaitingSessionClose => self.state = ConnectionState::AwaitingSessionOpen,
+            ConnectionState::AwaitingSessionClose => {
+                (self.replaced, self.state) = (None, ConnectionState::AwaitingSessionOpen);
+            }
             ConnectionState::AwaitingSessionOpen => self.on_session_open(reply, out),
             ConnectionState::AwaitingStoring => {
                 self.reads.tried(reply.error());

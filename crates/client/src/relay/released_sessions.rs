@@ -80,15 +80,23 @@ impl Relay {
     /// Stops using the session, and releases it. `is_settled` says that no command can arrive in this session
     /// any more.
     pub(super) fn end_session(&mut self, is_settled: bool) {
-        if let Some(id) = self.session.take().filter(|_| self.is_released(is_settled)) {
-            self.released.push(ReleasedSession {
-                id,
-                login: self.login(),
-                is_reusable: is_settled,
-                latest: self.latest,
-                since_ms: self.session_since_ms,
-            });
+        if let Some(id) = self.session.take() {
+            self.release(id, is_settled);
         }
         (self.latest, self.stored_bytes, self.is_counted) = (0, 0, false);
+    }
+
+    /// Releases the previous session if the connection has ended before the reply to its `SESSION CLOSE`.
+    pub(super) fn release_replaced_session(&mut self) {
+        if let Some(id) = self.replaced.take() {
+            self.release(id, false);
+        }
+    }
+
+    fn release(&mut self, id: Bytes, is_reusable: bool) {
+        if self.is_released(is_reusable) {
+            let (login, latest, since_ms) = (self.login(), self.latest, self.session_since_ms);
+            self.released.push(ReleasedSession { id, login, is_reusable, latest, since_ms });
+        }
     }
 }

@@ -74,6 +74,7 @@ impl Relay {
         }
         let session = self.session.take().unwrap_or_default();
         encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", &session]);
+        self.replaced = Some(session);
         self.forget_session();
         self.open_session(out);
         self.state = ConnectionState::AwaitingSessionClose;
