@@ -134,12 +134,18 @@ impl GroupConnection {
 
     /// Whether every command has its answer.
     pub(crate) fn is_idle(&self) -> bool {
-        self.inbox.is_empty() && self.relay.is_idle()
+        self.inbox.is_empty() && self.is_relay_done()
+    }
+
+    /// The relay awaits no replies for a client with its own session, but its last commands must still be
+    /// sent.
+    fn is_relay_done(&self) -> bool {
+        self.relay.is_idle() && (self.out.server.is_empty() || self.link.is_none())
     }
 
     /// Whether the group connection has ended. That also ends the connection of the client.
     pub(crate) fn is_over(&self) -> bool {
-        let is_done = self.is_ending && (self.relay.is_idle() || self.link.is_none());
+        let is_done = self.is_ending && (self.is_relay_done() || self.link.is_none());
         self.relay.is_over() || self.has_missed || is_done || self.is_killed()
     }
 
@@ -372,8 +378,8 @@ impl GroupConnection {
     fn write(&mut self, has_more: bool, context: &mut Context<'_>) {
         let is_last = self.has_client_left && self.inbox.is_empty();
         self.is_ending |= is_last && (self.link.is_some() || self.relay.is_idle());
+        let must_tell = self.has_client_left && !(is_last && self.is_relay_done());
         let Some(link) = &mut self.link else { return };
-        let must_tell = self.has_client_left && !(is_last && self.relay.is_idle());
         if must_tell {
             link.say_farewell(false, context);
         }
