@@ -397,6 +397,9 @@ impl Application {
                 _ if (is_rough || has_outlived_session) && error.starts_with("SESSIONEXPIRED") => {}
                 _ if is_rough && is_split && runs > 0 && error.starts_with("PARTIAL") => {}
                 _ if sees_crashes && is_split && error.starts_with("INDOUBT") => {}
+                _ if is_split && runs == 0 && error.contains("its retry was refused: CROSSSLOT") => {
+                    self.refused.extend(number);
+                }
                 Answer::Reply(Frame::Integer(2)) if is_split && runs == 2 => {}
                 Answer::Reply(Frame::Integer(_) | Frame::Array(_)) if !is_split && runs == 1 => {}
                 Answer::Reply(Frame::Null) if is_in(&self.watching) && runs == 0 => {

@@ -77,6 +77,11 @@ fn a_leader_whose_ticks_are_late_stays_leader() {
     pass_under_the_conditions_of("heartbeat-behind-late-ticks", 1..=5);
 }
 
+#[test]
+fn retries_of_relays_keep_their_promises() {
+    pass_under_the_conditions_of("once-overtakes-retry", [1, 2, 3, 50]);
+}
+
 /// The conditions of these bugs once drew options with which correct code could not pass.
 #[test]
 fn conditions_ask_nothing_impossible() {

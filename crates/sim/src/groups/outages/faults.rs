@@ -16,7 +16,7 @@ const FIRST_FAULT_AT: Micros = 4 * SECOND;
 const LAST_OUTAGE_AT: Micros = 45 * SECOND;
 /// After a fault or a repair, a group has elected a leader within this time, and the proxies have noticed the
 /// new leader.
-const SETTLING: Micros = 4 * SECOND;
+pub(super) const SETTLING: Micros = 4 * SECOND;
 /// How long a series of broken connections can last.
 pub(super) const BREAKS_FOR: Micros = SECOND;
 

@@ -26,7 +26,7 @@ impl GroupConnection {
     pub(super) fn new(proxy: Process, (settings, splits): (Settings, u8), network: &mut Network) -> Self {
         let has_several_groups = settings.groups > 1;
         let mut uplink = Uplink::new(proxy, settings.wait, network);
-        uplink.relay = std::mem::take(&mut uplink.relay).behind_router(has_several_groups);
+        uplink.relay = std::mem::take(&mut uplink.relay).with_pool().behind_router(has_several_groups);
         let founding = settings.sharding().at_founding();
         let routed = founding.grown_to(founding.groups() + splits).filter(|_| settings.splits > 0);
         uplink.fence = routed.map(|routed| Fence { routed, known: 0, is_outdated: false });
@@ -46,9 +46,10 @@ impl GroupConnection {
     }
 
     /// Tells the server that the client has left. Returns whether the group connection stays until the server
-    /// has closed it, because commands in a virtual connection have no answer.
+    /// has closed it, because commands in a virtual connection are not sent, or have no answer.
     pub(super) fn leave(&self, network: &mut Network) -> bool {
-        let link = self.uplink.virtual_link().filter(|_| !self.uplink.relay.is_idle());
+        let is_done = self.uplink.relay.is_idle() && self.uplink.out.server.is_empty();
+        let link = self.uplink.virtual_link().filter(|_| !is_done);
         link.map(|(at, id)| network.sharing.multiplexer(at).leave(id)).is_some()
     }
 
@@ -88,6 +89,10 @@ impl GroupConnection {
             && !self.uplink.connect(health.server, network)
         {
             health.hurry();
+        }
+        // The main simulation has spare sessions.
+        if self.uplink.relay.wants_session() {
+            self.uplink.relay.offer_session(None, &mut self.uplink.out);
         }
         self.uplink.flush(network);
         self.uplink.take_replies()

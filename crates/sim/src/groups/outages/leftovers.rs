@@ -1,20 +1,22 @@
 //! The promise that clients leave nothing behind. At the end of a run, all clients leave, and the sessions
 //! that the relays have released are closed. Then no server may have a subscriber, a blocked client or a
-//! connection in a session. Only a session whose owner was killed, or never got its id, may wait for its TTL.
+//! connection in a session. A session may wait for its TTL only if its owner was killed, has never received
+//! its id, or has closed it through a proxy while a group could not serve.
 
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
 
+use super::faults::{Needs, SETTLING};
 use super::network::{Network, Process};
 use super::server::{GROUP_SIZE, Server, servers_of};
-use super::{APPLICATIONS, Scenario};
+use super::{APPLICATIONS, Scenario, Settings, proxies};
 use crate::groups::text;
 use crate::world::schedule::{MS, Micros};
 
 /// The time in which a healthy cluster notices that a client has left, or closes a session.
-const SETTLING: Micros = 500 * MS;
+const STEP: Micros = 500 * MS;
 
 /// The sessions whose ids the relays of living processes have received.
 #[derive(Default)]
@@ -25,17 +27,21 @@ struct Known {
     /// The server or proxy that has opened the session.
     peer: Process,
     is_released: bool,
+    /// When the relay was last seen to use the session.
+    used_at: Micros,
 }
 
 impl KnownSessions {
-    pub(super) fn note(&mut self, id: &Bytes, owner: Process, peer: Process) {
-        if !self.0.contains_key(id) {
-            self.0.insert(id.clone(), Known { owner, peer, is_released: false });
+    pub(super) fn note(&mut self, id: &Bytes, (owner, peer): (Process, Process), now: Micros) {
+        match self.0.get_mut(id) {
+            Some(known) => known.used_at = now,
+            None => _ = self.0.insert(id.clone(), Known { owner, peer, is_released: false, used_at: now }),
         }
     }
 
-    pub(super) fn release(&mut self, id: Bytes, owner: Process, peer: Process) {
-        self.0.entry(id).or_insert(Known { owner, peer, is_released: true }).is_released = true;
+    pub(super) fn release(&mut self, id: &Bytes, ends: (Process, Process), now: Micros) {
+        self.note(id, ends, now);
+        self.0.get_mut(id).into_iter().for_each(|known| known.is_released = true);
     }
 
     /// The sessions that were released since the last call, each with its peer.
@@ -55,6 +61,7 @@ impl KnownSessions {
 impl Scenario {
     /// Makes all clients leave, and checks that nothing of them remains.
     pub(super) fn check_leftovers(&mut self) -> Result<(), String> {
+        self.excuse_outages();
         self.deserter = None;
         self.couriers.clear();
         self.applications.iter_mut().for_each(|application| application.leave(&mut self.network));
@@ -82,8 +89,21 @@ impl Scenario {
         Ok(())
     }
 
+    /// Forgets the sessions that client libraries have closed through a router before the last outage was
+    /// over. A router leaves out a group that cannot serve, because commands for the other groups wait behind
+    /// it.
+    fn excuse_outages(&mut self) {
+        let Settings { groups, is_calm, .. } = self.settings;
+        let everything = Needs { groups: (1..=groups).collect(), peers: &proxies() };
+        let healthy_at = self.record.last_change(everything) + SETTLING;
+        let is_excused = |known: &Known| {
+            matches!(known.peer, Process::Proxy(_)) && !known.is_released && known.used_at < healthy_at
+        };
+        self.network.sessions.0.retain(|_, known| groups == 1 || is_calm || !is_excused(known));
+    }
+
     fn settle(&mut self) -> Result<(), String> {
-        let end = self.network.now() + SETTLING;
+        let end = self.network.now() + STEP;
         while self.network.now() < end {
             self.step()?;
         }

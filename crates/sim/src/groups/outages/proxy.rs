@@ -167,7 +167,9 @@ impl Client {
     fn lingers(&mut self, network: &mut Network) -> bool {
         let is_blocked = self.router.as_ref().is_none_or(Router::is_blocked);
         let waiting = self.connections.iter().flatten().filter(|it| is_blocked && it.leave(network)).count();
-        waiting > 0 && network.now() < *self.left_at.get_or_insert(network.now()) + CLOSED_WAIT
+        let is_routing = !is_blocked && self.router.as_ref().is_some_and(|router| !router.is_idle());
+        (waiting > 0 || is_routing)
+            && network.now() < *self.left_at.get_or_insert(network.now()) + CLOSED_WAIT
     }
 
     /// Reads the commands of the client. Returns false if the client has disconnected.

@@ -188,9 +188,10 @@ impl Uplink {
 
     fn report_sessions(&mut self, network: &mut Network) {
         let Some(peer) = self.last_peer else { return };
-        self.relay.session().into_iter().for_each(|id| network.sessions.note(id, self.owner, peer));
+        let (ends, now) = ((self.owner, peer), network.now());
+        self.relay.session().into_iter().for_each(|id| network.sessions.note(id, ends, now));
         while let Some(session) = self.relay.take_released_session() {
-            network.sessions.release(session.id, self.owner, peer);
+            network.sessions.release(&session.id, ends, now);
         }
     }
 

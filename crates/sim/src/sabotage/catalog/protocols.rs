@@ -174,11 +174,11 @@ bugs! {
     /// a relay sends the writes of a subscriber without sequence numbers
     "subscriber-writes-unnumbered": Clusters(conditions::passers_by), seed 1;
     /// a relay loses the element that a blocking command has taken before its timeout was shortened
-    "earlier-timeouts-forgotten": Clusters(conditions::passers_by), seed 1;
+    "earlier-timeouts-forgotten": Clusters(conditions::passers_by), seed 2;
     /// a relay passes on the refusal of a retry, although the first attempt has run
-    "refused-retry-is-final": Clusters(conditions::passers_by), seed 1;
+    "refused-retry-is-final": Clusters(conditions::passers_by), seed 3;
     /// a relay sends ONCE behind a write that must be retried
-    "once-overtakes-retry": Clusters(conditions::passers_by), seed 1;
+    "once-overtakes-retry": Clusters(conditions::passers_by), seed 50;
     /// the next client of a spare session begins with the last number of the previous client
     "spare-session-repeats-number": Clusters(conditions::passers_by), seed 1;
     /// a relay sends a write behind a read whose reply is not stored, and a retry of the read sees the write
