@@ -3,6 +3,8 @@
 // any machine. With `proxy`, it uses its own proxy, which logs in for it.
 const TIMEOUT_SECONDS = 60;
 const VISITORS = 200;
+// Far more than the time between two visits. Otherwise the key could expire between HSET and EXPIRE.
+const VISITOR_TTL_SECONDS = 3600;
 
 function connect(string $route, array $settings, int $number): Redis
 {
@@ -25,7 +27,7 @@ function connect(string $route, array $settings, int $number): Redis
 function expect(Redis $db, mixed $result): void
 {
     if ($result === false || $db->getLastError() !== null) {
-        throw new RedisException($db->getLastError() ?? "the command was not sent");
+        throw new RedisException($db->getLastError() ?? "phpredis has returned false");
     }
 }
 
@@ -35,7 +37,7 @@ function handle(string $route, array $settings, int $number): void
     $visitor = "visitor:{$settings["user"]}:" . $number % VISITORS;
     expect($db, $db->hGetAll($visitor));
     expect($db, $db->hSet($visitor, "page", $number));
-    expect($db, $db->expire($visitor, 60));
+    expect($db, $db->expire($visitor, VISITOR_TTL_SECONDS));
     $ledger = "ledger:{$settings["user"]}:" . $number % $settings["ledgers"];
     expect($db, $db->rawCommand("BITFIELD", $ledger, "INCRBY", "u8", "#" . intdiv($number, $settings["ledgers"]), 1));
     // Some pages end early. The write of an unfinished transaction would show as a duplicate.
