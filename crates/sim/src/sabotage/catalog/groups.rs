@@ -4,7 +4,7 @@ use crate::groups::{PARALLEL_ROUTING, ROUTING, import, outages, packages, restor
 
 bugs! {
     /// SUBSCRIBE and SUNSUBSCRIBE hang the connection
-    "subscription-kinds-mixed": Groups(outages::run), seed 1;
+    "subscription-kinds-mixed": Groups(outages::run), seed 2;
     /// a time limit never ends while servers are frozen
     "silence-is-no-failure": Groups(outages::run), seed 1;
     /// --wait never ends while servers are frozen

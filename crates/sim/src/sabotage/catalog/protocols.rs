@@ -198,7 +198,7 @@ bugs! {
     /// an application gets errors after which another server would have answered
     "temporary-errors-passed-on": Clusters(conditions::relayed), seed 1;
     /// a relay sends XREAD with $ again, and misses what was added before
-    "new-entries-from-now": Clusters(conditions::relayed), seed 1;
+    "new-entries-from-now": Clusters(conditions::relayed), seed 2;
     /// a relay does not tell a client that caches keys that its connection has ended
     "missed-changes-forgiven": Clusters(conditions::relayed), seed 7;
     /// a relay subscribes again by itself, and the client does not know that it has missed messages
@@ -206,7 +206,7 @@ bugs! {
     /// a relay says that a command has not run, although it has not made sure of that
     "stopped-commands-not-settled": Clusters(conditions::relayed), seed 3;
     /// after two crashes, a relay stops a WATCH, and retries its transaction without it
-    "watch-stopped-alone": Clusters(conditions::short_connections), seed 5;
+    "watch-stopped-alone": Clusters(conditions::short_connections), seed 36;
     /// a relay believes that a command has made servers close the connection, although they have died
     "dead-servers-blamed": Clusters(conditions::relayed), seed 8;
     /// a client that has sent a command is believed to have all earlier answers
@@ -220,7 +220,7 @@ bugs! {
     /// a deleted entry counts as delivered when its consumer reads its pending entries
     "deleted-entry-delivered": Clusters(conditions::known_replies), seed 1;
     /// a consumer waits on although an entry has become idle
-    "claim-without-timer": Clusters(conditions::few_claimers), seed 3;
+    "claim-without-timer": Clusters(conditions::few_claimers), seed 4;
     /// XADD ACKED removes entries that are not acknowledged
     "trim-before-ack": Clusters(conditions::extensions), seed 1;
     /// a change of two values in a JSON document sometimes keeps only one
@@ -282,7 +282,7 @@ bugs! {
     /// a command that will be resent is reported as "not executed" (consul#2893)
     "refused-on-resend": Clusters(conditions::long_partitions);
     /// the writes of a server are applied with a gap
-    "gateway-gap": Clusters(conditions::elections), seed 3;
+    "gateway-gap": Clusters(conditions::elections), seed 5;
     /// a server treats its oldest open write as finished
     "gateway-floor": Clusters(conditions::light);
     /// a server that lost its data directory votes
