@@ -104,8 +104,8 @@ impl Scenario {
         self.network.sessions.0.retain(|_, known| groups == 1 || is_calm || !is_excused(known));
     }
 
-    /// Waits until the proxies know of all splits. A client library that leaves makes one attempt to close its
-    /// session, and that attempt is refused if it is the first command through its proxy after a split.
+    /// Waits until the proxies know of all splits. A client library that leaves makes one attempt to close
+    /// its session, and that attempt is refused if it is the first command through its proxy after a split.
     fn announce_splits(&mut self) -> Result<(), String> {
         let groups = self.settings.groups;
         while self.proxies.iter().flatten().any(|proxy| proxy.known_groups() < groups) {
