@@ -323,16 +323,15 @@ impl GroupConnection {
     }
 
     fn pass_replies(&mut self, context: &Context<'_>) -> Result<(), Ending> {
-        if self.relay.is_waiting() {
-            self.relay.set_time(self.group.clock_ms(Instant::now()));
-        }
         while let Some(link) = &mut self.link
             && let Some(reply) = link.next_reply().map_err(|_| Ending::Closed)?
         {
             if self.group.health.wants_proof() && self.needed_majority(&reply) {
                 self.group.health.has_served();
             }
-            if self.relay.awaited_command_without_data().is_some() {
+            // Only a blocking command needs the time of its reply, and most replies belong to other commands.
+            if !self.relay.awaits_access() {
+                self.relay.set_time(self.group.clock_ms(Instant::now()));
                 self.note_ids(&reply, context.waker());
             }
             // The proxy's previous password was removed. The next connection uses the current password.

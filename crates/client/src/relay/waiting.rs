@@ -55,8 +55,14 @@ impl Relay {
     /// end with a timeout. A command that is only queued in a transaction does not count.
     #[must_use]
     pub fn awaited_access(&self) -> Option<&[u8]> {
-        let request = self.awaited()?;
-        words(&request.bytes).next().filter(|_| matches!(request.effect, Effect::Read | Effect::Write))
+        words(&self.awaited().filter(|_| self.awaits_access())?.bytes).next()
+    }
+
+    /// Whether there is an [awaited access](Self::awaited_access). This takes less time than finding its
+    /// name.
+    #[must_use]
+    pub fn awaits_access(&self) -> bool {
+        self.awaited().is_some_and(|request| matches!(request.effect, Effect::Read | Effect::Write))
     }
 
     /// The words of the command that gets the next reply, if that command neither reads nor writes keys.
