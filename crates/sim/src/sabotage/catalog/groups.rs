@@ -8,7 +8,7 @@ bugs! {
     /// a time limit never ends while servers are frozen
     "silence-is-no-failure": Groups(outages::run), seed 1;
     /// --wait never ends while servers are frozen
-    "proxy-waits-for-frozen-servers": Groups(outages::run), seed 1;
+    "proxy-waits-for-frozen-servers": Groups(outages::run), seed 8;
     /// retry_for never ends while servers are frozen
     "package-waits-for-frozen-servers": Groups(outages::run), seed 6;
     /// a write gets SESSIONEXPIRED although it was never sent
@@ -20,7 +20,7 @@ bugs! {
     /// one failed group makes all proxies look dead
     "health-check-names-key": Groups(outages::run), seed 149;
     /// after an outage, a write is answered with QUEUED
-    "once-exec-ends-nothing": Groups(outages::run), seed 11;
+    "once-exec-ends-nothing": Groups(outages::run), seed 4;
     /// ONCE with a closed session is sent until the time ends
     "closed-session-resent": Groups(outages::run), seed 2;
     /// after an outage, writes land in database 0
@@ -28,21 +28,21 @@ bugs! {
     /// a write for a healthy group waits behind SESSION OPEN
     "round-waits-for-failed-group": Groups(outages::run), seed 25;
     /// FLUSHALL runs in some groups, although all are healthy
-    "flush-without-a-part": Groups(outages::run), seed 156;
+    "flush-without-a-part": Groups(outages::run), seed 66;
     /// EVALSHA fails in another group than EVAL
     "script-in-one-group": Groups(outages::run), seed 3;
     /// EVALSHA fails in a group that was down during EVAL
     "script-missed-for-good": Groups(outages::run), seed 8;
     /// a retried read of a client library sees the write behind it
-    "stored-not-passed-on": Groups(outages::run), seed 58;
+    "stored-not-passed-on": Groups(outages::run), seed 63;
     /// a write to all groups runs only in those whose upgrade is finished
-    "flush-before-stored": Groups(outages::run), seed 6;
+    "flush-before-stored": Groups(outages::run), seed 15;
     /// commands hang on a shared connection that a firewall has forgotten
     "stall-unnoticed": Groups(outages::run_shared), seed 2;
     /// a client is disconnected because a shared connection has broken three times
-    "loss-blamed-on-command": Groups(outages::run_shared), seed 12;
+    "loss-blamed-on-command": Groups(outages::run_shared), seed 14;
     /// a worker that has left takes a job, because that news waits behind its commands
-    "leaving-waits-for-credit": Groups(outages::run_shared), seed 1;
+    "leaving-waits-for-credit": Groups(outages::run_shared), seed 2;
     /// a worker that has left takes a job, because the server has not read all its commands
     "present-while-unread": Groups(outages::run_shared), seed 1;
     /// a virtual connection hangs after some time
@@ -52,13 +52,13 @@ bugs! {
     /// a command that a proxy gets while no group serves goes to the wrong group
     "sharding-guessed": Groups(outages::run_whole), seed 7;
     /// the failure of the group with a whole database 0 makes all proxies look dead
-    "health-check-waits-for-database-0": Groups(outages::run_whole), seed 3;
+    "health-check-waits-for-database-0": Groups(outages::run_whole), seed 187;
     /// parent and child of a split answer for the same keys
-    "child-serves-early": Groups(outages::run_splits), seed 1;
+    "child-serves-early": Groups(outages::run_splits), seed 5;
     /// a late step gives half of the keys to a child that was discarded
-    "late-step-counts": Groups(outages::run_splits), seed 12;
+    "late-step-counts": Groups(outages::run_splits), seed 1;
     /// the child of a split is discarded although it owns keys
-    "cancel-after-commit": Groups(outages::run_splits), seed 14;
+    "cancel-after-commit": Groups(outages::run_splits), seed 3;
     /// the child of a split can never take over
     "log-dropped-before-release": Groups(outages::run_splits), seed 1;
     /// a session has another key in the child than in its parent
@@ -70,33 +70,33 @@ bugs! {
     /// keys and sessions expire early in the child of a split
     "child-time-from-wall-clocks": Groups(outages::run_splits), seed 6;
     /// a write runs in the parent, and again in the child
-    "fence-before-stored-reply": Groups(outages::run_splits), seed 170;
+    "fence-before-stored-reply": Groups(outages::run_splits), seed 63;
     /// a proxy that has not heard of a split writes only to the parent
-    "fence-only-for-moved-keys": Groups(outages::run_splits), seed 69;
+    "fence-only-for-moved-keys": Groups(outages::run_splits), seed 82;
     /// a new session does not exist in the child of a split
-    "session-opened-behind-fence": Groups(outages::run_splits), seed 36;
+    "session-opened-behind-fence": Groups(outages::run_splits), seed 6;
     /// a proxy that has not heard of a split misses keys
     "reads-pass-the-fence": Groups(outages::run_splits), seed 6;
     /// a blocked client waits in a group that no longer has its key
     "blocked-through-split": Groups(outages::run_splits), seed 6;
     /// a blocked reader of a stream misses an entry in a split
-    "stream-start-forgotten": Groups(outages::run_splits), seed 6;
+    "stream-start-forgotten": Groups(outages::run_splits), seed 36;
     /// KEYS misses the keys that have just moved
-    "round-without-child": Groups(outages::run_splits), seed 6;
+    "round-without-child": Groups(outages::run_splits), seed 16;
     /// a session with parallel groups ends in the child of a split
     "offer-taken-for-part": Groups(outages::run_splits), seed 55;
     /// a part of DEL runs twice in a split
-    "all-parts-resent": Groups(outages::run_splits), seed 9;
+    "all-parts-resent": Groups(outages::run_splits), seed 82;
     /// a write that is sent again runs in the next database
-    "setting-overtakes-refused": Groups(outages::run_splits), seed 20;
+    "setting-overtakes-refused": Groups(outages::run_splits), seed 18;
     /// the commands of a transaction run one by one after a split
-    "resent-without-multi": Groups(outages::run_splits), seed 44;
+    "resent-without-multi": Groups(outages::run_splits), seed 46;
     /// a transaction runs after a split although a watched key has changed
-    "watch-forgotten-in-split": Groups(outages::run_splits), seed 4;
+    "watch-forgotten-in-split": Groups(outages::run_splits), seed 6;
     /// a transaction runs although its key has changed since a WATCH that was retried
-    "retried-watch-counts": Groups(outages::run_splits), seed 301;
+    "retried-watch-counts": Groups(outages::run_splits), seed 19;
     /// a group is split by another rule than its keys were counted by
-    "choice-during-split": Groups(outages::run_splits), seed 20;
+    "choice-during-split": Groups(outages::run_splits), seed 30;
     /// KEYS returns the keys that have moved twice
     "foreign-keys-visible": Groups(outages::run_splits), seed 7;
     /// after a restore, parent and child have the same keys
@@ -106,7 +106,7 @@ bugs! {
     /// a machine that has missed the end of a split deletes the new group
     "ended-split-taken-for-cancelled": Groups(outages::run_splits), seed 1;
     /// the parent removes keys and entries that its child still needs
-    "released-before-takeover": Groups(outages::run_splits), seed 4;
+    "released-before-takeover": Groups(outages::run_splits), seed 6;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it
@@ -166,15 +166,15 @@ bugs! {
     /// during an upgrade, healthy groups run half of an MSET
     "split-before-upgrade": Groups(PARALLEL_ROUTING), seed 4;
     /// a write that has not run gets the next answer
-    "answers-after-a-gap": Groups(packages::run_parallel), seed 48;
+    "answers-after-a-gap": Groups(packages::run_parallel), seed 307;
     /// the writes of an older client library run out of order
     "parallel-unannounced": Groups(packages::run_parallel), seed 21;
     /// a DEL that has run gets CROSSSLOT from another proxy
     "retry-not-split": Groups(packages::run_parallel), seed 5;
     /// a write runs in one group, and again in the next session
-    "overtaking-untold": Groups(packages::run_parallel), seed 32;
+    "overtaking-untold": Groups(packages::run_parallel), seed 60;
     /// a write runs in one group, and again in the next session
-    "overtaken-resent": Groups(packages::run_parallel), seed 32;
+    "overtaken-resent": Groups(packages::run_parallel), seed 60;
     /// a DEL gets the count of only one group
     "split-command-probed": Groups(packages::run_parallel), seed 1;
     /// writes go to a group and to its restored copy

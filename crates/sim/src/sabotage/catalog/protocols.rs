@@ -112,7 +112,7 @@ bugs! {
     /// the data grows although a server has no memory left
     "memory-left-ignored": Clusters(conditions::no_memory_left), seed 1;
     /// a server that had no memory left stops writes after its death
-    "memory-left-of-the-dead": Clusters(conditions::no_memory_left), seed 2;
+    "memory-left-of-the-dead": Clusters(conditions::no_memory_left), seed 1;
     /// the limit follows the writes that exceed it, although a server has no memory left
     "memory-limit-creeps": Clusters(conditions::no_memory_left), seed 1;
     /// a server without room for a snapshot starts again before it has stored it
@@ -170,7 +170,7 @@ bugs! {
     /// a relay sends commands again without their numbers
     "repeats-unnumbered": Clusters(conditions::relayed), seed 1;
     /// a relay uses the number of a command that it has given up for another one
-    "number-used-again": Clusters(conditions::relayed), seed 6;
+    "number-used-again": Clusters(conditions::relayed), seed 2;
     /// a relay sends the writes of a subscriber without sequence numbers
     "subscriber-writes-unnumbered": Clusters(conditions::passers_by), seed 1;
     /// a relay loses the element that a blocking command has taken before its timeout was shortened
@@ -200,7 +200,7 @@ bugs! {
     /// a relay sends XREAD with $ again, and misses what was added before
     "new-entries-from-now": Clusters(conditions::relayed), seed 2;
     /// a relay does not tell a client that caches keys that its connection has ended
-    "missed-changes-forgiven": Clusters(conditions::relayed), seed 7;
+    "missed-changes-forgiven": Clusters(conditions::relayed), seed 15;
     /// a relay subscribes again by itself, and the client does not know that it has missed messages
     "missed-messages-forgiven": Clusters(conditions::relayed), seed 2;
     /// a relay says that a command has not run, although it has not made sure of that
@@ -208,7 +208,7 @@ bugs! {
     /// after two crashes, a relay stops a WATCH, and retries its transaction without it
     "watch-stopped-alone": Clusters(conditions::short_connections), seed 36;
     /// a relay believes that a command has made servers close the connection, although they have died
-    "dead-servers-blamed": Clusters(conditions::relayed), seed 8;
+    "dead-servers-blamed": Clusters(conditions::relayed), seed 3;
     /// a client that has sent a command is believed to have all earlier answers
     "answers-presumed": Clusters(conditions::regulars);
     /// a stream forgets which entries its producers have sent
@@ -290,7 +290,7 @@ bugs! {
     /// a server with an old copy of its data directory votes
     "older-folder-votes": Clusters(conditions::older_directories);
     /// a server reports the digest of a later state
-    "report-of-later-state": Clusters(conditions::comparisons), seed 1;
+    "report-of-later-state": Clusters(conditions::comparisons), seed 2;
     /// digests of different log positions are compared
     "reports-of-any-check": Clusters(conditions::comparisons);
     /// voters change without a joint configuration (Raft's single-server changes, 2015)
