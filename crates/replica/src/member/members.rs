@@ -132,6 +132,7 @@ impl Member {
             own: out.id,
             is_new,
             roster,
+            unaddressed: &Roster::unaddressed(self.group.node().membership()),
             is_pending: self.group.node().is_change_pending(),
             transfer: self.group.node().transfer(),
             known: &known,

@@ -154,7 +154,8 @@ fn stage(report: &Report, goal: &Goal, before: &Report, index: u64) -> Stage {
         Goal::Leads(Some(id)) => report.leader == *id,
         Goal::Leads(None) => report.leader != before.leader,
         Goal::Address(id, address) => {
-            is_settled && member(id).is_some_and(|member| member.address == *address)
+            // If the log has no address, the report shows the address that the leader uses.
+            is_settled && report.index >= index && member(id).is_some_and(|member| member.address == *address)
         }
     };
     if is_reached {
@@ -255,6 +256,8 @@ mod tests {
         assert_eq!(stage(&report((2, 5, ""), &VOTERS), &Goal::Voter(4), &before, 9), Stage::Lost);
         assert_eq!(stage(&report((2, 12, ""), &VOTERS), &Goal::Voter(4), &before, 9), Stage::Overtaken);
         assert_eq!(stage(&report((1, 5, ""), &VOTERS), &Goal::Leads(None), &before, 5), Stage::Lost);
+        let address = Goal::Address(3, "h3:7".to_owned());
+        assert_eq!(stage(&report((2, 0, ""), &VOTERS), &address, &before, 9), Stage::Lost);
     }
 
     #[test]

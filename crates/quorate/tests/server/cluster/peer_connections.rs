@@ -226,12 +226,15 @@ fn links_follow_the_addresses_of_the_log() {
         members(&cluster, &["set-address", &(at + 1).to_string(), &address_of(*port)]).succeeded();
     }
     let founding = cluster.plans[0].peers.clone();
+    // After a read, a server has the addresses in its log.
+    cluster.serving();
+    // All servers stop first, so that none of them learns an address from a server that connects to it.
+    (0..3).for_each(|at| cluster.take(at).kill());
     for (at, port) in ports.iter().enumerate() {
-        cluster.take(at).stop();
         cluster.plans[at].peers = format!("{}={}", at + 1, address_of(*port));
         cluster.restart(at);
-        cluster.server(at).serving();
     }
+    cluster.serving();
     has_links(cluster.server(0), &[(2, ports[1]), (3, ports[2])]);
     has_links(cluster.server(2), &[(1, ports[0]), (2, ports[1])]);
     // This server moves to another address.

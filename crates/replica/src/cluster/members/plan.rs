@@ -19,6 +19,8 @@ pub(crate) struct View<'a> {
     pub(crate) is_new: bool,
     /// The latest membership, committed or not.
     pub(crate) roster: &'a Roster,
+    /// The members whose address in `roster` is only the one that the leader uses, because the log has none.
+    pub(crate) unaddressed: &'a BTreeSet<NodeId>,
     /// The latest membership is joint or not committed.
     pub(crate) is_pending: bool,
     /// The next leader, during a transfer of leadership.
@@ -189,7 +191,7 @@ impl View<'_> {
             Change::Transfer { to: None } => Already::No,
             Change::SetAddress { id, address } => {
                 self.check_known(*id)?;
-                here(self.address(*id) == &**address)
+                here(self.address(*id) == &**address && !self.unaddressed.contains(id))
             }
         })
     }

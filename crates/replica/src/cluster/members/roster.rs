@@ -46,6 +46,12 @@ impl Roster {
         }
     }
 
+    /// The members for which this membership has no address, such as the founders before the first change.
+    pub(crate) fn unaddressed(membership: &Membership) -> BTreeSet<NodeId> {
+        let stored = Self::new(membership, &BTreeMap::new()).infos;
+        stored.into_iter().filter(|(_, info)| info.address.is_empty()).map(|(id, _)| id).collect()
+    }
+
     /// Encodes a simple membership for consensus.
     ///
     /// # Panics

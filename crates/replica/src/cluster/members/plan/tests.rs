@@ -14,6 +14,7 @@ fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
 #[derive(Default)]
 struct Case {
     roster: Roster,
+    unaddressed: BTreeSet<NodeId>,
     is_new: bool,
     is_pending: bool,
     transfer: Option<NodeId>,
@@ -78,6 +79,7 @@ impl Case {
             own: id(1),
             is_new: self.is_new,
             roster: &self.roster,
+            unaddressed: &self.unaddressed,
             is_pending: self.is_pending,
             transfer: self.transfer,
             known: &self.known,
@@ -199,6 +201,12 @@ fn a_change_that_is_under_way_does_not_begin_again() {
     stored.under_way("set-address 3 h3:7");
     stored.transfer = Some(id(2));
     stored.under_way("transfer 2");
+}
+
+#[test]
+fn an_address_that_only_the_leader_knows_is_stored() {
+    let founded = Case { unaddressed: ids(&[1, 2, 3]), ..Case::of(&[1, 2, 3]) };
+    assert_eq!(founded.target("set-address 3 h3:7").0, founded.roster);
 }
 
 #[test]
