@@ -124,6 +124,11 @@ pub enum CommandError {
         /// How far the build has come.
         percent: u64,
     },
+    /// The settings of the databases do not have the version that a change names.
+    OtherVersion {
+        /// The version that they have.
+        version: u64,
+    },
     /// A database uses more memory than its own limit allows.
     DatabaseFull {
         /// The number of the database.
@@ -340,7 +345,6 @@ error_texts! {
     186 OtherLimits "ERR these databases have different memory limits or eviction policies, which would not move with their keys. Give both the same settings first"
     187 InvalidMemory "ERR the limit must be a number of bytes, with an optional unit such as mb or gb"
     188 InvalidPolicy "ERR unknown policy: write noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl or default"
-    252 OtherVersion "ERR the settings of the databases have another version; nothing was changed. Read quorate_database_settings_version in INFO, and try again"
     235 ReplyTooLarge "ERR the reply would have more than 31 MiB, which a session cannot store for a retry; nothing was changed. Ask for fewer elements, or read the value with a separate command"
     230 Skipped "ERR not executed: this command has ended or blocked the servers that tried to run it, so all of them skip it"
     146 SetIdBelowDeleted "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
@@ -369,6 +373,7 @@ const INDEX_NOT_BUILT: u8 = 165;
 const DATABASE_FULL: u8 = 189;
 const TOO_MANY_COMMANDS: u8 = 190;
 const TOO_MANY_ITEMS: u8 = 200;
+const OTHER_VERSION: u8 = 252;
 
 impl CommandError {
     /// The code and numbers that represent the error in snapshots and in the digest of the state.
@@ -391,6 +396,7 @@ impl CommandError {
             Self::NoArea { command } => (NO_AREA, [command.into(), 0]),
             Self::DumpVersion { version } => (DUMP_VERSION, [version, 0]),
             Self::IndexNotBuilt { percent } => (INDEX_NOT_BUILT, [percent, 0]),
+            Self::OtherVersion { version } => (OTHER_VERSION, [version, 0]),
             Self::OtherGroup { group } => (OTHER_GROUP, [group.into(), 0]),
             Self::OutOfMemory { used, limit } => (OUT_OF_MEMORY, [used, limit]),
             Self::DatabaseFull { database, limit } => (DATABASE_FULL, [database.into(), limit]),
@@ -448,6 +454,7 @@ impl CommandError {
             INVALID_PLACE => Some(Self::InvalidPlace { longitude: first, latitude: limit }),
             NO_CENTER => u16::try_from(first).ok().map(|command| Self::NoCenter { command }),
             INDEX_NOT_BUILT => Some(Self::IndexNotBuilt { percent: first }),
+            OTHER_VERSION => Some(Self::OtherVersion { version: first }),
             DUMP_VERSION => Some(Self::DumpVersion { version: first }),
             NO_AREA => u16::try_from(first).ok().map(|command| Self::NoArea { command }),
             OTHER_GROUP => u8::try_from(first).ok().map(|group| Self::OtherGroup { group }),
@@ -526,20 +533,30 @@ impl fmt::Display for CommandError {
                 f,
                 "ERR this value has a type of a newer Redis or Valkey (version {version} of the format), which is not known here"
             ),
-            Self::NoArea { command } => {
-                write!(f, "ERR exactly one of BYRADIUS and BYBOX can be specified for {}", name_of(*command))
-            }
+            Self::NoArea { command } => write_no_area(f, *command),
             Self::IndexNotBuilt { percent } => write_unbuilt_index(f, *percent),
+            Self::OtherVersion { version } => write_other_version(f, *version),
             Self::OutOfMemory { used, limit } => write_full_group(f, *used, *limit),
             Self::DatabaseFull { database, limit } => write_full_database(f, *database, *limit),
         }
     }
 }
 
+fn write_no_area(f: &mut fmt::Formatter<'_>, command: u16) -> fmt::Result {
+    write!(f, "ERR exactly one of BYRADIUS and BYBOX can be specified for {}", name_of(command))
+}
+
 fn write_unbuilt_index(f: &mut fmt::Formatter<'_>, percent: u64) -> fmt::Result {
     write!(
         f,
         "ERR the index is {percent}% built, and Quorate returns no partial results. Search again when FT.INFO shows indexing 0; if the build makes no progress, it waits for free memory"
+    )
+}
+
+fn write_other_version(f: &mut fmt::Formatter<'_>, version: u64) -> fmt::Result {
+    write!(
+        f,
+        "ERR the settings of the databases have another version; nothing was changed. To change them anyway, use IFVERSION {version}"
     )
 }
 

@@ -100,15 +100,6 @@ impl OwnReplica {
         self.get().as_ref().and_then(Replica::level)
     }
 
-    /// The version of the databases' settings, as far as this server has applied the log.
-    pub(crate) fn database_settings_version(&self) -> u64 {
-        let replica = self.get();
-        replica
-            .as_ref()
-            .and_then(Replica::machine)
-            .map_or(0, |machine| machine.keyspace().limit_table().version)
-    }
-
     /// Whether this client session exists, as far as this server has applied the log.
     pub(crate) fn has_session(&self, key: SessionKey) -> bool {
         let replica = self.get();

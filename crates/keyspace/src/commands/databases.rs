@@ -108,7 +108,7 @@ fn set_limits(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     let table = edit.view().state()?.limit_table();
     if version.is_some_and(|version| !table.has_version(version)) {
-        return Err(ErrorText::OtherVersion.into());
+        return Err(CommandError::OtherVersion { version: table.version });
     }
     let old = table.of(number);
     let new = DatabaseLimits {

@@ -156,7 +156,7 @@ fn a_change_for_an_older_version_is_refused() {
     assert_eq!(keyspace.limit_table().version, 0);
     // Even a change that leaves the settings as they are is newer.
     assert_eq!(run(&mut keyspace, 0, "database setlimits 1 maxmemory 0"), Reply::Ok);
-    assert_eq!(run(&mut keyspace, 0, late), Reply::Error(ErrorText::OtherVersion.into()));
+    assert_eq!(run(&mut keyspace, 0, late), Reply::Error(CommandError::OtherVersion { version: 1 }));
     assert_eq!(keyspace.limit_table().of(1).bytes_max, 0);
     assert_eq!(run(&mut keyspace, 0, "database setlimits 1 maxmemory 2000 ifversion 1"), Reply::Ok);
     assert_eq!((keyspace.limit_table().of(1).bytes_max, keyspace.limit_table().version), (2_000, 2));

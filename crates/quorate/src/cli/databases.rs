@@ -4,8 +4,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use quorate_basis::database_figures::{DatabaseFigures, of_cluster, of_group};
 use quorate_basis::units::parse_bytes;
 use quorate_basis::wording::Bytes;
-use quorate_keyspace::levels::LEVEL_OF_SETTINGS_VERSIONS;
-use quorate_keyspace::{DATABASES, ErrorText, EvictionPolicy};
+use quorate_keyspace::{DATABASES, EvictionPolicy};
 use quorate_tool::groups::of_group as in_group;
 
 use super::members::{Leader, Member, Report};
@@ -105,32 +104,29 @@ fn set(groups: &[Target], words: &[String]) -> Result<(), Failed> {
 
 /// Changes the settings of one group. The change names the present version of the settings. So if this tool
 /// gets no reply and the change arrives late, it cannot undo a newer change.
+///
+/// The tool learns the version from a refusal, which needs no further permission.
 fn change(leader: &mut Leader, words: &[String]) -> Result<(), Failed> {
-    let is_overtaken = |failed: &Failed| ErrorText::OtherVersion.text().ends_with(&failed.text);
-    let mut attempt = || {
-        let condition = version(leader)?.map(|version| ["IFVERSION".to_owned(), version.to_string()]);
-        leader
-            .write_once(&Vec::from_iter(words.iter().cloned().chain(condition.into_iter().flatten())))
-            .map(drop)
+    let mut attempt = |version: Option<u64>| {
+        let condition = version.into_iter().flat_map(|version| ["IFVERSION".to_owned(), version.to_string()]);
+        leader.write_once(&Vec::from_iter(words.iter().cloned().chain(condition))).map(drop)
     };
-    let mut result = attempt();
+    let mut result = attempt(Some(0));
     for _ in 1..ATTEMPTS_MAX {
-        if result.as_ref().is_err_and(is_overtaken) {
-            result = attempt();
-        }
+        let Some(version) = result.as_ref().err().and_then(version_in) else { break };
+        result = attempt(Some(version));
     }
-    result
+    match result {
+        // The settings have no version until the upgrade is finished.
+        Err(failed) if failed.text.contains("syntax error") => attempt(None),
+        result => result,
+    }
 }
 
-/// The version of a group's settings. `None` if its upgrade is not finished, or the user may not run `INFO`.
-fn version(leader: &mut Leader) -> Result<Option<u64>, Failed> {
-    let info = match leader.ask(&["INFO"]) {
-        Ok(reply) => Info::parse(&reply).map_err(|error| Failed::not_executed(error.to_string()))?,
-        Err(failed) if failed.text.starts_with("NOPERM") => return Ok(None),
-        Err(failed) => return Err(Failed::not_executed(failed.text)),
-    };
-    let has_versions = info.number("quorate_level") >= LEVEL_OF_SETTINGS_VERSIONS.into();
-    Ok(has_versions.then(|| info.number("quorate_database_settings_version")))
+/// The version of the settings, if a change was refused because it named another version.
+fn version_in(refusal: &Failed) -> Option<u64> {
+    let (_, rest) = refusal.text.split_once("IFVERSION ")?;
+    rest.split(';').next()?.parse().ok()
 }
 
 /// The leader of each group, with its report on the members. Fails unless all groups serve.

@@ -408,5 +408,4 @@ fn quorate(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_peer_addresses_overridden", list(server.peers.overridden()));
     line(text, "quorate_peer_versions", list(status.programs.iter().map(|it| (it.node, &it.program))));
     line(text, "quorate_level", status.level.unwrap_or(LEVEL_MIN));
-    line(text, "quorate_database_settings_version", server.replica.database_settings_version());
 }

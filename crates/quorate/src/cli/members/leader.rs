@@ -119,10 +119,12 @@ impl Leader {
             return Err(Failed::not_executed("the reply to SESSION OPEN is not a session id"));
         };
         let once = [&b"ONCE"[..], &session, b"1", b"0"];
-        let reply = self.ask(&Vec::from_iter(once.into_iter().chain(write.iter().map(String::as_bytes))))?;
-        // A session that stays open expires by itself.
-        let _ = self.ask(&[&b"SESSION"[..], b"CLOSE", &session]);
-        Ok(reply)
+        let reply = self.ask(&Vec::from_iter(once.into_iter().chain(write.iter().map(String::as_bytes))));
+        // Without an answer to the write, closing would only double the wait. The session then expires.
+        if !reply.as_ref().is_err_and(Failed::is_unknown) {
+            let _ = self.ask(&[&b"SESSION"[..], b"CLOSE", &session]);
+        }
+        reply
     }
 
     /// Sends the request to one server. An error also says whether the request may have been sent.

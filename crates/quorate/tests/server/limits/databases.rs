@@ -138,6 +138,7 @@ fn a_late_copy_of_a_change_does_not_undo_a_newer_change() {
     let first = ["databases", "set", "5", "--memory-max", "1mb", "--servers", &relay];
     assert_eq!(run_merged(&first, b"").0, 0);
     succeeds(&cluster, "databases set 5 --memory-max 2mb");
+    eventually("no session of the tool", || cluster.server(0).number("quorate_sessions") == 0);
     let mut late = cluster.server(0).client();
     late.send_raw(&kept.try_recv().unwrap());
     late.receive().unwrap();
@@ -153,9 +154,10 @@ fn a_change_without_a_reply_does_not_undo_a_newer_change() {
     cluster.plans[0].flags = vec!["--advertise".to_owned(), relay.clone()];
     cluster.start_all();
     cluster.server(0).serving_at_newest_level();
+    cluster.server(0).client().call_all(&["ACL SETUSER default -info"]);
     let first = ["databases", "set", "5", "--memory-max", "1mb", "--timeout", "3s", "--servers", &relay];
     assert_says(&run_merged(&first, b"").1, &["may have been executed"]);
-    cluster.server(0).client().call_all(&["DATABASE SETLIMITS 5 MAXMEMORY 2mb"]);
+    cluster.server(0).client().call_all(&["ACL SETUSER default +info", "DATABASE SETLIMITS 5 MAXMEMORY 2mb"]);
     // The version survives a snapshot and a restart.
     let before = cluster.server(0).info("quorate_snapshots_taken");
     cluster.server(0).client().call(&["BGSAVE"]);
