@@ -29,6 +29,10 @@ impl Call<'_> {
     pub(super) fn note_denial(&self, reason: Reason, object: Vec<u8>, user: &[u8]) {
         let client = self.client.describe(Instant::now(), 0, &self.server.clients.states());
         let denial = Denial::new((reason, object), user, (self.client.address, client), self.is_collecting());
+        // A relay sends `DBSIZE` as its health check, up to twice a second, even if its user may not run it.
+        if reason == Reason::Login || !self.arguments[0].eq_ignore_ascii_case(b"dbsize") {
+            self.server.users.denials.warn(&denial);
+        }
         self.server.users.denials.note(denial);
     }
 }

@@ -81,10 +81,8 @@ impl Denials {
         self.counts.get()
     }
 
-    pub(crate) fn note(&self, denial: Denial) {
-        let mut counts = self.counts.get();
-        counts[denial.reason as usize] += 1;
-        self.counts.set(counts);
+    /// Writes a line into the log output.
+    pub(crate) fn warn(&self, denial: &Denial) {
         let (user, object) = (denial.user.escape_ascii(), denial.object.escape_ascii());
         let address = &denial.address;
         match denial.reason {
@@ -107,6 +105,13 @@ impl Denials {
                 ));
             }
         }
+    }
+
+    /// Counts a denial, and keeps it for `ACL LOG`.
+    pub(crate) fn note(&self, denial: Denial) {
+        let mut counts = self.counts.get();
+        counts[denial.reason as usize] += 1;
+        self.counts.set(counts);
         let mut latest = self.latest.borrow_mut();
         let same = latest.iter().position(|known| known.is_like(&denial)).and_then(|at| latest.remove(at));
         let denial = match same {

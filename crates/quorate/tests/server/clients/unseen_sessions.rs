@@ -77,3 +77,13 @@ fn an_idle_client_keeps_no_large_reply() {
         assert_eq!(library.incr("n", 1), Ok(2));
     });
 }
+
+#[test]
+fn the_health_check_of_a_confined_user_causes_no_warning() {
+    let server = Server::alone(&[]);
+    server.serving_at_newest_level();
+    let mut client = logged_in(&server, "jobs", "db=6 +@all -select");
+    answers(&mut client, &[("DBSIZE", "-NOPERM"), ("SELECT 6", "-NOPERM")]);
+    server.has_logged("user jobs may not run select");
+    assert_eq!(server.log().matches("refused client").count(), 1, "{}", server.log());
+}
