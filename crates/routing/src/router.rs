@@ -346,6 +346,9 @@ impl Router {
             }
             Expected::Scan => return Some(scanned(reply, group, self.sharding)),
             Expected::Replaced(other) => return Some(other),
+            Expected::Setting(_) | Expected::Round if self.must_close_again(group, &reply) => {
+                self.leave_session_in(group, out);
+            }
             Expected::Setting(setting) if is_error(&reply) && setting.is_needed() => {
                 self.cannot_use(group, reply, out);
             }

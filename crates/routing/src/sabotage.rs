@@ -207,6 +207,11 @@ pub(crate) fn is_health_check(is_spread: bool) -> Option<bool> {
     is_on("health-check-waits-for-database-0").then_some(is_spread)
 }
 
+/// After a split, a refused `SESSION CLOSE` is not sent again.
+pub(crate) fn closes_session() -> Option<bool> {
+    is_on("refused-closing-dropped").then_some(false)
+}
+
 /// After a split, a command for all groups leaves the child out.
 pub(crate) fn add_child() -> Option<()> {
     is_on("round-without-child").then_some(())

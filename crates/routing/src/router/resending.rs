@@ -6,7 +6,8 @@
 //! its queue, and between them the answers that must wait for their turn. Then it *adopts* the new sharding,
 //! and continues on a new group connection.
 //!
-//! A client with a session gets the refusal, which is a `TRYAGAIN`, and retries by itself.
+//! A client with a session gets the refusal, which is a `TRYAGAIN`, and retries by itself. But the router
+//! retries its `SESSION CLOSE`, because that client may have left.
 //!
 //! A router also adopts a new sharding without a refusal, as soon as nothing is in flight. That only saves
 //! time: no guarantee depends on when a router hears of a split.
@@ -107,6 +108,7 @@ impl Router {
             Expected::Round if is_refusal && !self.changes_subscriptions() => {}
             // The command for which the router has sent these is still waiting.
             Expected::LaterScan if is_refusal => {}
+            Expected::Setting(_) if is_refusal && self.closes_session() => {}
             _ if self.session.is_some() => return Some(expected),
             Expected::Setting(_) | Expected::Multi if is_refusal => {}
             // A setting must not take effect before the refused commands have run.
@@ -148,6 +150,27 @@ impl Router {
             | Expected::Round => return Some(expected),
         }
         None
+    }
+
+    fn closes_session(&self) -> bool {
+        sabotage!(closes_session());
+        self.round.as_ref().is_some_and(|round| round.merge == Merge::Closed)
+    }
+
+    /// Whether this reply refuses `SESSION CLOSE` because of a split that the proxy does not know yet. A
+    /// client that expects messages from the group keeps its group connection, and gets the refusal.
+    pub(super) fn must_close_again(&self, group: u8, reply: &[u8]) -> bool {
+        self.closes_session()
+            && groups_in_refusal(reply).is_some()
+            && self.has_session()
+            && !(self.settings.tracks || self.subscriptions.groups().contains(group))
+    }
+
+    /// Closes a group connection that uses the client's session, and therefore retries nothing. The round
+    /// continues on a new connection, whose relay retries until the proxy knows of the split.
+    pub(super) fn leave_session_in(&mut self, group: u8, out: &mut Output) {
+        self.close_connection(group, out);
+        self.lose_watch_in(group);
     }
 
     /// Whether commands behind a refused read may have run before the split, in an earlier attempt. None has
@@ -238,7 +261,11 @@ impl Router {
         self.close_connection(parent, out);
         self.scripts.doubt(parent);
         self.round.iter_mut().for_each(|round| round.add_child(parent, child));
-        if self.watched.take_if(|watched| *watched == parent).is_some() {
+        self.lose_watch_in(parent);
+    }
+
+    fn lose_watch_in(&mut self, group: u8) {
+        if self.watched.take_if(|watched| *watched == group).is_some() {
             sabotage!(lose_watch());
             match &mut self.session {
                 Some(session) => session.has_lost_watch = true,
@@ -343,6 +370,31 @@ mod tests {
             }
             assert_eq!(numbered, groups, "{read}");
         }
+    }
+
+    #[test]
+    fn a_session_is_closed_in_all_groups_after_an_unknown_split() {
+        let two = Sharding::new(2, false).unwrap();
+        let (mut router, mut out) = (Router::new(two, (1..=3).collect(), "", None), Output::default());
+        let words = |text: &str| Ok(text.split(' ').map(|word| word.to_owned().into()).collect());
+        router.command(words("SESSION USE a,b 1 0"), &mut out);
+        router.command(words("SET b 1"), &mut out);
+        serve(&mut router, &mut out, |_| "+OK\r\n".to_owned());
+        router.command(words("SESSION CLOSE a,b"), &mut out);
+        let refusal = Bytes::from(format!("-{SPLIT_REFUSAL}3 groups\r\n"));
+        router.received(1, refusal.clone(), &mut out);
+        assert!(matches!(out.to_groups[..], [_, ToGroups::Close(1), ToGroups::Send(1, _)]));
+        out.to_groups.clear();
+        router.learn_sharding(two.grown_to(3).unwrap());
+        router.received(1, refusal, &mut out);
+        let mut closed = Vec::new();
+        while !out.to_groups.is_empty() {
+            let ToGroups::Send(group, sent) = out.to_groups.remove(0) else { continue };
+            closed.push((group, words_of(&sent)[2].clone()));
+            router.received(group, "+OK\r\n".into(), &mut out);
+        }
+        assert_eq!(closed, [(1, "a".into()), (2, "b".into()), (3, "a".into())]);
+        assert_eq!(out.client, "+OK\r\n".repeat(3));
     }
 
     #[test]

@@ -76,6 +76,8 @@ struct Settings {
     splits: u8,
     /// Nothing fails in this run.
     is_calm: bool,
+    /// The applications send nothing during the only split, so they may leave before a proxy has heard of it.
+    ends_quietly: bool,
     /// `--whole-database-0` of the servers.
     is_whole: bool,
     /// A proxy knows the sharding only after a group has served, as a real proxy does.
@@ -181,12 +183,17 @@ impl Scenario {
         let (is_parallel, is_whole) = setup.choose(&mut prng);
         let counts = if setup == Setup::Default { [1, 1, 2, 2, 3] } else { [2, 2, 2, 3, 3] };
         let counts = if setup == Setup::Splits && matches!(seed % 10, 0 | 3) { [1; 5] } else { counts };
-        let (splits, is_calm) =
-            if setup == Setup::Splits { (prng.between(1, 3) as u8, prng.chance(0.33)) } else { (0, false) };
+        let ends_quietly = setup == Setup::Splits && matches!(seed % 33, 9 | 20);
+        let (splits, is_calm) = match setup == Setup::Splits {
+            true if ends_quietly => (1, true),
+            true => (prng.between(1, 3) as u8, prng.chance(0.33)),
+            false => (0, false),
+        };
         let settings = Settings {
             groups: counts[prng.below(5) as usize] + splits,
             splits,
             is_calm,
+            ends_quietly,
             is_whole,
             learns_sharding: matches!(setup, Setup::WholeDatabase0 | Setup::Splits),
             wait: prng.between(4, 12) * SECOND,
@@ -221,7 +228,7 @@ impl Scenario {
             network,
             record: Record::new(settings),
             splitter,
-            couriers: if is_calm {
+            couriers: if is_calm && !ends_quietly {
                 Courier::all(settings, Process::Application(APPLICATIONS))
             } else {
                 Vec::new()
@@ -239,7 +246,7 @@ impl Scenario {
         self.processes().try_for_each(|process| self.repair(process))?;
         self.network.schedule.at(0, Happening::Tick);
         // This loop ends, because every command has a time limit.
-        while self.is_sending() || !self.applications.iter().all(Application::is_idle) {
+        while self.goes_on() || !self.applications.iter().all(Application::is_idle) {
             self.step()?;
         }
         self.check_lists()?;
@@ -263,6 +270,12 @@ impl Scenario {
 
     /// Whether the applications still send commands.
     fn is_sending(&self) -> bool {
+        let is_quiet = self.settings.ends_quietly && self.servers.last().is_some_and(Server::exists);
+        self.goes_on() && !is_quiet
+    }
+
+    /// Whether faults or splits are still to come, or have just ended.
+    fn goes_on(&self) -> bool {
         self.network.now() < self.end
             || self.splitter.as_ref().is_some_and(|it| it.is_busy(self.network.now()))
     }

@@ -10,7 +10,6 @@ use quorate_resp::encode_command;
 
 use super::faults::{Needs, SETTLING};
 use super::network::{Network, Process};
-use super::proxy::Proxy;
 use super::server::{GROUP_SIZE, Server, servers_of};
 use super::{APPLICATIONS, Scenario, Settings, proxies};
 use crate::groups::text;
@@ -63,7 +62,6 @@ impl Scenario {
     /// Makes all clients leave, and checks that nothing of them remains.
     pub(super) fn check_leftovers(&mut self) -> Result<(), String> {
         self.excuse_outages();
-        self.announce_splits()?;
         self.deserter = None;
         self.couriers.clear();
         self.applications.iter_mut().for_each(|application| application.leave(&mut self.network));
@@ -102,17 +100,6 @@ impl Scenario {
             matches!(known.peer, Process::Proxy(_)) && !known.is_released && known.used_at < healthy_at
         };
         self.network.sessions.0.retain(|_, known| groups == 1 || is_calm || !is_excused(known));
-    }
-
-    /// Waits until the proxies know of all splits. A client library that leaves makes one attempt to close
-    /// its session, and that attempt is refused if it is the first command through its proxy after a split.
-    fn announce_splits(&mut self) -> Result<(), String> {
-        let groups = self.settings.groups;
-        while self.proxies.iter().flatten().any(|proxy| proxy.known_groups() < groups) {
-            self.proxies.iter_mut().flatten().for_each(Proxy::ask_for_splits);
-            self.settle()?;
-        }
-        Ok(())
     }
 
     fn settle(&mut self) -> Result<(), String> {

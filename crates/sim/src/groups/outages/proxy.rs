@@ -121,14 +121,6 @@ impl Proxy {
         network.send_frames(self.own);
     }
 
-    pub(super) fn known_groups(&self) -> u8 {
-        self.health.len() as u8
-    }
-
-    pub(super) fn ask_for_splits(&mut self) {
-        self.health.iter_mut().for_each(|health| health.scout.hurry());
-    }
-
     fn hear_of_splits(&mut self, network: &mut Network) {
         let reported =
             self.health.iter_mut().filter_map(|it| it.scout.work((self.own, it.server), network)).max();

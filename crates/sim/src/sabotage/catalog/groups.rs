@@ -81,6 +81,8 @@ bugs! {
     "blocked-through-split": Groups(outages::run_splits), seed 6;
     /// a blocked reader of a stream misses an entry in a split
     "stream-start-forgotten": Groups(outages::run_splits), seed 36;
+    /// a client that leaves just after a split leaves its session behind
+    "refused-closing-dropped": Groups(outages::run_splits), seed 9;
     /// KEYS misses the keys that have just moved
     "round-without-child": Groups(outages::run_splits), seed 16;
     /// a session with parallel groups ends in the child of a split
