@@ -26,7 +26,7 @@ lint_python() {
 lint_javascript() {
     step "lint the package for JavaScript"
     NODE_PATH=$javascript_linter/node_modules "$javascript_linter/node_modules/.bin/eslint" \
-        --config clients/javascript/eslint.config.cjs clients/javascript crates/quorate/tests/clients/{machine_*,pipelines}.cjs \
+        --config clients/javascript/eslint.config.cjs clients/javascript crates/quorate/tests/clients/{idle_clients,machine_*,pipelines,slow_server}.cjs \
         scripts/daily/programs
 }
 

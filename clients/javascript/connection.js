@@ -89,6 +89,8 @@ class Connection extends Duplex {
     connections.delete(this);
     for (const timer of [this.endTimer, this.pauseTimer, this.silenceTimer, this.deadline]) clearTimeout(timer);
     this.health?.close();
+    // On another connection, the closing of the session could overtake a write.
+    if (this.isOpen && this.socket?.writable) this.releaseSocket();
     this.socket?.destroy();
     this.socket = undefined;
     if (!this.relay.isSaved) this.relay.endSession();
@@ -190,16 +192,20 @@ class Connection extends Duplex {
 
   /** Closes the sessions that the relay has released. */
   closeReleased() {
-    for (const commands of this.relay.released.splice(0)) closeElsewhere(this.servers[this.at], this.options, commands);
+    const servers = [...this.servers.slice(this.at), ...this.servers.slice(0, this.at)];
+    for (const commands of this.relay.released.splice(0)) closeElsewhere(servers, this.options, commands);
+  }
+
+  /** Hangs up, and lets the socket send its last bytes after this connection is destroyed. */
+  releaseSocket() {
+    const { socket } = this;
+    this.hangUp();
+    socket.setTimeout(SILENCE_MS, () => socket.destroy());
+    this.socket = undefined;
   }
 
   leave() {
-    const { socket } = this;
-    if (this.isOpen) {
-      this.hangUp();
-      socket.setTimeout(SILENCE_MS, () => socket.destroy());
-      this.socket = undefined;
-    }
+    if (this.isOpen) this.releaseSocket();
     this.destroy();
   }
 

@@ -160,13 +160,24 @@ class Health {
   }
 }
 
-/** Sends the commands that close a session, on a connection of their own. The last command is `SESSION CLOSE`. */
-async function closeElsewhere(server, options, commands) {
-  const connection = new Health(server, options, commands.slice(0, -1));
-  const timer = setTimeout(() => connection.close(), CLOSING_TIMEOUT_MS);
-  await connection.ask(commands.at(-1));
+/**
+ * Sends the commands that close a session to the first of these servers that runs, on a connection of their own.
+ * The last command is `SESSION CLOSE`.
+ */
+async function closeElsewhere(servers, options, commands) {
+  let connection;
+  let isLate = false;
+  const timer = setTimeout(() => {
+    isLate = true;
+    connection.close();
+  }, CLOSING_TIMEOUT_MS);
+  for (const server of servers) {
+    connection = new Health(server, options, commands.slice(0, -1));
+    const reply = await connection.ask(commands.at(-1));
+    connection.close();
+    if (reply || isLate) break;
+  }
   clearTimeout(timer);
-  connection.close();
 }
 
 module.exports = { Condition, Health, adviceFor, closeElsewhere, explain, hasEnded, isBlocked, open, SILENCE_MS };

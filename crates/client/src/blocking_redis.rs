@@ -41,7 +41,12 @@ pub struct Redis {
 impl Drop for Redis {
     fn drop(&mut self) {
         if let Some(redis) = self.redis.take() {
-            self.runtime.block_on(redis.close());
+            self.runtime.block_on(async {
+                // The runtime must first notice if the server has closed the connection since the last
+                // command.
+                tokio::task::yield_now().await;
+                redis.close().await;
+            });
         }
     }
 }

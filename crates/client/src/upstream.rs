@@ -116,10 +116,17 @@ impl Upstream {
         self.better_than(server, self.condition(server, SILENCE).await, SILENCE).await.is_some()
     }
 
-    /// Closes a session on a new connection. If that fails, the session expires.
+    /// Closes a session on a new connection to this server, or to another if this server is down. If that
+    /// fails, the session expires.
     pub(crate) async fn close(self, server: Arc<str>, session: ReleasedSession) {
         let closing = async {
-            let mut socket = self.connect(&server).await.ok()?.ok()?;
+            let mut connected = self.connect(&server).await;
+            for other in &self.servers {
+                if connected.is_err() && *other != server {
+                    connected = self.connect(other).await;
+                }
+            }
+            let mut socket = connected.ok()?.ok()?;
             if !session.login.is_empty() {
                 call(&mut socket, &session.login).await.ok()?;
             }

@@ -70,6 +70,16 @@ def last_answer(connection: socket.socket, commands: list[bytes], deadline: floa
     return answers[-1]
 
 
+def await_end(connection: socket.socket, deadline: float) -> None:
+    """Waits until the server has read all commands, and has closed the connection."""
+    with connection, suppress(ConnectionError):
+        connection.shutdown(socket.SHUT_WR)
+        while read(connection) != b"":
+            left = deadline - time.monotonic()
+            if left <= 0 or not wait_for(connection, False, left):
+                raise socket.timeout("it does not close the connection")
+
+
 class Channel:
     """Looks like a connected socket. `recv` does the work, in the thread that waits for an
     answer.
@@ -381,33 +391,57 @@ class Channel:
         """
         if self._is_closed or self._pid != os.getpid():
             return
-        if self._unsent:
-            # A part of a command is still unsent, so no further command can follow.
+        is_half_sent = bool(self._unsent)
+        if is_half_sent or self._has_server_left():
+            # No further command can follow.
             self.relay.lost()
         self.relay.to_server.clear()
         close_session(self.relay)
         if self._socket is not None and self.relay.to_server:
-            if self.relay.awaits_acknowledgement:
-                # Closing a socket with unread bytes would reset the connection.
-                with suppress(OSError):
-                    read(self._socket)
             self._unsent = self.relay.to_server.pop()
             self._write()
+        if is_half_sent and self.relay.released:
+            # The closing must not overtake the earlier writes of this connection.
+            previous, self._socket = self._socket, None
+            self._begin_closing(self.relay.released.pop(), previous)
         self._close_released()
 
-    def _close_released(self) -> None:
-        """Closes the sessions that the relay has released, without making the application wait."""
-        while self.relay.released:
-            arguments = self._attempts.address, self.relay.released.pop()
-            # No thread can start while the interpreter exits. The session then expires.
-            with suppress(RuntimeError):
-                threading.Thread(target=self._close_elsewhere, args=arguments, name="quorate").start()
+    def _has_server_left(self) -> bool:
+        """Whether the server has closed the connection of an idle client, which reads nothing.
 
-    def _close_elsewhere(self, address: tuple[str, int], commands: list[bytes]) -> None:
-        deadline = time.monotonic() + CLOSING_TIMEOUT
-        with suppress(OSError, RedisError, NotRedis), self._open(*address, CLOSING_TIMEOUT) as connection:
-            connection.setblocking(False)
-            last_answer(connection, commands, deadline)
+        Drops what has arrived, because closing a socket with unread bytes resets the connection.
+        """
+        if self._socket is None or not self.relay.is_idle or self._is_subscriber:
+            return False
+        try:
+            # The reply to an acknowledgement can come before the end.
+            return (read(self._socket) and read(self._socket)) == b""
+        except OSError:
+            return True
+
+    def _close_released(self) -> None:
+        while self.relay.released:
+            self._begin_closing(self.relay.released.pop())
+
+    def _begin_closing(self, commands: list[bytes], previous: socket.socket | None = None) -> None:
+        """Closes a released session after the end of `previous`. The application does not wait."""
+        arguments = self._attempts.addresses_in_turn(), commands, previous
+        # No thread can start while the interpreter exits. The session then expires.
+        with suppress(RuntimeError):
+            threading.Thread(target=self._close_elsewhere, args=arguments, name="quorate").start()
+
+    def _close_elsewhere(
+        self, addresses: list[tuple[str, int]], commands: list[bytes], previous: socket.socket | None
+    ) -> None:
+        with suppress(OSError, RedisError, NotRedis):
+            if previous is not None:
+                await_end(previous, time.monotonic() + CLOSING_TIMEOUT)
+            deadline = time.monotonic() + CLOSING_TIMEOUT
+            for address in addresses:
+                with suppress(ConnectionRefusedError), self._open(*address, CLOSING_TIMEOUT) as connection:
+                    connection.setblocking(False)
+                    last_answer(connection, commands, deadline)
+                    return
 
     def _disconnect(self, is_alive: bool = False, has_crashed: bool = False) -> None:
         if self._socket is not None:

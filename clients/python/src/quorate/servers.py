@@ -281,6 +281,10 @@ class Attempts:
     def address(self) -> tuple[str, int]:
         return self.servers[self.at]
 
+    def addresses_in_turn(self) -> list[tuple[str, int]]:
+        """The addresses of all servers, beginning with the current server."""
+        return [self.servers[place] for place in (self.at, *self.others())]
+
     def others(self) -> list[int]:
         """The indexes of the other servers in the list, beginning with the next server."""
         count = len(self.servers)

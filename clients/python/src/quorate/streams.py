@@ -231,9 +231,12 @@ class Channel:
 
     async def _close_elsewhere(self, commands: list[bytes]) -> None:
         async def send() -> None:
-            streams = await self._open(*self._attempts.address, CLOSING_TIMEOUT)
-            with closing(streams[1]):
-                await last_answer(streams, commands)
+            for address in self._attempts.addresses_in_turn():
+                with suppress(ConnectionRefusedError):
+                    streams = await self._open(*address, CLOSING_TIMEOUT)
+                    with closing(streams[1]):
+                        await last_answer(streams, commands)
+                    return
 
         with suppress(OSError, RedisError, NotRedis, asyncio.TimeoutError):
             await asyncio.wait_for(send(), CLOSING_TIMEOUT)

@@ -5,6 +5,9 @@
 
 const assert = require("node:assert");
 const { execFileSync } = require("node:child_process");
+const { once } = require("node:events");
+const net = require("node:net");
+const { pipeline } = require("node:stream");
 
 const IORedis = require("ioredis");
 const [folder, servers] = process.argv.slice(2);
@@ -56,6 +59,24 @@ const scenarios = {
       db.disconnect();
     }
   },
+  // Only the connection of a write can close the session without overtaking that write.
+  async "destroyed behind a write"() {
+    const received = [];
+    const relay = net.createServer({ allowHalfOpen: true }, (client) => {
+      const at = received.push("") - 1;
+      client.on("data", (chunk) => (received[at] += chunk));
+      pipeline(client, net.connect(Number(port), host), client, () => {});
+    });
+    await once(relay.listen(0, "127.0.0.1").unref(), "listening");
+    const db = new Redis(`127.0.0.1:${relay.address().port}`, { retryStrategy: null });
+    await db.set("last", 1);
+    db.incr("last").catch(() => {});
+    await new Promise(process.nextTick);
+    db.stream.destroy();
+    await awaitNoSessions("destroyed behind a write");
+    assert.match(received.find((text) => text.includes("CLOSE")), /incr.*CLOSE/s);
+    assert.strictEqual(await plain.get("last"), "2");
+  },
   async "end of the process"() {
     const program = `const db = new (require(${JSON.stringify(folder)}).Redis)(${JSON.stringify(servers)});
       db.incr("n").then(() => process.exit());`;
@@ -67,11 +88,15 @@ async function count() {
   return Number(/quorate_sessions:(\d+)/.exec(await plain.info())[1]);
 }
 
+async function awaitNoSessions(name) {
+  const deadline = Date.now() + 5_000;
+  while ((await count()) > 0) assert.ok(Date.now() < deadline, `${name}: ${await count()} sessions are left`);
+}
+
 async function main() {
   for (const [name, run] of Object.entries(scenarios)) {
     await run();
-    const deadline = Date.now() + 5_000;
-    while ((await count()) > 0) assert.ok(Date.now() < deadline, `${name}: ${await count()} sessions are left`);
+    await awaitNoSessions(name);
   }
   plain.disconnect();
   console.log("no sessions left");

@@ -1,9 +1,13 @@
 """Clients that come and go leave no sessions behind, because a cluster holds a limited number. Argument: the addresses of all servers."""
 
 import asyncio
+import contextlib
 import gc
+import itertools
+import socket
 import subprocess
 import sys
+import threading
 import time
 
 import quorate.asyncio
@@ -93,6 +97,44 @@ def in_any_state_with_asyncio(servers):
     asyncio.run(run())
 
 
+def behind_a_write(servers):
+    """The client leaves while a write is on its way, and a large command behind that write is half sent."""
+    host, port = servers.split(",")[0].strip().split(":")
+    is_passing, is_overtaken = threading.Event(), threading.Event()
+
+    def copy(source, target, is_slow):
+        with contextlib.suppress(OSError):
+            while data := source.recv(1 << 16):
+                if is_slow:
+                    is_passing.wait()
+                elif b"CLOSE" in data and not is_passing.is_set():
+                    is_overtaken.set()
+                target.sendall(data)
+            target.shutdown(socket.SHUT_WR)
+
+    def relay(listener):
+        for number in itertools.count():
+            client, server = listener.accept()[0], socket.create_connection((host, port))
+            for arguments in ((client, server, number == 0), (server, client, False)):
+                threading.Thread(target=copy, args=arguments, daemon=True).start()
+
+    listener = socket.create_server(("127.0.0.1", 0))
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
+    threading.Thread(target=relay, args=[listener], daemon=True).start()
+    is_passing.set()
+    connection = Redis(f"127.0.0.1:{listener.getsockname()[1]}").connection_pool.make_connection()
+    connection.send_command("SET", "last", 1)
+    connection.read_response()
+    is_passing.clear()
+    connection.send_command("INCR", "last")
+    connection.send_command("SET", "large", b"v" * (16 << 20))
+    connection.disconnect()
+    assert not is_overtaken.wait(0.2), "the closing has overtaken a write"
+    is_passing.set()
+    await_no_sessions("behind_a_write")
+    assert plain.get("last") == b"2"
+
+
 def is_push(connection, command):
     return command.startswith("SUBSCRIBE") and str(getattr(connection, "protocol", 2)) == "3"
 
@@ -107,15 +149,19 @@ def count():
     return plain.info()["quorate_sessions"]
 
 
+def await_no_sessions(name):
+    deadline = time.monotonic() + 5
+    while count() > 0:
+        assert time.monotonic() < deadline, f"{name}: {count()} sessions are left"
+        time.sleep(0.01)
+
+
 servers = sys.argv[1]
 plain = redis.Redis.from_url(f"redis://{servers.split(',')[0].strip()}")
 for user in ("app", "other"):
     plain.execute_command("ACL", "SETUSER", user, "on", ">secret", "~*", "&*", "+@all")
 scenarios = (closed, left_with, forgotten, disconnected, read_only, with_asyncio, forgotten_with_asyncio)
-for scenario in (*scenarios, in_any_state, in_any_state_with_asyncio, ended):
+for scenario in (*scenarios, in_any_state, in_any_state_with_asyncio, behind_a_write, ended):
     scenario(servers)
-    deadline = time.monotonic() + 5
-    while count() > 0:
-        assert time.monotonic() < deadline, f"{scenario.__name__}: {count()} sessions are left"
-        time.sleep(0.01)
+    await_no_sessions(scenario.__name__)
 print("no sessions left")

@@ -1,6 +1,7 @@
 //! Client libraries, the proxy, and the ports on which clients find a server.
 
 pub(crate) mod cluster_port;
+mod idle_clients;
 pub(crate) mod javascript_library;
 mod lost_replies;
 pub(crate) mod maintenance_notices;
