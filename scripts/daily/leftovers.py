@@ -5,12 +5,14 @@ import os
 import time
 from collections import Counter
 from collections.abc import Iterable
+from pathlib import Path
 
+from harness.quorate import OFFSETS
 from harness.script import row
 from harness.steps import Failed, say, wait_until
 from splitting.fleet import children
 
-from daily.installation import Installation
+from daily.installation import MACHINES, Installation
 
 SESSIONS = "sessions"
 SESSION_BYTES = "bytes of sessions and stored replies"
@@ -25,6 +27,13 @@ FIELDS = {
     "patterns": "pubsub_patterns",
     "open backups": "quorate_backups",
 }
+# Two supervisors have one connection, or one in each direction, depending on their timers. So the sockets of these
+# connections are counted apart, and compared with their limit.
+LINKS = "sockets between supervisors"
+LINKS_MAX = 2 * MACHINES * (MACHINES - 1)
+SUPERVISOR_OFFSET = OFFSETS["peer"] + 1
+# A state in /proc/net/tcp.
+LISTENING = "0A"
 # A proxy keeps spare sessions and connections for a minute. The wait must end long before a TTL of ten minutes does.
 RETURN_SECONDS_MAX = 150
 # The idle figures must be equal in this many samples, one a second. A proxy keeps an unused connection for 10 seconds.
@@ -34,8 +43,18 @@ SETTLE_SECONDS_MAX = 600
 Census = dict[str, int]
 
 
-def open_files(pids: Iterable[int]) -> int:
-    return sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids)
+def open_files(pids: Iterable[int]) -> list[str]:
+    names = []
+    for descriptor in [it for pid in pids for it in Path(f"/proc/{pid}/fd").iterdir()]:
+        with contextlib.suppress(FileNotFoundError):
+            names.append(os.readlink(descriptor))
+    return names
+
+
+def connections_at(port: int) -> set[str]:
+    """Both ends of the TCP connections to this port, named as in `open_files`."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return {f"socket:[{it[9]}]" for it in rows if it[3] != LISTENING and f"{port:04X}" in (it[1][-4:], it[2][-4:])}
 
 
 def take_census(installation: Installation) -> Census:
@@ -48,9 +67,10 @@ def take_census(installation: Installation) -> Census:
         "supervisors": [machine.child.pid for machine in installation.machines()],
         "archiver": [installation.backups.archiver.child.pid],
     }
-    files = {f"open files of the {kind}": open_files(own) for kind, own in pids.items()}
+    links = connections_at(installation.fleet.first.port + SUPERVISOR_OFFSET)
+    files = Counter(LINKS if name in links else f"open files of the {kind}" for kind, own in pids.items() for name in open_files(own))
     infos = [server.info("default") for server in installation.servers()]
-    return {"servers": len(infos)} | {name: sum(int(info[field]) for info in infos) for name, field in FIELDS.items()} | files
+    return {"servers": len(infos)} | {name: sum(int(info[field]) for info in infos) for name, field in FIELDS.items()} | {LINKS: 0} | files
 
 
 def measure_idle(installation: Installation) -> Census:
@@ -58,7 +78,7 @@ def measure_idle(installation: Installation) -> Census:
     samples: list[Census] = []
 
     def has_settled() -> bool:
-        samples.append(take_census(installation))
+        samples.append(take_census(installation) | {LINKS: LINKS_MAX})
         return samples[-IDLE_SAMPLES:].count(samples[-1]) == IDLE_SAMPLES
 
     wait_until("the figures of the idle cluster stop changing", has_settled, SETTLE_SECONDS_MAX, every=1)
