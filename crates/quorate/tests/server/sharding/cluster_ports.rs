@@ -79,7 +79,10 @@ pub(crate) fn with_proxies(groups: u8) -> (Machines, Vec<Server>, Nodes) {
 /// A proxy beside an application, which names only itself, and its first port.
 pub(crate) fn lone_proxy(machines: &Machines) -> (Server, u16) {
     let port = port_for(u8::try_from(machines.groups.len()).unwrap());
-    (machines.proxy(&["--cluster-listen", &format!("127.0.0.1:{port}")]), port)
+    let proxy = machines.proxy(&["--cluster-listen", &format!("127.0.0.1:{port}")]);
+    // The proxy opens its plain port before the other ports.
+    proxy.has_logged("serving on");
+    (proxy, port)
 }
 
 /// One group of two servers, without proxies.
