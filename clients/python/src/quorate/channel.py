@@ -7,6 +7,7 @@ from __future__ import annotations
 import os
 import select
 import socket
+import sys
 import threading
 import time
 from collections import deque
@@ -424,9 +425,15 @@ class Channel:
             self._begin_closing(self.relay.released.pop())
 
     def _begin_closing(self, commands: list[bytes], previous: socket.socket | None = None) -> None:
-        """Closes a released session after the end of `previous`. The application does not wait."""
+        """Closes a released session after the end of `previous`. Only a program that exits waits."""
         arguments = self._attempts.addresses_in_turn(), commands, previous
-        # No thread can start while the interpreter exits. The session then expires.
+        if sys.is_finalizing():
+            # Starting a thread would block for good. Modules may be gone already, which can cause
+            # any error.
+            with suppress(Exception):
+                self._close_elsewhere(*arguments)
+            return
+        # If no thread can start, the session expires.
         with suppress(RuntimeError):
             threading.Thread(target=self._close_elsewhere, args=arguments, name="quorate").start()
 

@@ -141,8 +141,8 @@ def is_push(connection, command):
 
 def ended(servers):
     program = f"import quorate; db = quorate.Redis({servers!r}); db.incr('n')"
-    for end in ("", "; raise SystemExit(1)"):
-        subprocess.run([sys.executable, "-c", program + end], check=False)
+    for end in ("", "; raise SystemExit(1)", "; db.execute_command('MULTI')"):
+        subprocess.run([sys.executable, "-c", program + end], check=False, timeout=30)
 
 
 def count():
