@@ -186,14 +186,15 @@ class Connection extends Duplex {
   hangUp() {
     if (!this.socket.writable) return;
     this.relay.toServer = [];
-    closeSession(this.relay);
+    const deferred = closeSession(this.relay);
+    if (deferred) this.socket.once("end", () => this.closeReleased([deferred]));
     this.socket.end(this.relay.toServer.pop()?.bytes);
   }
 
   /** Closes the sessions that the relay has released. */
-  closeReleased() {
+  closeReleased(released = this.relay.released.splice(0)) {
     const servers = [...this.servers.slice(this.at), ...this.servers.slice(0, this.at)];
-    for (const commands of this.relay.released.splice(0)) closeElsewhere(servers, this.options, commands);
+    for (const commands of released) closeElsewhere(servers, this.options, commands);
   }
 
   /** Hangs up, and lets the socket send its last bytes after this connection is destroyed. */

@@ -34,18 +34,22 @@ function acknowledge(relay) {
 /**
  * Ends the session, because the client leaves. The caller sends the output, and then closes the connection for
  * good. If this connection cannot close the session, the relay releases it.
+ *
+ * On another connection, the closing could overtake a write. In that case, this returns the commands that close
+ * the session, and the caller sends them after the server has ended this connection.
  */
 function closeSession(relay) {
-  if (relay.isSaved) return;
+  if (relay.isSaved) return undefined;
   const inFlight = relay.commands.toArray().slice(relay.answered, relay.sent);
-  // On another connection, the closing could overtake a write.
-  const hasWrite = inFlight.some(({ effect }) => effect === Effect.WRITE);
   const isHeld = inFlight.some((command) => blocks(command) || command.role === Role.SUBSCRIPTION);
-  if (relay.session && relay.isConnected && (hasWrite || !(isHeld || relay.sendsTransaction || relay.isRestricted))) {
+  const isUsable = !(isHeld || relay.sendsTransaction || relay.isRestricted);
+  if (relay.session && relay.isConnected && isUsable) {
     relay.toServer.push(encode(["SESSION", "CLOSE", relay.session]));
     relay.session = "";
   }
+  const hasWrite = relay.isConnected && inFlight.some(({ effect }) => effect === Effect.WRITE);
   relay.endSession();
+  return hasWrite && !isUsable ? relay.released.pop() : undefined;
 }
 
 module.exports = { acknowledge, closeSession };

@@ -423,7 +423,10 @@ impl Driver {
             socket.shutdown().await?;
             tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
         };
-        drop(timeout(CLOSING_TIMEOUT, leaving).await);
+        if timeout(CLOSING_TIMEOUT, leaving).await.is_err() {
+            // On another connection, the closing could overtake a write. The session expires instead.
+            drop(self.conversation.take_released_session());
+        }
         Ended::Closed
     }
 

@@ -397,14 +397,16 @@ class Channel:
             # No further command can follow.
             self.relay.lost()
         self.relay.to_server.clear()
-        close_session(self.relay)
+        deferred = close_session(self.relay)
         if self._socket is not None and self.relay.to_server:
             self._unsent = self.relay.to_server.pop()
             self._write()
         if is_half_sent and self.relay.released:
+            deferred = self.relay.released.pop()
+        if deferred is not None:
             # The closing must not overtake the earlier writes of this connection.
             previous, self._socket = self._socket, None
-            self._begin_closing(self.relay.released.pop(), previous)
+            self._begin_closing(deferred, previous)
         self._close_released()
 
     def _has_server_left(self) -> bool:

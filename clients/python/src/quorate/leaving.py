@@ -32,18 +32,22 @@ def acknowledge(relay: RelayState) -> None:
     relay.kept = max(relay.kept, relay.kept_max)
 
 
-def close_session(relay: RelayState) -> None:
+def close_session(relay: RelayState) -> list[bytes] | None:
     """Ends the session, because the client leaves. The caller sends the output, and then closes the
     connection for good. If this connection cannot close the session, the relay releases it.
+
+    On another connection, the closing could overtake a write. In that case, this returns the commands
+    that close the session, and the caller sends them after the server has ended this connection.
     """
     if relay.is_saved:
-        return
+        return None
     in_flight = list(relay.commands)[relay.answered : relay.sent]
-    # On another connection, the closing could overtake a write.
-    has_write = any(command.effect is Effect.WRITE for command in in_flight)
     is_held = any(command.blocks or command.role is Role.SUBSCRIPTION for command in in_flight)
-    is_usable = has_write or not (is_held or relay.sends_transaction or relay.is_restricted)
-    if relay.session is not None and is_usable and relay.state is not ConnectionState.DISCONNECTED:
+    is_usable = not (is_held or relay.sends_transaction or relay.is_restricted)
+    is_open = relay.state is not ConnectionState.DISCONNECTED
+    if relay.session is not None and is_open and is_usable:
         relay.to_server.append(encoded(b"SESSION", b"CLOSE", relay.session))
         relay.session = None
+    has_write = is_open and any(command.effect is Effect.WRITE for command in in_flight)
     relay.end_session()
+    return relay.released.pop() if has_write and not is_usable and relay.released else None

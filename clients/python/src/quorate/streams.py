@@ -44,12 +44,28 @@ class ServerConnection(asyncio.Protocol):
         self._writer = writer
         self.transport: Any = writer.transport
         self.transport.set_protocol(self)
+        self._is_lost = asyncio.Event()
+
+    async def await_end(self) -> None:
+        """Waits until the server has read all commands, and has closed the connection."""
+        try:
+            self.transport.resume_reading()
+            if self.transport.can_write_eof():
+                self.transport.write_eof()
+            else:
+                # TLS waits for the other side by itself.
+                self.transport.close()
+            await self._is_lost.wait()
+        finally:
+            if not self._is_lost.is_set():
+                self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
         if self._channel.connection is self:
             self._channel.read(data)
 
     def connection_lost(self, error: Exception | None) -> None:
+        self._is_lost.set()
         if self._channel.connection is self:
             self._channel.lose(error or "the server has closed the connection")
 
@@ -114,7 +130,10 @@ class Channel:
         if self._loss is not None:
             self.relay.lost()
         # Close the session, because the cluster limits the number of sessions.
-        close_session(self.relay)
+        deferred = close_session(self.relay)
+        if deferred is not None and not self._loop.is_closed():
+            previous, self.connection = self.connection, None
+            self._begin_closing(deferred, previous)
         if self.connection is not None:
             if self.relay.to_server:
                 self.connection.transport.write(self.relay.to_server.pop())
@@ -225,12 +244,17 @@ class Channel:
     def _close_released(self) -> None:
         """Begins to close the sessions that the relay has released."""
         while self.relay.released and not self._loop.is_closed():
-            task = self._loop.create_task(self._close_elsewhere(self.relay.released.pop()))
-            self._closers.add(task)
-            task.add_done_callback(self._closers.discard)
+            self._begin_closing(self.relay.released.pop())
 
-    async def _close_elsewhere(self, commands: list[bytes]) -> None:
+    def _begin_closing(self, commands: list[bytes], previous: ServerConnection | None = None) -> None:
+        task = self._loop.create_task(self._close_elsewhere(commands, previous))
+        self._closers.add(task)
+        task.add_done_callback(self._closers.discard)
+
+    async def _close_elsewhere(self, commands: list[bytes], previous: ServerConnection | None) -> None:
         async def send() -> None:
+            if previous is not None:
+                await previous.await_end()
             for address in self._attempts.addresses_in_turn():
                 with suppress(ConnectionRefusedError):
                     streams = await self._open(*address, CLOSING_TIMEOUT)

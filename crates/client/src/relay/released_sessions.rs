@@ -5,7 +5,6 @@
 use bytes::Bytes;
 use quorate_resp::encode_command;
 
-use super::effect::Effect;
 use super::request::Role;
 use super::state::ConnectionState;
 use super::{Output, Relay};
@@ -53,7 +52,8 @@ impl Relay {
     }
 
     /// Ends the session, because the client leaves. The caller sends the output, and then closes the
-    /// connection for good. If this connection cannot close the session, the relay releases it.
+    /// connection for good. If this connection cannot close the session, the relay releases it. The caller
+    /// then waits for the end of this connection, because the closing could overtake a write.
     pub fn close_session<R>(&mut self, out: &mut Output<R>) {
         if self.can_close_here()
             && let Some(session) = self.session.take()
@@ -65,10 +65,8 @@ impl Relay {
 
     fn can_close_here(&self) -> bool {
         let mut in_flight = self.commands.range(self.answered..self.sent).map(|command| &command.request);
-        // On another connection, the closing could overtake a write.
-        let has_write = in_flight.clone().any(|request| request.effect == Effect::Write);
         let is_held = in_flight.any(|request| request.blocks() || request.role == Role::Subscription);
-        self.is_connected() && (has_write || !(is_held || self.sends_transaction || self.is_restricted()))
+        self.is_connected() && !(is_held || self.sends_transaction || self.is_restricted())
     }
 
     #[cfg_attr(not(feature = "sabotage"), allow(unused_variables, reason = "a deliberate bug needs it"))]

@@ -68,7 +68,7 @@ class Run {
     const [, subject, what] = /^([\w ]+): ?(.*)$/.exec(line);
     if (subject === "window") this.relay = new Relay(Number(what), Number(what));
     else if (subject === "continue") this.relay.continueSession(what === "a new session" ? "" : what);
-    else if (subject === "application") closeSession(this.relay);
+    else if (subject === "application") this.relay.released.push(...[closeSession(this.relay)].filter(Boolean));
     else if (subject === "state") lines.push(`→ ${this.relay.savedState() || "none"}`);
     else if (subject === "retry for") this.relay.retryFor(1000 * parseInt(what, 10));
     else if (subject === "login") this.login = [command(what)];

@@ -87,7 +87,8 @@ class Run:
         elif subject == "continue":
             self.relay.continue_session("" if what == "a new session" else what)
         elif subject == "application":
-            close_session(self.relay)
+            if deferred := close_session(self.relay):
+                self.relay.released.append(deferred)
         elif subject == "state":
             return [f"→ {self.relay.saved_state() or 'none'}"]
         elif subject == "client":

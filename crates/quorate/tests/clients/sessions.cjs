@@ -59,6 +59,21 @@ const scenarios = {
       db.disconnect();
     }
   },
+  // The connection cannot close the session behind these commands, and another one must not overtake the write.
+  async "held behind a write"() {
+    for (const command of [["BLPOP", "jobs", 0], ["MULTI"], ["SUBSCRIBE", "news"]]) {
+      for (const leave of [(db) => db.disconnect(), (db) => db.stream.destroy()]) {
+        const db = new Redis(servers, { retryStrategy: null });
+        await db.set("last", 1);
+        db.incr("last").catch(() => {});
+        db.call(...command).catch(() => {});
+        await new Promise(process.nextTick);
+        leave(db);
+        await awaitNoSessions(`${command} behind a write`);
+        assert.strictEqual(await plain.get("last"), "2");
+      }
+    }
+  },
   // Only the connection of a write can close the session without overtaking that write.
   async "destroyed behind a write"() {
     const received = [];

@@ -97,6 +97,35 @@ def in_any_state_with_asyncio(servers):
     asyncio.run(run())
 
 
+# The connection cannot close the session behind these commands, and another connection must not overtake the write.
+HOLDING_COMMANDS = (("BLPOP", "jobs", 0), ("MULTI",), ("SUBSCRIBE", "news"))
+
+
+def held_behind_a_write(servers):
+    for command in HOLDING_COMMANDS:
+        connection = Redis(servers).connection_pool.make_connection()
+        connection.send_command("SET", "last", 1)
+        connection.read_response()
+        connection.send_packed_command(connection.pack_commands([("INCR", "last"), command]))
+        connection.disconnect()
+        await_no_sessions(f"{command} behind a write")
+        assert plain.get("last") == b"2"
+
+
+def held_behind_a_write_with_asyncio(servers):
+    async def run(command):
+        connection = quorate.asyncio.Redis(servers).connection_pool.make_connection()
+        await connection.send_command("SET", "last", 1)
+        await connection.read_response()
+        await connection.send_packed_command(connection.pack_commands([("INCR", "last"), command]))
+        await connection.disconnect()
+
+    for command in HOLDING_COMMANDS:
+        asyncio.run(run(command))
+        await_no_sessions(f"{command} behind a write, with asyncio")
+        assert plain.get("last") == b"2"
+
+
 def behind_a_write(servers):
     """The client leaves while a write is on its way, and a large command behind that write is half sent."""
     host, port = servers.split(",")[0].strip().split(":")
@@ -161,7 +190,8 @@ plain = redis.Redis.from_url(f"redis://{servers.split(',')[0].strip()}")
 for user in ("app", "other"):
     plain.execute_command("ACL", "SETUSER", user, "on", ">secret", "~*", "&*", "+@all")
 scenarios = (closed, left_with, forgotten, disconnected, read_only, with_asyncio, forgotten_with_asyncio)
-for scenario in (*scenarios, in_any_state, in_any_state_with_asyncio, behind_a_write, ended):
+scenarios += (in_any_state, in_any_state_with_asyncio, held_behind_a_write, held_behind_a_write_with_asyncio)
+for scenario in (*scenarios, behind_a_write, ended):
     scenario(servers)
     await_no_sessions(scenario.__name__)
 print("no sessions left")
