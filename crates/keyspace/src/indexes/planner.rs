@@ -13,6 +13,7 @@ use super::index::{Index, key_in};
 use crate::data_budget::{BYTES_MAX, apart, charge_ns, is_exceeded, left_ns};
 use crate::database::{Hasher, is_expired};
 use crate::record::Record;
+use crate::slots::IMPORT_PART;
 use crate::tree::Pair;
 use crate::value::Meta;
 use crate::view::{View, WORK_NS};
@@ -43,6 +44,11 @@ fn within_budget(is_within: bool) -> Result<(), SearchError> {
 fn has_expired(meta: Meta, now_ms: u64) -> bool {
     sabotage!(has_expired());
     is_expired(meta, now_ms)
+}
+
+/// Whether an import or a restore is building a large value under this name. The value is not complete.
+fn is_temporary(key: &[u8]) -> bool {
+    key.starts_with(IMPORT_PART.as_bytes())
 }
 
 impl Index {
@@ -150,7 +156,7 @@ impl<'a> Run<'a, '_> {
         within_budget(charge_ns(NEXT_ENTRY_NS as u64))?;
         let (key, entry) = (key_in(name), Entry(entry));
         match entry.document() {
-            _ if has_expired(entry.meta(), self.now_ms) => Ok(()),
+            _ if has_expired(entry.meta(), self.now_ms) || is_temporary(key) => Ok(()),
             _ if entry.outdated_from_ms() <= self.now_ms => self.add_key(
                 self.source.database.find(self.source.hasher.hash(key), key).expect("each entry has its key"),
             ),
@@ -161,7 +167,7 @@ impl<'a> Run<'a, '_> {
 
     /// Tests a key without the help of an entry.
     fn add_key(&mut self, record: Record<'a>) -> Result<(), SearchError> {
-        if is_expired(record.meta, self.now_ms) {
+        if is_expired(record.meta, self.now_ms) || is_temporary(record.key) {
             return Ok(());
         }
         let (definition, mut document) = (self.index.definition(), Vec::new());
