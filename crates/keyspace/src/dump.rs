@@ -6,6 +6,7 @@
 //! also reads the compact encodings that Redis writes. A JSON document and a Bloom filter need a server that
 //! has the module for their type.
 
+mod fingerprint;
 mod load;
 mod modules;
 mod packed;
@@ -18,6 +19,7 @@ use std::ops::Range;
 use crate::collection::{Collection, Kind};
 use crate::levels::LEVEL_MAX;
 use crate::record::Record;
+pub use fingerprint::Fingerprint;
 pub use load::is_stream;
 pub(crate) use load::{Content, Fault, load};
 use load::{OLD_STREAM, VALKEY_HASH, VALKEY_VERSION};

@@ -133,7 +133,7 @@ pub use prefixes::Prefixes;
 pub use quorate_lua::REDIS_VERSION;
 pub use record::Record;
 pub use reply::Reply;
-pub use slots::{Home, Placement, Sharding};
+pub use slots::{GroupReply, Home, Placement, Sharding};
 pub use spec::{Access, Keys, Spec};
 pub use value::{Meta, Value, mix};
 pub use view::{Context, Limits, Permissions};

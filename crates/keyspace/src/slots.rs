@@ -7,6 +7,7 @@
 //! fail depending on the number of groups. The exception is a single command with [`Flags::SPLITS`], such as
 //! `MGET`. A proxy either splits such a command by group, or refuses it whatever the number of groups is.
 
+mod group_reply;
 mod sharding;
 
 use std::cell::Cell;
@@ -17,6 +18,7 @@ use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::levels::LEVEL_OF_SPLIT_COMMANDS;
 use crate::spec::{Args, Spec};
+pub use group_reply::GroupReply;
 pub use sharding::{Home, Placement, Sharding};
 
 /// The number of slots in Redis Cluster.

@@ -273,6 +273,16 @@ impl Placement {
         }
     }
 
+    /// Whether this group has given keys to a child.
+    pub fn was_split(self) -> bool {
+        self.slots() != self.at_birth().slots()
+    }
+
+    /// Whether this is the group with which an unsharded cluster has begun.
+    pub fn began_alone(self) -> bool {
+        self.group == 1 && self.sharding.founding == 1
+    }
+
     /// The number of this group, from 1.
     pub fn group(self) -> u8 {
         self.group
