@@ -225,6 +225,11 @@ impl DiskFile for OpenFile {
             .map_err(|source| self.error(DiskOperation::Read, source).at(offset))
     }
 
+    fn drop_cache(&self) {
+        // If this fails, the reads come from memory.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
+    }
+
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.file
             .write_all_at(bytes, offset)

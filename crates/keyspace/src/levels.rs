@@ -117,3 +117,5 @@ pub const LEVEL_OF_EXACT_DELIVERIES: u16 = 14;
 pub const LEVEL_OF_IMPLIED_SESSIONS: u16 = 14;
 /// The settings of the databases have a version, which `DATABASE SETLIMITS … IFVERSION` checks.
 pub const LEVEL_OF_SETTINGS_VERSIONS: u16 = 14;
+/// The cluster records the times of its latest complete backup and of its latest verification.
+pub const LEVEL_OF_BACKUP_RECORDS: u16 = 14;

@@ -96,6 +96,8 @@ pub struct Config {
     /// Bytes of a snapshot that this server sends per second. The speed rises with the size of the data, and
     /// with the writes of clients.
     pub snapshot_bytes_per_second: u64,
+    /// Milliseconds between two passes in which this server rereads its files; 0 = never.
+    pub scrub_interval_ms: u64,
     /// Records which write is running, so that a crash can be traced to that write.
     pub marks: Arc<dyn WriteMarks>,
     /// How the earlier processes on this data directory have ended.
@@ -229,6 +231,7 @@ impl Config {
             check_interval_ms: CHECK_INTERVAL_MS,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES_MAX,
             snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
+            scrub_interval_ms: 0,
             marks: Arc::new(NoMarks),
             past: Past::default(),
             held: QuarantinedWrites::default(),

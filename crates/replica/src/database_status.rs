@@ -29,6 +29,10 @@ pub struct DatabaseStatus {
 
 impl Group {
     pub(crate) fn database_statuses(&self) -> Vec<DatabaseStatus> {
+        // Until its takeover, a child has only a copy of the databases that its parent reports.
+        if self.machine.following().is_some() {
+            return Vec::new();
+        }
         let keyspace = self.machine.keyspace();
         let status = |number: u8| DatabaseStatus {
             number,

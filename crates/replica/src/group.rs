@@ -64,6 +64,7 @@ mod reads;
 mod replay;
 mod replicated_clock;
 mod requests;
+mod scrubbing;
 pub(crate) mod slow_links;
 mod snapshots;
 mod victims;
@@ -103,6 +104,7 @@ pub(crate) struct Group {
     catch_ups: CatchUps,
     /// The latest damage that was found in the log, and the applied index at that time.
     log_damage: Option<(Index, LogDamage)>,
+    scrub: scrubbing::Scrub,
     pub(crate) transfers: Transfers,
     /// The term and the leader when they were last checked for a change.
     seen_leader: (Term, Option<NodeId>),
@@ -149,6 +151,7 @@ impl Group {
             room: LogRoom::new(config),
             catch_ups: CatchUps::default(),
             log_damage: None,
+            scrub: scrubbing::Scrub::new(config.scrub_interval_ms),
             gateway: Gateway::new(config),
             connections: Connections::with_hasher(FixedState::with_seed(config.seed)),
             reads: Reads::default(),
@@ -244,6 +247,7 @@ impl Group {
 
     /// At the end of each tick: takes and requests snapshots, and removes old log entries.
     pub(crate) fn tick_log(&mut self, out: &mut Outbox) {
+        self.tick_scrub(out);
         self.snapshot_after_damage();
         self.tick_catch_ups();
         if !self.may_be_wrong() && self.transfers.is_due(self.uptime_ms, self.log_max()) {

@@ -3,6 +3,7 @@
 //! [`ApplyObserver`].
 
 pub mod archive;
+pub mod backup_records;
 pub(crate) mod batch;
 pub(crate) mod clients;
 pub mod disk_shortage;
@@ -35,6 +36,7 @@ use quorate_storage::{ClusterId, WritePlace};
 
 use crate::command::{Reply, ReplyError, Seq, SessionKey};
 use crate::machine::archive::ArchiveMark;
+use crate::machine::backup_records::BackupRecords;
 pub(crate) use crate::machine::batch::Batch;
 use crate::machine::entry::{Bundle, EntryPayload, FoundingEntry, Item, LoggedWrite, StateLimits, UserWrite};
 use crate::machine::import::Import;
@@ -107,6 +109,7 @@ pub struct Machine {
     pub(crate) import: Option<Import>,
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
+    pub(crate) backup_records: BackupRecords,
     lineage: Lineage,
 }
 
@@ -141,6 +144,7 @@ impl Machine {
         self.forget_migrations();
         self.end_split();
         self.archive = self.archive.inherited();
+        self.backup_records = BackupRecords::default();
         let mut new = Self { cluster, sessions: Sessions::default(), membership: None, ..self };
         new.remember(Vec::new());
         new
@@ -216,6 +220,7 @@ impl Machine {
         let moves = import
             ^ self.moves.digest()
             ^ self.archive.digest()
+            ^ backup_records::digest(self.backup_records)
             ^ self.lineage_record().map_or(0, |record| record.digest())
             ^ u64::from(placement.group() - 1) << 8
             ^ u64::from(placement.sharding().code() - 1);
@@ -246,6 +251,7 @@ impl Machine {
             import: self.import.clone(),
             moves: self.moves.clone(),
             archive: self.archive,
+            backup_records: self.backup_records,
             lineage: self.lineage_record(),
             gateways,
             clients,
@@ -282,6 +288,7 @@ impl Machine {
             import,
             moves,
             archive: ArchiveMark::default(),
+            backup_records: BackupRecords::default(),
             lineage: Lineage::default(),
         }
     }

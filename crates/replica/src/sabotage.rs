@@ -235,6 +235,16 @@ pub(crate) fn verify_block() -> Option<Result<bool, SnapshotError>> {
     is_on("rotten-snapshot-served").then_some(Ok(false))
 }
 
+/// Scrubbing finds a damaged snapshot, and leaves it on the disk.
+pub(crate) fn snapshot_damaged() -> Option<()> {
+    is_on("scrub-repairs-nothing").then_some(())
+}
+
+/// Scrubbing reads entries that the disk has not written yet.
+pub(crate) fn last_to_scrub(node: &Node) -> Option<Index> {
+    is_on("scrub-overtakes-write").then(|| node.last().index)
+}
+
 /// An archive gets everything that this server has received.
 pub(crate) fn archive_end(node: &Node) -> Option<Position> {
     is_on("archive-of-received-entries").then(|| node.last())

@@ -10,6 +10,7 @@ use crate::cluster::checks::{Agreement, CheckStatus};
 use crate::cluster::versions::Greeted;
 use crate::database_status::DatabaseStatus;
 use crate::group::Group;
+use crate::machine::backup_records::BackupRecords;
 use crate::machine::memory::Memory;
 use crate::member::Member;
 use crate::replica::Standing;
@@ -85,6 +86,8 @@ pub struct Status {
     pub backups: u64,
     /// How far the archive reaches; `None` if no archive is expected.
     pub archive: Option<ArchiveStatus>,
+    /// The latest complete backup, and the latest verification.
+    pub backup_records: BackupRecords,
     /// The databases into which an import copies data.
     pub imported: Vec<u8>,
     /// The migrations that the cluster knows.
@@ -240,6 +243,7 @@ impl Status {
             shortfall: group.and_then(Group::shortfall),
             backups: group.map_or(0, |group| group.backups.count() as u64),
             archive: group.and_then(Group::archive_status),
+            backup_records: group.map(|group| group.machine.backup_records()).unwrap_or_default(),
             imported: machine
                 .map_or_else(Vec::new, |machine| machine.keyspace().imported().numbers().collect()),
             moves: machine.map_or_else(Vec::new, |machine| machine.moves().cloned().collect()),

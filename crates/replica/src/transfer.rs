@@ -22,7 +22,7 @@ use crate::event::{Outbox, TICK_MS};
 use crate::machine::Machine;
 use crate::machine::snapshot::MachineSnapshot;
 use crate::wire::{PEER_FRAME_BYTES_MAX, ServiceMessage};
-pub use jobs::{SnapshotJob, SnapshotNews};
+pub use jobs::{ScrubJob, ScrubNews, SnapshotJob, SnapshotNews};
 use pace::Pace;
 pub(crate) use pieces::Piece;
 use pieces::{PIECES_MAX, Pieces};
@@ -211,8 +211,10 @@ impl Transfers {
         self.taking.is_none() && now_ms >= self.not_before_ms
     }
 
-    /// Allows the next attempt at once, because the disk has free space again.
+    /// Allows the next attempt at once, because the disk has free space again. A snapshot that has failed is
+    /// tried again even if the log is short, because only a success ends the problem `snapshot-failed`.
     pub(crate) fn space_freed(&mut self) {
+        self.is_asked_for |= self.not_before_ms > 0 && !self.history.failure.is_empty();
         self.not_before_ms = 0;
     }
 
@@ -395,5 +397,23 @@ impl Transfers {
     fn note_failure(&mut self, why: &str) {
         self.history.failed += 1;
         why.clone_into(&mut self.history.failure);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_snapshot_is_tried_again_when_the_disk_has_room() {
+        let max = LogCost { bytes: 1 << 20, work: 1 << 20 };
+        let mut transfers = Transfers::default();
+        transfers.space_freed();
+        assert!(!transfers.is_due(0, max));
+        transfers.taking = Some(Taking { position: Position::ZERO, time_ms: 0, covered: LogCost::default() });
+        transfers.not_taken(Position::ZERO, "no room", 0);
+        assert!(!transfers.is_due(TAKE_AGAIN_MS, max));
+        transfers.space_freed();
+        assert!(transfers.is_due(0, max));
     }
 }

@@ -55,6 +55,9 @@ pub trait DiskFile: Send + Sync {
     /// earlier.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
 
+    /// Asks the operating system to drop its cached copy, so that the next reads come from the drive.
+    fn drop_cache(&self) {}
+
     /// Writes all `bytes` at `offset`, and extends the file if necessary. Durable only after
     /// [`DiskFile::sync_data`]. After an error, any part may have been written.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;

@@ -83,6 +83,18 @@ impl LogReader {
         Ok(piece.entries)
     }
 
+    /// Makes the next read of this entry come from the drive. The newest segment stays in the cache, because
+    /// the next writes would otherwise have to read its pages first.
+    pub fn drop_cache(&self, index: Index) {
+        let [own, newest] = [index, Index(u64::MAX)].map(|index| self.places().find(index));
+        if let (Some((at, _)), Some((newest, _))) = (own, newest)
+            && at.segment < newest.segment
+            && let Ok(file) = self.disk.open_to_read(&at.file())
+        {
+            file.drop_cache();
+        }
+    }
+
     /// The entries after `after` up to `last`, read piece by piece. Nothing follows an error.
     pub fn entries(&self, after: Index, last: Index) -> impl Iterator<Item = Result<Entry, ReadError>> {
         let mut after = after;

@@ -58,7 +58,7 @@ impl Group {
             && self.node.outline().holds(position)
     }
 
-    fn log_damaged(&mut self, position: Position, damage: LogDamage, out: &mut Outbox) {
+    pub(super) fn log_damaged(&mut self, position: Position, damage: LogDamage, out: &mut Outbox) {
         let (applied, why) = (self.node.applied(), &damage.why);
         if position.index > applied {
             out.actions.halt = Some(format!(

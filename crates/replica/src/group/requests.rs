@@ -1,7 +1,8 @@
 //! Checks the writes of clients, and converts them to their form in the log.
 
 use quorate_keyspace::levels::{
-    LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_GROUP_SPLITS, LEVEL_OF_LARGE_VALUES,
+    LEVEL_OF_BACKUP_RECORDS, LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_GROUP_SPLITS,
+    LEVEL_OF_LARGE_VALUES,
 };
 use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_keyspace::{Command, CommandError, Context, Keyspace, Reply as Data};
@@ -83,6 +84,10 @@ impl Group {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|forget", is_new }))
             }
+            LoggedWrite::NoteBackup(_) if self.machine.level() < LEVEL_OF_BACKUP_RECORDS => {
+                let is_new = self.machine.limits().is_none();
+                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|note", is_new }))
+            }
             LoggedWrite::Migration(step)
                 if matches!(**step, MigrationStep::User(_))
                     && self.machine.level() < LEVEL_OF_COPIED_USERS =>
@@ -98,6 +103,7 @@ impl Group {
             LoggedWrite::ExtendSession { .. }
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive
+            | LoggedWrite::NoteBackup(_)
             | LoggedWrite::Migration(_)
             | LoggedWrite::CloseSession { .. }
             | LoggedWrite::JoinImport { .. }

@@ -49,6 +49,7 @@ impl Group {
         match news {
             SnapshotNews::Taken(position) => {
                 self.look_again(position);
+                self.scrub.taken(position);
                 // A newer snapshot may have been installed in the meantime.
                 let is_own = self.transfers.taken(position) && !self.has_diverged();
                 if is_own && position.index > self.node.snapshot().index {
@@ -104,6 +105,7 @@ impl Group {
                 }
             }
             SnapshotNews::LogRead { load, archiver, entries } => self.log_read(load, archiver, entries, out),
+            SnapshotNews::Scrubbed(news) => self.scrubbed(news, out),
             SnapshotNews::Backup(news) => self.backup_news(news, out),
             SnapshotNews::NotTaken { position, why } => {
                 self.backups.not_taken(&why);

@@ -82,12 +82,14 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_BACKUP_RECORDS};
     use quorate_raft::{Entry, NodeId, Payload, Position, Term};
     use quorate_storage::ClusterId;
 
     use super::*;
     use crate::command::{Seq, SessionKey};
     use crate::machine::NoObserver;
+    use crate::machine::backup_records::{BackupEvent, BackupNote, BackupRecord};
     use crate::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
     use crate::machine::snapshot::Loader;
 
@@ -152,6 +154,24 @@ mod tests {
         // The clocks of the restored cluster may show an earlier time.
         write(&mut restored, 1_000, &note(900));
         assert_eq!(restored.archive(), ArchiveMark { stored_ms: 900, ..ArchiveMark::default() });
+    }
+
+    #[test]
+    fn a_backup_by_hand_keeps_the_schedule_and_a_restore_ends_it() {
+        let note = |time_ms, age_ms_max| {
+            LoggedWrite::NoteBackup(BackupNote { event: BackupEvent::Verification, time_ms, age_ms_max })
+        };
+        assert_eq!(entry::encode_write(&note(2, Some(3)))[..11], [46, 1, 2, 0, 0, 0, 0, 0, 0, 0, 3]);
+        let record = BackupRecord { time_ms: 2_000, age_ms_max: 50 };
+        for (level, record) in [(LEVEL_OF_BACKUP_RECORDS - 1, BackupRecord::default()), (LEVEL_MAX, record)] {
+            let mut machine = founded(level);
+            write(&mut machine, 1_000, &note(900, Some(50)));
+            write(&mut machine, 2_000, &note(u64::MAX, None));
+            write(&mut machine, 3_000, &note(800, Some(0)));
+            assert_eq!(through_snapshot(&machine).backup_records(), [BackupRecord::default(), record]);
+            let restored = machine.into_new_cluster(ClusterId::new(2).unwrap());
+            assert_eq!(restored.backup_records(), [BackupRecord::default(); 2]);
+        }
     }
 
     #[test]

@@ -44,6 +44,7 @@
 //! | 42 and 43 | as 27 and 28, with `follows` (4) after the acknowledged number; since format level 13. A refused or skipped write marks that field with the byte 3 |
 //! | 44, routed | the number of splits by which the write was routed (1), then 22 or the write; since format level 13 |
 //! | 45, a step of a split | its kind (1), and its fields (`writes/splits.rs`); since format level 13 |
+//! | 46, note a backup | the event (1), the replicated time of its data in ms (8), and the maximum age in ms (8; all bits set if it stays); since format level 14 |
 //!
 //! A write without a user belongs to [`Caller::default`].
 
@@ -54,6 +55,7 @@ use quorate_raft::NodeId;
 
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Seq, SessionKey};
+use crate::machine::backup_records::BackupNote;
 use crate::machine::disk_shortage::{DiskShortage, SHORTAGE_BYTES_MAX};
 use crate::machine::migrations::MigrationStep;
 use crate::machine::splits::SplitStep;
@@ -257,6 +259,8 @@ pub enum LoggedWrite {
     },
     /// The operator has ended the archive on purpose. Since format level 12.
     ForgetArchive,
+    /// A tool has stored or verified a complete backup. Since format level 14.
+    NoteBackup(BackupNote),
     /// A step in the split of this group. Since format level 13.
     Split(SplitStep),
     /// Does nothing. An idle gateway sends this write to keep its session alive.
@@ -327,6 +331,7 @@ impl LoggedWrite {
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
+            | Self::NoteBackup(_)
             | Self::Split(_)
             | Self::KeepAlive => None,
         }
@@ -346,6 +351,7 @@ impl LoggedWrite {
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
+            | Self::NoteBackup(_)
             | Self::Split(_)
             | Self::KeepAlive
             | Self::Refused { .. }
@@ -381,6 +387,7 @@ impl LoggedWrite {
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
+            | Self::NoteBackup(_)
             | Self::Split(_)
             | Self::KeepAlive
             | Self::Refused { .. }

@@ -82,6 +82,7 @@ impl Machine {
             LoggedWrite::ChangeUsers(change) => self.change_users(change),
             LoggedWrite::NoteArchive { stored_ms } => self.note_archive(*stored_ms),
             LoggedWrite::ForgetArchive => self.forget_archive(),
+            LoggedWrite::NoteBackup(note) => self.note_backup(*note),
             LoggedWrite::KeepAlive => Reply::OK,
             LoggedWrite::Refused { shortage, once } => self.refuse(shortage, once.as_ref(), limits),
             LoggedWrite::Skipped { once } => self.skip(once.as_ref(), limits),

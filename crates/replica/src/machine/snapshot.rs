@@ -31,10 +31,11 @@
 //! | 1, 1 | the number of this group, and of all groups; missing without sharding. Since level 13, 0 and 0 say that the next field has both |
 //! | n length, bytes | the group's part in splits (`splits/encoding.rs`); missing if it has none |
 //! | n, n | the times of the archive, in the order of [`ArchiveMark`]; missing below level 12 |
-//! | 1 | sum of: 1 = the archive is inherited, 2 = the limits of the databases follow, 4 = the search indexes follow, 8 = the version of the limits follows; missing below level 12 |
+//! | 1 | sum of: 1 = the archive is inherited, 2 = the limits of the databases follow, 4 = the search indexes follow, 8 = the version of the limits follows, 16 = the records of backups follow; missing below level 12 |
 //! | 144 | the limits of the databases ([`quorate_keyspace::LimitTable::to_bytes`]); missing if none has any |
 //! | n | the version of the limits; missing while it is 0, as it is below level 14 |
 //! | n length, bytes | the search indexes (`keyspace/src/indexes/encoding.rs`); missing if there are none |
+//! | 4 times n | the time and the maximum age of each of the [`BackupRecords`]; missing while all are 0, as they are below level 14 |
 //! | n | number of parts of the last changes; missing below level 9 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
 //!
@@ -80,6 +81,7 @@ pub use splitter::{Keys, Splitter};
 
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
+use crate::machine::backup_records::BackupRecords;
 use crate::machine::clients::Clients;
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
@@ -105,6 +107,7 @@ const IS_ARCHIVE_INHERITED: u8 = 1;
 const HAS_DATABASE_LIMITS: u8 = 2;
 const HAS_INDEXES: u8 = 4;
 const HAS_VERSION_OF_LIMITS: u8 = 8;
+const HAS_BACKUP_RECORDS: u8 = 16;
 /// Takes the place of the encoded placement if the group has a part in splits.
 const LINEAGE_FOLLOWS: [u8; 2] = [0, 0];
 /// The most bytes of an encoded membership.
@@ -135,6 +138,7 @@ pub struct MachineSnapshot {
     pub(crate) import: Option<Import>,
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
+    pub(crate) backup_records: BackupRecords,
     pub(crate) lineage: Option<LineageRecord>,
     pub(crate) gateways: BTreeMap<SessionKey, GatewaySession>,
     pub(crate) clients: Clients,

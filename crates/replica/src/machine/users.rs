@@ -115,6 +115,7 @@ impl Action<'static> {
     pub const SET_USER: Self = Self::of("acl|setuser", ADMIN);
     pub const BEGIN_BACKUP: Self = Self::of("backup|begin", ADMIN);
     pub const FORGET_ARCHIVE: Self = Self::of("backup|forget", ADMIN);
+    pub const NOTE_BACKUP: Self = Self::of("backup|note", ADMIN);
     pub const DELETE_USERS: Self = Self::of("acl|deluser", ADMIN);
     pub const JOIN_IMPORT: Self = Self::of("import|join", ADMIN);
     pub const END_IMPORT: Self = Self::of("import|end", ADMIN);
@@ -447,6 +448,7 @@ impl User {
             }
             LoggedWrite::Migration(_) => Action::MOVE,
             LoggedWrite::ForgetArchive => Action::FORGET_ARCHIVE,
+            LoggedWrite::NoteBackup(_) => Action::NOTE_BACKUP,
         };
         self.check(&action, &[]).is_ok()
     }

@@ -67,6 +67,11 @@ pub(crate) fn forget_archive(machine: &mut Machine) -> Option<crate::command::Re
         .then(|| crate::command::Reply::integer(std::mem::take(&mut machine.archive).is_expected().into()))
 }
 
+/// A late report about a backup replaces a report about newer data.
+pub(crate) fn is_note_outdated() -> Option<bool> {
+    is_on("late-note-ages-backup").then_some(false)
+}
+
 /// A step of a migration is accepted although another process has changed the migration meanwhile.
 pub(crate) fn may_change(it: &Migration, from: Phase, next: Option<Phase>) -> Option<bool> {
     let is_known = it.phase == from || next != Some(from);

@@ -40,6 +40,8 @@ pub enum SnapshotJob {
     ReadLog { load: Load, archiver: Option<(ConnectionId, u64)> },
     /// Work for a backup.
     Backup(BackupJob),
+    /// Reread a part of a file. Result: [`SnapshotNews::Scrubbed`].
+    Scrub(ScrubJob),
 }
 
 /// The result of a [`SnapshotJob`].
@@ -64,4 +66,28 @@ pub enum SnapshotNews {
     LogRead { load: Load, archiver: Option<(ConnectionId, u64)>, entries: Result<Vec<Entry>, LogDamage> },
     /// The result of a job for a backup.
     Backup(BackupNews),
+    /// A part of a file was reread.
+    Scrubbed(ScrubNews),
+}
+
+/// One read of scrubbing.
+#[allow(missing_docs, reason = "the variants explain their fields")]
+#[derive(Clone, Copy, Debug)]
+pub enum ScrubJob {
+    /// Read the next block of this snapshot.
+    Snapshot(Position),
+    /// Read some entries from `first` on, and at most up to `last`.
+    Log { first: Index, last: Index },
+}
+
+/// The result of a [`ScrubJob`].
+#[allow(missing_docs, reason = "the variants explain their fields")]
+#[derive(Debug)]
+pub enum ScrubNews {
+    /// The block is intact, and the snapshot has more.
+    BlockRead,
+    /// The snapshot has ended, is damaged, or no longer exists.
+    SnapshotRead { position: Position, damage: Option<String> },
+    /// The entries from `first` up to `reached` are intact, or the entry at `first` is unreadable.
+    LogRead { first: Index, last: Index, reached: Result<Index, LogDamage> },
 }

@@ -4,6 +4,7 @@
 
 mod backups;
 mod reading;
+mod scrubbing;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::status::LogDamage;
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use backups::OpenBackups;
 use reading::{PieceRequest, SnapshotReading};
+use scrubbing::Scrubber;
 
 /// Why a state could not be loaded from a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +144,7 @@ pub struct SnapshotWorker {
     receiving: Option<SnapshotReceiver>,
     reading: SnapshotReading,
     backups: OpenBackups,
+    scrubber: Scrubber,
     has_room: HasRoom,
     block_bytes: usize,
 }
@@ -157,6 +160,7 @@ impl SnapshotWorker {
             receiving: None,
             reading: SnapshotReading::default(),
             backups: OpenBackups::default(),
+            scrubber: Scrubber::default(),
             has_room: Box::new(|_| true),
             block_bytes: BLOCK_BYTES_MAX,
         }
@@ -214,6 +218,9 @@ impl SnapshotWorker {
             Some(SnapshotJob::Backup(job)) => {
                 let news = self.backups.work(&*self.disk, job)?;
                 Ok(news.map_or(Worked::More, |news| Worked::Done(SnapshotNews::Backup(news))))
+            }
+            Some(SnapshotJob::Scrub(job)) => {
+                Ok(Worked::Done(SnapshotNews::Scrubbed(self.scrubber.work(&*self.disk, &self.log, job))))
             }
             Some(SnapshotJob::Close { except }) => {
                 self.reading.close(&except);

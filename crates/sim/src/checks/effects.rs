@@ -180,6 +180,7 @@ impl ApplyObserver for Record {
                 | LoggedWrite::ChangeUsers(_)
                 | LoggedWrite::NoteArchive { .. }
                 | LoggedWrite::ForgetArchive
+                | LoggedWrite::NoteBackup(_)
                 | LoggedWrite::Split(_)
                 | LoggedWrite::KeepAlive
                 | LoggedWrite::Refused { .. }

@@ -11,4 +11,5 @@ pub mod ledger;
 pub mod liveness;
 mod memory;
 pub mod rolling;
+mod scrubbing;
 pub mod verdict;

@@ -12,7 +12,9 @@ mod reports;
 
 use quorate_keyspace::Reply as Data;
 use quorate_raft::{Index, Position};
+use quorate_replica::Machine;
 use quorate_replica::command::{Operation, Reply};
+use quorate_replica::machine::backup_records::{BackupEvent, BackupNote};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::transfer::backup::BackupCall;
 use quorate_storage::entry_bytes;
@@ -52,6 +54,8 @@ pub struct Archiver {
     ends_at: Micros,
     /// The cluster has forgotten the archive, and the archiver sends nothing until this time.
     silent_until: Option<Micros>,
+    /// For each event, the latest time in an acknowledged report about a backup.
+    noted_ms: [u64; 2],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +64,8 @@ enum Question {
     /// A write whose acknowledgement shows that the server has forwarded the preceding report.
     Round,
     Forget,
+    /// A report about a backup or a verification.
+    Note(BackupNote),
     /// The first request after the silence. It reports nothing, like an archiver that has just started.
     LogAfterSilence,
 }
@@ -89,6 +95,7 @@ impl Archiver {
             duration_max,
             ends_at,
             silent_until: None,
+            noted_ms: [0; 2],
         }
     }
 
@@ -136,6 +143,7 @@ impl Archiver {
         match asked.question {
             Question::Log => {}
             Question::Round => return self.reports.round_ended(committed),
+            Question::Note(note) => return self.check_noted(note, committed),
             Question::Forget => {
                 self.silent_until = Some(world.now() + self.prng.between(MS, ENDED_MAX));
                 return check_forgotten(committed);
@@ -165,7 +173,23 @@ impl Archiver {
             self.ask(world, Question::Forget, Operation::Write(LoggedWrite::ForgetArchive));
         } else if self.reports.begins_round(world.now()) {
             self.ask(world, Question::Round, Operation::Write(LoggedWrite::KeepAlive));
+        } else if world.options.workload.backup_notes {
+            // Runs overlap, so the report of a slow run comes after a report about newer data.
+            let time_ms = self.reports.stored_ms.saturating_sub(self.prng.below(1_000));
+            let age_ms_max = self.prng.chance(0.5).then(|| self.prng.below(3));
+            let note = BackupNote { event: BackupEvent::ALL[self.prng.index(2)], time_ms, age_ms_max };
+            self.ask(world, Question::Note(note), Operation::Write(LoggedWrite::NoteBackup(note)));
         }
+    }
+
+    fn check_noted(&mut self, note: BackupNote, committed: &Machine) -> Result<(), Violation> {
+        let noted_ms = &mut self.noted_ms[note.event as usize];
+        *noted_ms = note.time_ms.max(*noted_ms);
+        let record = committed.backup_records()[note.event as usize];
+        if record.time_ms < *noted_ms {
+            return violation("archive", format!("the state has {record:?} after a report about {noted_ms}"));
+        }
+        Ok(())
     }
 
     fn take_piece(&mut self, world: &mut World, asked: Asked, values: &[Data]) -> Result<(), Violation> {

@@ -149,6 +149,7 @@ impl fmt::Display for SnapshotText<'_> {
                 write!(f, "snapshot {last} for {to} is damaged: {why}")
             }
             SnapshotNews::NotTaken { position, why } => write!(f, "snapshot {position} failed: {why}"),
+            SnapshotNews::Scrubbed(news) => write!(f, "scrubbed: {news:?}"),
             SnapshotNews::LogRead { load, entries, .. } => match entries {
                 Ok(entries) => write!(f, "{} entries read from {} on", entries.len(), load.first),
                 Err(damage) => write!(f, "entry {} is not read: {}", load.first, damage.why),

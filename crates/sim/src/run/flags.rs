@@ -47,6 +47,9 @@ pub struct Flags {
     /// Bits flip only in the log.
     #[serde(default)]
     pub rot_hits_log: bool,
+    /// The pause between two passes in which a server rereads its files; 0 = never.
+    #[serde(default)]
+    pub scrub_interval_ms: u64,
     /// The log grows with the data, as it does if `--log-max` is not set.
     #[serde(default)]
     pub log_grows: bool,

@@ -228,6 +228,9 @@ pub struct WorkloadOptions {
     /// Series of short connections behind a proxy.
     #[serde(default)]
     pub passers_by: u32,
+    /// The archiver also reports backups and verifications, some of them late.
+    #[serde(default)]
+    pub backup_notes: bool,
     /// Users whose permissions are granted and revoked.
     #[serde(default)]
     pub guests: u32,

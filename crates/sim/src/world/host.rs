@@ -170,6 +170,8 @@ pub struct Host {
     pub was_member: bool,
     /// A bit on the disk has flipped. If the server notices it, it never starts again.
     pub is_rotten: bool,
+    /// How many passes of scrubbing in a row have ended on a damaged snapshot that could have been repaired.
+    pub passes_with_damage: u32,
     /// The run corrupted the server's state, so the state may differ from the log.
     pub is_corrupted: bool,
     pub copy: Option<DirectoryCopy>,

@@ -39,6 +39,7 @@ impl World {
         config.log_memory_bytes = self.options.host.log_memory_bytes;
         (config.log_grows, config.log_tail_grows) =
             (self.options.faults.flags.log_grows, self.options.faults.flags.log_grows);
+        config.scrub_interval_ms = self.options.faults.flags.scrub_interval_ms;
         config.check_interval_ms = self.options.host.check_interval_ms;
         let HostOptions { snapshot_chunk_bytes, snapshot_chunks_per_second, .. } = self.options.host;
         config.snapshot_chunk_bytes = snapshot_chunk_bytes;

@@ -59,7 +59,9 @@ impl World {
             Worked::More => self.schedule_snapshot_work(host),
             Worked::Done(news) => {
                 self.line(format_args!("n{} ⌸ {}", host + 1, SnapshotText(&news)));
-                self.counts.snapshots += u64::from(!matches!(news, SnapshotNews::LogRead { .. }));
+                self.check_scrubbing(host, &news)?;
+                let is_read = matches!(news, SnapshotNews::LogRead { .. } | SnapshotNews::Scrubbed(_));
+                self.counts.snapshots += u64::from(!is_read);
                 self.counts.received += u64::from(matches!(news, SnapshotNews::Complete { .. }));
                 self.give(host, Event::Snapshot(news));
                 self.schedule_snapshot_work(host);

@@ -485,6 +485,19 @@ fn short_connections_share_sessions_and_lose_no_write() {
 }
 
 #[test]
+fn servers_scrub_their_files_while_tools_report_backups() {
+    for seed in numbered(1..=20) {
+        passed(seed, |options| {
+            options.faults_last = 8 * SECOND;
+            options.faults.rot = Some(2 * SECOND);
+            options.faults.flags.scrub_interval_ms = 20;
+            options.workload.archives = true;
+            options.workload.backup_notes = true;
+        });
+    }
+}
+
+#[test]
 fn searches_are_complete_and_linearizable() {
     for seed in numbered(1..=20) {
         passed(seed, |options| {

@@ -3,7 +3,7 @@
 
 use quorate_raft::Position;
 
-use super::format::Walk;
+use super::format::{HEADER_BYTES, PART_HEAD_BYTES, Part, Walk, claims};
 use super::{Fault, SnapshotError};
 use crate::identity::ClusterId;
 
@@ -21,11 +21,21 @@ impl StreamCheck {
         Self { name: name.to_owned(), walk: Walk::new(cluster, position), buffer: Vec::new() }
     }
 
+    /// The cluster and the position that a snapshot with this beginning claims. `None` if it is too short.
+    pub fn claims_of(beginning: &[u8]) -> Option<(ClusterId, Position)> {
+        beginning.first_chunk::<HEADER_BYTES>().map(claims)
+    }
+
     /// Verifies the next bytes.
     ///
     /// # Errors
     /// If the snapshot is damaged. Then this check must not be used again.
-    pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+        self.push_to(bytes, &mut |_| {})
+    }
+
+    /// Like [`Self::push`], and gives the content of each complete block to `take`.
+    pub fn push_to(&mut self, mut bytes: &[u8], take: &mut dyn FnMut(&[u8])) -> Result<(), SnapshotError> {
         while !bytes.is_empty() {
             let needed = self.walk.part_bytes(&self.buffer).map_err(|fault| self.error(fault))?;
             let (now, later) = bytes.split_at(bytes.len().min(needed - self.buffer.len()));
@@ -34,7 +44,9 @@ impl StreamCheck {
             let needed = self.walk.part_bytes(&self.buffer).map_err(|fault| self.error(fault))?;
             if needed == self.buffer.len() {
                 let part = std::mem::take(&mut self.buffer);
-                self.walk.take(&part).map_err(|fault| self.error(fault))?;
+                if let Part::Block(_) = self.walk.take(&part).map_err(|fault| self.error(fault))? {
+                    take(&part[PART_HEAD_BYTES..]);
+                }
                 self.buffer = part;
                 self.buffer.clear();
             }

@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{LoggedWrite, OnceName, REFUSED_PLAIN_BYTES_MAX, UserWrite};
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Seq, SessionKey};
+use crate::machine::backup_records::{BackupEvent, BackupNote};
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::users::{Caller, Login, USER_NAME_BYTES_MAX, UserChange};
 
@@ -37,6 +38,7 @@ const WRITE_FOLLOWING: u8 = 42;
 const WRITE_DISCARD_FOLLOWING: u8 = 43;
 const WRITE_ROUTED: u8 = 44;
 const WRITE_SPLIT: u8 = 45;
+const WRITE_NOTE_BACKUP: u8 = 46;
 /// The byte that says who has given a refused or skipped write its sequence number in a client's session: the
 /// client (`ONCE`), or a server after `SESSION USE` (`COUNTED`, `FOLLOWING`). `NO_ONCE` means that the write
 /// has no client session.
@@ -169,6 +171,7 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
             out.put_u8(WRITE_NOTE_ARCHIVE);
             out.put_u64_le(*stored_ms);
         }
+        LoggedWrite::NoteBackup(note) => put_backup_note(out, *note),
         LoggedWrite::ForgetArchive => out.put_u8(WRITE_FORGET_ARCHIVE),
         LoggedWrite::Split(step) => {
             out.put_u8(WRITE_SPLIT);
@@ -202,7 +205,10 @@ fn write_length_hint(caller: &Caller, write: &LoggedWrite) -> usize {
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive
             | LoggedWrite::KeepAlive => 13,
-            LoggedWrite::ChangeUsers(_) | LoggedWrite::Migration(_) | LoggedWrite::Split(_) => 256,
+            LoggedWrite::ChangeUsers(_)
+            | LoggedWrite::Migration(_)
+            | LoggedWrite::NoteBackup(_)
+            | LoggedWrite::Split(_) => 256,
             LoggedWrite::Refused { .. } | LoggedWrite::Skipped { .. } => REFUSED_BYTES_MAX,
         }
 }
@@ -316,6 +322,7 @@ fn parse_write(kind: u8, reader: &mut Reader) -> Result<LoggedWrite, Malformed> 
         WRITE_END_IMPORT => Ok(LoggedWrite::EndImport { number: reader.u64()? }),
         WRITE_MIGRATION => Ok(LoggedWrite::Migration(Box::new(migrations::parse(reader)?))),
         WRITE_NOTE_ARCHIVE => Ok(LoggedWrite::NoteArchive { stored_ms: reader.u64()? }),
+        WRITE_NOTE_BACKUP => parse_backup_note(reader).map(LoggedWrite::NoteBackup),
         WRITE_FORGET_ARCHIVE => Ok(LoggedWrite::ForgetArchive),
         WRITE_SPLIT => Ok(LoggedWrite::Split(splits::parse(reader)?)),
         WRITE_KEEP_ALIVE => Ok(LoggedWrite::KeepAlive),
@@ -337,4 +344,19 @@ fn parse_once(reader: &mut Reader) -> Result<Option<OnceName>, Malformed> {
         }
         _ => Err(Malformed("a refused write of an unknown kind")),
     }
+}
+
+fn put_backup_note(out: &mut BytesMut, note: BackupNote) {
+    out.put_slice(&[WRITE_NOTE_BACKUP, note.event as u8]);
+    out.put_u64_le(note.time_ms);
+    out.put_u64_le(note.age_ms_max.unwrap_or(u64::MAX));
+}
+
+fn parse_backup_note(reader: &mut Reader) -> Result<BackupNote, Malformed> {
+    let event = *BackupEvent::ALL.get(usize::from(reader.u8()?)).ok_or(Malformed("an unknown note"))?;
+    Ok(BackupNote {
+        event,
+        time_ms: reader.u64()?,
+        age_ms_max: Some(reader.u64()?).filter(|ms| *ms < u64::MAX),
+    })
 }

@@ -38,16 +38,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_keyspace::history::Chunk;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_RELEASE};
 use quorate_keyspace::load::DatabaseHead;
-use quorate_keyspace::load::KeyspaceSnapshot;
 
 use super::key_walk::KeyWalk;
 use super::{
-    HAS_CHANGES, HAS_DATABASE_LIMITS, HAS_GROUP, HAS_IMPORT, HAS_INDEXES, HAS_LEVEL, HAS_LIMITS,
-    HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS, HAS_VERSION_OF_LIMITS, IS_ARCHIVE_INHERITED, LINEAGE_FOLLOWS,
-    MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
+    HAS_BACKUP_RECORDS, HAS_CHANGES, HAS_DATABASE_LIMITS, HAS_GROUP, HAS_IMPORT, HAS_INDEXES, HAS_LEVEL,
+    HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS, HAS_VERSION_OF_LIMITS, IS_ARCHIVE_INHERITED,
+    LINEAGE_FOLLOWS, MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
 };
 use crate::command::SessionKey;
-use crate::machine::archive::ArchiveMark;
+use crate::machine::backup_records::BackupRecords;
 use crate::machine::clients::{Client, ClientTable};
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
@@ -245,7 +244,7 @@ fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
         put_placement(out, snapshot);
     }
     if snapshot.level >= LEVEL_OF_ARCHIVES {
-        put_archive_and_databases(out, snapshot.archive, &snapshot.keyspace);
+        put_archive_and_databases(out, snapshot);
     }
     let MachineSnapshot { gateways, clients, keyspace, .. } = snapshot;
     if has_changes != 0 {
@@ -264,14 +263,16 @@ fn put_placement(out: &mut BytesMut, snapshot: &MachineSnapshot) {
     out.put_slice(&bytes);
 }
 
-fn put_archive_and_databases(out: &mut BytesMut, archive: ArchiveMark, keyspace: &KeyspaceSnapshot) {
+fn put_archive_and_databases(out: &mut BytesMut, snapshot: &MachineSnapshot) {
+    let MachineSnapshot { archive, backup_records, keyspace, .. } = snapshot;
     put_number(out, archive.stored_ms);
     put_number(out, archive.forgotten_ms);
     let is_inherited = if archive.is_inherited { IS_ARCHIVE_INHERITED } else { 0 };
     let has_limits = if keyspace.limit_table.is_empty() { 0 } else { HAS_DATABASE_LIMITS };
     let has_indexes = if keyspace.indexes.is_empty() { 0 } else { HAS_INDEXES };
     let has_version = if keyspace.limit_table.version == 0 { 0 } else { HAS_VERSION_OF_LIMITS };
-    out.put_u8(is_inherited | has_limits | has_indexes | has_version);
+    let has_records = if *backup_records == BackupRecords::default() { 0 } else { HAS_BACKUP_RECORDS };
+    out.put_u8(is_inherited | has_limits | has_indexes | has_version | has_records);
     if has_limits != 0 {
         out.put_slice(&keyspace.limit_table.to_bytes());
     }
@@ -281,6 +282,10 @@ fn put_archive_and_databases(out: &mut BytesMut, archive: ArchiveMark, keyspace:
     if has_indexes != 0 {
         put_number(out, keyspace.indexes.len() as u64);
         out.put_slice(&keyspace.indexes);
+    }
+    for record in backup_records.iter().filter(|_| has_records != 0) {
+        put_number(out, record.time_ms);
+        put_number(out, record.age_ms_max);
     }
 }
 

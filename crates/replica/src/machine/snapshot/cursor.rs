@@ -11,11 +11,12 @@ use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, LimitTable, Meta, Reply};
 use quorate_raft::NodeId;
 
 use super::{
-    HAS_DATABASE_LIMITS, HAS_DEADLINE, HAS_INDEXES, HAS_VERSION_OF_LIMITS, IS_ARCHIVE_INHERITED, KIND_SHIFT,
-    LINEAGE_FOLLOWS,
+    HAS_BACKUP_RECORDS, HAS_DATABASE_LIMITS, HAS_DEADLINE, HAS_INDEXES, HAS_VERSION_OF_LIMITS,
+    IS_ARCHIVE_INHERITED, KIND_SHIFT, LINEAGE_FOLLOWS,
 };
 use crate::command::{Seq, SessionKey};
 use crate::machine::archive::ArchiveMark;
+use crate::machine::backup_records::{BackupRecord, BackupRecords};
 use crate::machine::clients::{Client, Owner};
 use crate::machine::entry::StateLimits;
 use crate::machine::import::{IMPORT_BYTES_MAX, Import};
@@ -240,9 +241,10 @@ impl<'a> Cursor<'a> {
         Ok((lineage.placement(), Some(lineage)))
     }
 
-    pub(super) fn archive_and_databases(&mut self) -> Result<(ArchiveMark, LimitTable, IndexHeads), Stop> {
+    pub(super) fn archive_and_databases(&mut self) -> Result<ArchiveAndDatabases, Stop> {
         let (stored_ms, forgotten_ms, flags) = (self.number()?, self.number()?, self.byte()?);
-        if flags & !(IS_ARCHIVE_INHERITED | HAS_DATABASE_LIMITS | HAS_INDEXES | HAS_VERSION_OF_LIMITS) != 0 {
+        let of_databases = HAS_DATABASE_LIMITS | HAS_INDEXES | HAS_VERSION_OF_LIMITS;
+        if flags & !(IS_ARCHIVE_INHERITED | HAS_BACKUP_RECORDS | of_databases) != 0 {
             return Err(Stop::Wrong("the archive has an unknown flag"));
         }
         let mut limits = LimitTable::default();
@@ -259,7 +261,12 @@ impl<'a> Cursor<'a> {
             indexes = IndexHeads::parse(bytes).ok_or(Stop::Wrong("the search indexes are malformed"))?;
         }
         let is_inherited = flags & IS_ARCHIVE_INHERITED != 0;
-        Ok((ArchiveMark { stored_ms, forgotten_ms, is_inherited }, limits, indexes))
+        let archive = ArchiveMark { stored_ms, forgotten_ms, is_inherited };
+        let mut backup_records = BackupRecords::default();
+        for record in backup_records.iter_mut().filter(|_| flags & HAS_BACKUP_RECORDS != 0) {
+            *record = BackupRecord { time_ms: self.number()?, age_ms_max: self.number()? };
+        }
+        Ok(ArchiveAndDatabases { archive, backup_records, limit_table: limits, indexes })
     }
 
     pub(super) fn import(&mut self) -> Result<Import, Stop> {
@@ -299,4 +306,13 @@ impl<'a> Cursor<'a> {
         let reply = Reply::decode(bytes).ok_or(Stop::Wrong("a reply has an unknown form"))?;
         Ok(Recorded { checksum, reply })
     }
+}
+
+/// The fields that the head has since format level 12.
+#[derive(Default)]
+pub(super) struct ArchiveAndDatabases {
+    pub(super) archive: ArchiveMark,
+    pub(super) backup_records: BackupRecords,
+    pub(super) limit_table: LimitTable,
+    pub(super) indexes: IndexHeads,
 }

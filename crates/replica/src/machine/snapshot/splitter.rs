@@ -13,7 +13,7 @@ use quorate_keyspace::scripts::{SCRIPTS_BYTES_MAX, Scripts};
 use quorate_raft::{Index, Membership, Position, Term};
 use quorate_storage::ClusterId;
 
-use super::cursor::{Cursor, Open, Stop};
+use super::cursor::{ArchiveAndDatabases, Cursor, Open, Stop};
 use super::load_worker::{self, LoadWorker};
 use super::loader::LoadError;
 use super::open_value::{Name, OpenValue};
@@ -24,6 +24,7 @@ use super::{
 use crate::command::{Seq, SessionKey};
 use crate::machine::Machine;
 use crate::machine::archive::ArchiveMark;
+use crate::machine::backup_records::BackupRecords;
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
@@ -93,6 +94,7 @@ struct Head {
     placement: Placement,
     lineage: Option<LineageRecord>,
     archive: ArchiveMark,
+    backup_records: BackupRecords,
     limit_table: LimitTable,
     indexes: IndexHeads,
 }
@@ -304,6 +306,7 @@ impl Splitter {
         machine.set_import(head.import);
         machine.set_migrations(head.moves);
         machine.archive = head.archive;
+        machine.backup_records = head.backup_records;
         *machine.keyspace.limit_table_mut() = head.limit_table;
         machine.keyspace.load_indexes(head.indexes, has_keys);
         machine.remember(self.history);
@@ -421,8 +424,12 @@ impl Splitter {
         };
         let (placement, lineage) =
             if contents & HAS_GROUP == 0 { (Placement::ALONE, None) } else { cursor.placement()? };
-        let (archive, limit_table, indexes) =
-            if level < LEVEL_OF_ARCHIVES { Default::default() } else { cursor.archive_and_databases()? };
+        let ArchiveAndDatabases { archive, backup_records, limit_table, indexes } =
+            if level < LEVEL_OF_ARCHIVES {
+                ArchiveAndDatabases::default()
+            } else {
+                cursor.archive_and_databases()?
+            };
         self.changes = if contents & HAS_CHANGES == 0 { 0 } else { cursor.number()? };
         let (gateways, clients) = (cursor.number()?, cursor.number()?);
         let (databases, keys) = (cursor.number()?, cursor.number()?);
@@ -448,6 +455,7 @@ impl Splitter {
             placement,
             lineage,
             archive,
+            backup_records,
             limit_table,
             indexes,
         };

@@ -79,6 +79,7 @@ impl Machine {
             | LoggedWrite::EndImport { .. }
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive
+            | LoggedWrite::NoteBackup(_)
             | LoggedWrite::Split(_)
             | LoggedWrite::KeepAlive => None,
         }

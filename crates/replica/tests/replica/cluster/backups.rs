@@ -319,6 +319,7 @@ fn a_backup_without_a_usable_snapshot_takes_a_new_one() {
                 | SnapshotJob::Store { .. }
                 | SnapshotJob::Read { .. }
                 | SnapshotJob::ReadLog { .. }
+                | SnapshotJob::Scrub(_)
                 | SnapshotJob::Close { .. }
                 | SnapshotJob::Abandon { .. }
                 | SnapshotJob::Backup(_) => continue,

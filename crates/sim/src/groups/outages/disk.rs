@@ -119,7 +119,7 @@ impl Disk {
             | SnapshotJob::Abandon { .. } => {
                 return Ok(None);
             }
-            SnapshotJob::ReadLog { .. } | SnapshotJob::Backup(_) => {
+            SnapshotJob::ReadLog { .. } | SnapshotJob::Backup(_) | SnapshotJob::Scrub(_) => {
                 return Err("a server reads its disk, although its whole log is in memory".to_owned());
             }
         }))

@@ -61,4 +61,10 @@ bugs! {
     "backup-without-round": Clusters(conditions::backups), seed 3;
     /// a damaged snapshot is sent to other servers
     "rotten-snapshot-served": Clusters(conditions::rotten_snapshots);
+    /// a server rereads its damaged snapshot, and keeps it
+    "scrub-repairs-nothing": Clusters(conditions::scrubbed_snapshots), seed 1;
+    /// a server rereads entries that are not written yet, and takes them for damaged
+    "scrub-overtakes-write": Clusters(conditions::scrubbed_logs), seed 1;
+    /// a late report about a backup replaces a report about a newer backup
+    "late-note-ages-backup": Clusters(conditions::backup_notes), seed 2;
 }

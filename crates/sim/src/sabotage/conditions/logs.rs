@@ -66,3 +66,22 @@ pub(in crate::sabotage) fn rotten_segments(options: &mut Options, prng: &mut Prn
         ..FaultOptions::default()
     };
 }
+
+/// Bits flip in snapshots that are not replaced for a long time, while the servers reread their files.
+pub(in crate::sabotage) fn scrubbed_snapshots(options: &mut Options, prng: &mut Prng) {
+    super::rotten_snapshots(options, prng);
+    options.faults.flags.scrub_interval_ms = 10;
+}
+
+/// The servers reread their files while slow disks write them.
+pub(in crate::sabotage) fn scrubbed_logs(options: &mut Options, prng: &mut Prng) {
+    light(options, prng);
+    options.faults.slow_disk = Some(SECOND);
+    options.faults.flags.scrub_interval_ms = 10;
+}
+
+/// Tools report their backups, and some reports are late.
+pub(in crate::sabotage) fn backup_notes(options: &mut Options, prng: &mut Prng) {
+    super::archives(options, prng);
+    options.workload.backup_notes = true;
+}
