@@ -1,4 +1,4 @@
-//! The ports, directories and status of the groups of a sharded cluster. All groups share one set of
+//! The ports and directories of the groups of a sharded cluster. All groups share one set of
 //! settings. Each group has its own ports, and its own directory inside every directory that the settings
 //! name.
 
@@ -40,24 +40,4 @@ pub fn directory_of(group: u8) -> String {
 /// This group's version of a file: for group 2, `backups/monday.snap` becomes `backups/group-2/monday.snap`.
 pub fn file_of(group: u8, file: &Path) -> PathBuf {
     file.with_file_name(directory_of(group)).join(file.file_name().unwrap_or_default())
-}
-
-/// A verdict is the sentence that sums up the health of a group. These words begin the verdict of a group
-/// that answers no command.
-pub const NOT_SERVING: &str = "Not serving";
-/// The words with which a bad verdict can begin, the worst first.
-const TROUBLES: [&str; 4] = [NOT_SERVING, "Unknown", "Not accepting data", "Degraded"];
-
-/// Combines the verdicts of all groups into one, such as `Degraded: group 2 of 3.`
-pub fn verdict<'a>(verdicts: impl Iterator<Item = &'a str>) -> String {
-    let verdicts: Vec<&str> = verdicts.collect();
-    for word in TROUBLES {
-        let found = (1..).zip(&verdicts).filter(|(_, verdict)| verdict.starts_with(word));
-        let numbers: Vec<String> = found.map(|(group, _): (u8, _)| group.to_string()).collect();
-        if !numbers.is_empty() {
-            let plural = if numbers.len() == 1 { "" } else { "s" };
-            return format!("{word}: group{plural} {} of {}.", numbers.join(", "), verdicts.len());
-        }
-    }
-    format!("Healthy: all {} groups.", verdicts.len())
 }

@@ -12,6 +12,8 @@
 //! | [`certificates`], [`cluster_key`] | read and issue certificates |
 //! | [`certificate_users`] | finds the user that a client certificate names |
 //! | [`database_figures`] | what servers report about each database, and its sum for a cluster |
+//! | [`verdict`] | decides whether a group or a cluster is healthy |
+//! | [`backup_ages`] | how old the latest backup and the latest verification are |
 //! | [`log_output`], [`log_throttle`] | write log lines, and limit repeated warnings |
 //! | [`progress`] | progress bars |
 //! | [`wording`], [`json`] | format times, lists, sizes and replies |
@@ -20,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod backup_ages;
 pub mod certificate_users;
 pub mod certificates;
 pub mod clock;
@@ -36,4 +39,5 @@ pub mod progress;
 pub mod settings;
 pub mod text_file;
 pub mod units;
+pub mod verdict;
 pub mod wording;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::bail;
 use quorate_client::Refusal;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
+use quorate_keyspace::GroupReply;
 use quorate_layout::addresses::Addresses;
 use quorate_layout::map::GroupMap;
 use quorate_routing::Claim;
@@ -23,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::patience::{CHECK_TIME_MAX, Patience};
-use crate::questions::{self, KnownGroup, Said};
+use crate::questions::{self, KnownGroup};
 use crate::{Address, Group, Secrets, zone};
 
 /// Time between two health checks.
@@ -146,7 +147,7 @@ impl Health {
     }
 
     /// What a server says about itself, if it answers as a server of this group.
-    pub(crate) async fn said_by(&self, server: usize) -> Option<Said> {
+    pub(crate) async fn said_by(&self, server: usize) -> Option<GroupReply> {
         if self.servers().needs_proof(server) {
             timeout(SILENCE, self.identify(server)).await.ok()?.ok()?;
         }
@@ -155,8 +156,8 @@ impl Health {
     }
 
     /// Learns the sharding from this answer, if it comes from the known cluster.
-    pub(crate) fn hear(&self, said: &Said) {
-        if let Some(group) = self.group().filter(|group| group.claim.accepts(&said.name)) {
+    pub(crate) fn hear(&self, said: &GroupReply) {
+        if let Some(group) = self.group().filter(|group| group.claim.accepts(&said.cluster)) {
             // The health check reports a contradiction.
             let _ = group.sharding.hear(said.sharding);
         }
@@ -265,7 +266,7 @@ impl Health {
             match (claim, cluster) {
                 (Some(claim), _) => claim.verify(&mut questions::connect(&upstream, &name).await?).await,
                 (None, Some(cluster)) => match questions::ask_one(&upstream, &name, [1, 1]).await? {
-                    said if said.name != cluster => Err(io::Error::other("it belongs to another cluster")),
+                    said if said.cluster != cluster => Err(io::Error::other("it belongs to another cluster")),
                     said if said.sharding.is_alone() => Ok(()),
                     _ => Err(io::Error::other(
                         "its cluster is sharded, so only the proxies of the machines have all keys",

@@ -89,7 +89,7 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
             let answer = answer.ok().filter(|(said, _)| said.sharding.groups() <= groups.count());
             let (said, socket) = answer.unzip();
             let proxy = said.and_then(|said| {
-                parse(&machine, &said.name, held.get(&machine).copied().unwrap_or_default())
+                parse(&machine, &said.cluster, held.get(&machine).copied().unwrap_or_default())
             });
             // A machine can have two names: the given one, and the one in the map.
             match (

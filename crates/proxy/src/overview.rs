@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_basis::address::Address;
-use quorate_basis::groups::{NOT_SERVING, verdict};
+use quorate_basis::verdict::{Condition, Verdict};
 use quorate_basis::wording::{escaped, list};
 use quorate_client::upstream::SILENCE;
 use quorate_keyspace::{Placement, Sharding};
@@ -44,25 +44,17 @@ impl Overview {
     }
 }
 
-/// Returns the beginning of a group's verdict, such as `Healthy`, and the address of the group's console.
-async fn state(known: Arc<Group>) -> (String, Option<Address>) {
+/// Returns the condition of a group, and the address of the group's console.
+async fn state(known: Arc<Group>) -> (Condition, Option<Address>) {
     let (health, choice) = (&known.health, *known.health.choice().borrow());
     if !choice.is_well {
-        return (NOT_SERVING.to_owned(), None);
+        return (Condition::NotServing, None);
     }
     let ask = async {
         questions::verdict(&mut questions::connect(&health.upstream(), &health.server(choice.server)).await?)
             .await
     };
-    timeout(SILENCE, ask).await.ok().and_then(Result::ok).unwrap_or_else(|| ("Unknown".to_owned(), None))
-}
-
-fn class(verdict: &str) -> &'static str {
-    match verdict {
-        _ if verdict.starts_with("Healthy") => "good",
-        _ if verdict.starts_with(NOT_SERVING) => "bad",
-        _ => "warn",
-    }
+    timeout(SILENCE, ask).await.ok().and_then(Result::ok).unwrap_or((Condition::Unknown, None))
 }
 
 /// The paragraph about the commands that were refused because of their slots; empty if there are none.
@@ -79,8 +71,12 @@ fn refusals(cross_slots: &[(String, u64)]) -> String {
     )
 }
 
-fn render(sharding: Sharding, states: &[(String, Option<Address>)], cross_slots: &[(String, u64)]) -> String {
-    let row = |(placement, (word, console)): (Placement, &(String, Option<Address>))| {
+fn render(
+    sharding: Sharding,
+    states: &[(Condition, Option<Address>)],
+    cross_slots: &[(String, u64)],
+) -> String {
+    let row = |(placement, (condition, console)): (Placement, &(Condition, Option<Address>))| {
         let (first, last) = placement.slots().into_inner();
         let slots = if sharding.spreads(0) { format!("{first}–{last}") } else { "–".to_owned() };
         let databases = list(placement.whole_databases());
@@ -88,16 +84,16 @@ fn render(sharding: Sharding, states: &[(String, Option<Address>)], cross_slots:
             let scheme = if console.is_loopback() { "http" } else { "https" };
             format!("<a href=\"{scheme}://{0}/\">{0}</a>", escaped(&console.to_string()))
         });
-        let (group, class, word) = (placement.group(), class(word), escaped(word));
+        let (group, class, word) = (placement.group(), condition.tone(), condition.words());
         format!(
             "<tr><th scope=\"row\">{group}<td class=\"{class}\">{word}<td>{slots}<td>{databases}<td>{link}\n"
         )
     };
     let rows: String = sharding.placements().zip(states).map(row).collect();
-    let verdict = verdict(states.iter().map(|(word, _)| &**word));
+    let verdict = Verdict::of_groups(states.iter().map(|(condition, _)| *condition));
     PAGE.replace("{refusals}", &refusals(cross_slots))
-        .replace("{class}", class(&verdict))
-        .replace("{verdict}", &verdict)
+        .replace("{class}", verdict.condition.tone())
+        .replace("{verdict}", &verdict.to_string())
         .replace("{rows}", &rows)
 }
 
@@ -110,14 +106,11 @@ mod tests {
         let page = render(
             Sharding::new(2, false).unwrap(),
             &[
-                ("Degraded<script>".to_owned(), Some(Address { host: "\"><b".to_owned(), port: 1 })),
-                ("Healthy".to_owned(), None),
+                (Condition::Degraded, Some(Address { host: "\"><b".to_owned(), port: 1 })),
+                (Condition::Healthy, None),
             ],
             &[],
         );
-        assert!(
-            page.contains("Degraded: group 1 of 2.") && !page.contains("<script") && !page.contains("\"><b"),
-            "{page}"
-        );
+        assert!(page.contains("Degraded: group 1 of 2.") && !page.contains("\"><b"), "{page}");
     }
 }

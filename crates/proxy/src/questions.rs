@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use quorate_basis::address::Address;
-use quorate_basis::groups::NOT_SERVING;
+use quorate_basis::verdict::{Condition, Verdict};
 use quorate_client::Login;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
-use quorate_keyspace::Sharding;
+use quorate_keyspace::GroupReply;
 use quorate_layout::map::{MAP_BYTES_MAX, Map};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::Claim;
@@ -19,20 +19,8 @@ use tokio::time::timeout;
 
 use crate::known_sharding::KnownSharding;
 
-/// The answer to `GROUP`.
-pub(crate) struct Said {
-    /// The id of a server's cluster, or what a proxy says about itself.
-    pub(crate) name: Bytes,
-    pub(crate) sharding: Sharding,
-    leads: bool,
-    /// The server's format level. 0 if the server's version is too old to report it.
-    pub(crate) level: u16,
-    /// The server's `--zone`; empty if it has none.
-    pub(crate) zone: Bytes,
-}
-
 /// An answer to `GROUP`, and the connection on which it has come.
-pub(crate) type Heard = io::Result<(Said, Box<dyn Socket>)>;
+pub(crate) type Heard = io::Result<(GroupReply, Box<dyn Socket>)>;
 
 /// A group of a sharded cluster, and the cluster id that the proxy accepts for that group.
 #[derive(Debug)]
@@ -66,7 +54,7 @@ impl KnownGroup {
         let (mut clusters, mut reasons) = (Vec::new(), Vec::new());
         for (server, answer) in answers {
             match answer {
-                Ok((said, _)) => clusters.push((server, said.name)),
+                Ok((said, _)) => clusters.push((server, said.cluster)),
                 Err(error) => reasons.push(format!("{server}: {error}")),
             }
         }
@@ -84,7 +72,7 @@ impl KnownGroup {
     /// Fails unless the server of this connection belongs to the known cluster, and agrees with the other
     /// groups about the sharding.
     pub(crate) async fn verify(&self, socket: &mut dyn Socket) -> io::Result<()> {
-        let Said { name, sharding, .. } = said_by(socket, self.numbers).await?;
+        let GroupReply { cluster: name, sharding, .. } = said_by(socket, self.numbers).await?;
         if !self.claim.accepts(&name) {
             return Err(io::Error::other(
                 "it belongs to another cluster than before. If this group was restored, restart all proxies",
@@ -104,7 +92,7 @@ impl KnownGroup {
             Some(succeeds) => succeeds,
             None => {
                 self.verify(socket).await.is_ok()
-                    && verdict(socket).await.is_ok_and(|(word, _)| word != NOT_SERVING)
+                    && verdict(socket).await.is_ok_and(|(condition, _)| condition != Condition::NotServing)
             }
         }
     }
@@ -122,7 +110,11 @@ pub(crate) async fn log_in(socket: &mut dyn Socket, login: &Login) -> io::Result
     Ok(if let Frame::Error(text) = reply { Some(String::from_utf8_lossy(&text).into_owned()) } else { None })
 }
 
-pub(crate) async fn ask_one(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> io::Result<Said> {
+pub(crate) async fn ask_one(
+    upstream: &Upstream,
+    server: &Arc<str>,
+    numbers: [u8; 2],
+) -> io::Result<GroupReply> {
     hear(upstream, server, numbers).await.map(|(said, _)| said)
 }
 
@@ -151,34 +143,25 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
 
 /// Sends `GROUP`, and fails unless the server reports this group, and this number of groups before any split.
 /// A proxy is group 0, and reports the number of groups that it knows.
-async fn said_by(socket: &mut dyn Socket, [group, groups]: [u8; 2]) -> io::Result<Said> {
-    let unknown = || io::Error::other("its answer to GROUP is not that of Quorate");
-    let items = ask(socket, &["GROUP"]).await?;
-    let [Frame::Integer(own), Frame::Integer(code), rest @ ..] = &items[..] else { return Err(unknown()) };
-    let sharding = Sharding::of_code(*code).ok_or_else(unknown)?;
-    let founding = sharding.at_founding().groups();
-    if *own != i64::from(group) || founding < groups || founding > groups && group > 0 {
+async fn said_by(socket: &mut dyn Socket, [group, groups]: [u8; 2]) -> io::Result<GroupReply> {
+    let reply = GroupReply::parse(&Frame::Array(ask(socket, &["GROUP"]).await?));
+    let reply = reply.ok_or_else(|| io::Error::other("its answer to GROUP is not that of Quorate"))?;
+    let founding = reply.sharding.founding_groups();
+    if reply.group != group || founding < groups || founding > groups && group > 0 {
         return Err(io::Error::other(format!(
-            "it is group {own} of {founding}, not {group} of {groups}: check --groups and --servers"
+            "it is group {} of {founding}, not {group} of {groups}: check --groups and --servers",
+            reply.group
         )));
     }
-    let [Frame::Bulk(name), rest @ ..] = rest else { return Err(unknown()) };
-    let level = if let Some(Frame::Integer(level)) = rest.get(1) { *level } else { 0 };
-    Ok(Said {
-        name: Bytes::copy_from_slice(name),
-        sharding,
-        leads: rest.first() == Some(&Frame::Integer(1)),
-        level: u16::try_from(level).unwrap_or(0),
-        zone: rest.get(2).and_then(Frame::as_text).cloned().unwrap_or_default(),
-    })
+    Ok(reply)
 }
 
-/// Returns the beginning of the server's verdict on its group's health, such as `Healthy`, and the address of
-/// the server's console.
-pub(crate) async fn verdict(socket: &mut dyn Socket) -> io::Result<(String, Option<Address>)> {
+/// Returns the condition of the server's group, and the address of the server's console.
+pub(crate) async fn verdict(socket: &mut dyn Socket) -> io::Result<(Condition, Option<Address>)> {
     let items = ask(socket, &["GROUP", "VERDICT"]).await?;
     let text = |at: usize| Some(String::from_utf8_lossy(items.get(at)?.as_text()?).into_owned());
-    Ok((text(0).ok_or(io::ErrorKind::InvalidData)?, text(1).and_then(|address| address.parse().ok())))
+    let verdict = Verdict::parse(&text(0).ok_or(io::ErrorKind::InvalidData)?);
+    Ok((verdict.condition, text(1).and_then(|address| address.parse().ok())))
 }
 
 /// Asks a server or a proxy where the groups are. `None` if it does not answer, or its version has no map.
@@ -187,11 +170,11 @@ pub(crate) async fn map(upstream: &Upstream, server: &Arc<str>) -> Option<Map> {
     Map::parse(timeout(SILENCE, question).await.ok()?.ok()?.as_text()?)
 }
 
-/// Whether a read succeeds or, without the permission to read, the server's verdict is good enough.
-pub(crate) async fn reads_or_says(socket: &mut dyn Socket, is_enough: fn(&str) -> bool) -> bool {
+/// Whether a read succeeds or, without the permission to read, the server says that its group is healthy.
+pub(crate) async fn reads_or_is_healthy(socket: &mut dyn Socket) -> bool {
     match reads(socket).await {
         Some(succeeds) => succeeds,
-        None => verdict(socket).await.is_ok_and(|(word, _)| is_enough(&word)),
+        None => verdict(socket).await.is_ok_and(|(condition, _)| condition == Condition::Healthy),
     }
 }
 

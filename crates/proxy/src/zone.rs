@@ -86,7 +86,7 @@ async fn read_time(health: &Health, server: usize) -> Option<Duration> {
     let mut quickest = Duration::MAX;
     for _ in 0..READS {
         let begun = Instant::now();
-        let read = questions::reads_or_says(&mut socket, |verdict| verdict.starts_with("Healthy"));
+        let read = questions::reads_or_is_healthy(&mut socket);
         timeout(SILENCE, read).await.ok()?.then_some(())?;
         quickest = quickest.min(begun.elapsed());
     }

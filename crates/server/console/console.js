@@ -161,7 +161,8 @@ function verdict() {
   if (!cluster) return [headline("quiet", "Loading …")];
   // The first line already says everything about a problem without a command.
   const problems = allProblems().filter(({ text }) => !cluster.sentence.endsWith(text) || text.includes("`quorate"));
-  const kind = !cluster.is_serving ? "bad" : cluster.sentence.startsWith("Healthy") ? "good" : "warn";
+  // A server of an older version sends no tone.
+  const kind = cluster.tone ?? (cluster.is_serving ? "quiet" : "bad");
   // Commands are in the list below.
   const sentence = cluster.is_serving ? cluster.sentence : cluster.sentence.replaceAll("`", "");
   return [
@@ -231,6 +232,7 @@ function overviewOfServers() {
   return [
     card("Servers", counted(own?.keys ?? 0, "key", "keys"), table("Servers", columns, rows)),
     databasesCard(cluster.databases, cluster.placement && `in group ${cluster.placement.group}`),
+    !HAS_MACHINES && backupsCard(cluster.backups),
     HAS_MACHINES
       ? commandsOfMachines()
       : card("Commands", "copy them to a terminal; with passwords, set QUORATE_USER, QUORATE_PASSWORD and QUORATE_CA there", actions()),

@@ -31,10 +31,6 @@ function showsMachines() {
   return !route().base || machinesFailure !== "";
 }
 
-function kindOf(verdict) {
-  return verdict.startsWith("Healthy") ? "good" : verdict.startsWith("Not ") ? "bad" : "warn";
-}
-
 function machineLink({ name, report }) {
   return report?.console ? h("a", { href: report.console }, name) : name;
 }
@@ -50,9 +46,9 @@ function verdictOfMachines() {
     ];
   }
   if (!machines) return [headline("quiet", "Loading …")];
-  const { verdict, problems } = machines;
+  const { verdict, tone, problems } = machines;
   return [
-    headline(kindOf(verdict), verdict.replaceAll("`", "")),
+    headline(tone, verdict.replaceAll("`", "")),
     problems.length > 0 && card("Problems", "what is wrong, and what to do",
       h("ul", { class: "problems" }, problems.map((text) => h("li", {}, advice(text))))),
   ];
@@ -94,7 +90,7 @@ function machineRow(machine) {
   ];
 }
 
-function groupRow({ number, state, leader, members, move, commands_per_s: commands, latency_p99_us: us, databases }) {
+function groupRow({ number, state, tone, leader, members, move, commands_per_s: commands, latency_p99_us: us, databases }) {
   const path = ({ id }) => `#/groups/${number}/servers/${id}/`;
   const opened = leader ?? members.find(({ is_up }) => is_up) ?? members[0];
   const member = ({ id, is_up }) => {
@@ -103,7 +99,7 @@ function groupRow({ number, state, leader, members, move, commands_per_s: comman
   };
   return [
     h(opened ? "a" : "span", { class: "figure", href: opened && path(opened) }, `Group ${number}`),
-    tag(kindOf(state), state),
+    tag(tone, state),
     [h("div", { class: "members" }, members.map(member)), move && h("small", { class: "moving" }, move)],
     leader ? memory(leader) : "–",
     whole.format(commands),
@@ -127,6 +123,11 @@ function databasesCard(databases, aside) {
   return databases?.length > 0 && card("Databases", aside, table("Databases", columns, databases.map(row)));
 }
 
+/** Nothing if the server is too old to report its backups. */
+function backupsCard(ages) {
+  return Boolean(ages) && card("Backups", null, h("p", {}, ages));
+}
+
 function overviewOfMachines() {
   if (!machines) return [];
   const sharded = HAS_GROUPS ? [["Proxy"], ["Groups"], ["Leads"]] : [];
@@ -138,6 +139,7 @@ function overviewOfMachines() {
       table("Machines", ofMachines, machines.machines.map(machineRow))),
     HAS_GROUPS && card("Groups", "the leader is bold; each link opens the details", table("Groups", ofGroups, machines.groups.map(groupRow))),
     HAS_GROUPS && databasesCard(machines.databases, "in all groups"),
+    backupsCard(machines.backups),
   ];
 }
 

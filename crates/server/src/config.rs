@@ -234,6 +234,10 @@ pub struct ServeConfig {
     /// Disk space to keep free. If less is free, writes that add data fail with OOM. 0: no reserve
     #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_RESERVE", value_parser = parse_bytes, default_value = "256MiB")]
     pub(crate) disk_reserve: u64,
+    /// Pause between two passes in which the server slowly rereads its snapshot and its log, and repairs
+    /// damage from memory. 0: never
+    #[arg(long, value_name = "DURATION", env = "QUORATE_SCRUB_INTERVAL", value_parser = parse_delay, default_value = "24h")]
+    pub(crate) scrub_interval: Duration,
     /// Size of the Raft log at which a snapshot replaces the log; at least 1MiB. With much data, a low value
     /// causes many writes to the disk [default: a 16th of this machine's memory, at most 1GiB; or the size of
     /// the data, if that is more and the disk has room]

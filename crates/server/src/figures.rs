@@ -10,7 +10,9 @@ pub(crate) mod latencies;
 pub(crate) mod log_times;
 pub(crate) mod slow_commands;
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Instant;
 
 use counters::Counters;
 use databases::DatabaseRates;
@@ -32,4 +34,6 @@ pub(crate) struct Figures {
     pub(crate) log_times: LogTimes,
     pub(crate) disk: Arc<DiskWatch>,
     pub(crate) history: History,
+    /// When an exporter has last reported that it cannot follow the changes.
+    pub(crate) export_stopped_at: Cell<Option<Instant>>,
 }

@@ -71,6 +71,7 @@ kinds! {
     ClockWrong = "clock-wrong", false;
     ImportOpen = "import-open", false;
     ArchiveLate = "archive-late", false;
+    ExportStopped = "export-stopped", false;
     SnapshotFailed = "snapshot-failed", true;
     CertificateExpires = "certificate-expires", true;
 }

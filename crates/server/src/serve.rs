@@ -287,6 +287,7 @@ fn replica_config(server: &Server, seed: u64) -> Config {
         Config::new(config.id, config.peers.keys().copied().collect(), server.process.number, seed);
     replica.set_election_timeout(milliseconds(config.election_timeout));
     replica.is_preferred_leader = config.is_preferred_leader();
+    replica.scrub_interval_ms = milliseconds(config.scrub_interval);
     replica.election_hold_ms = milliseconds(config.election_hold);
     replica.request_timeout_ms = milliseconds(config.request_timeout);
     replica.log_bytes_max = config.log_max();

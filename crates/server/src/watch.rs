@@ -2,6 +2,7 @@
 //! state of the whole server, and reports it to the other servers.
 
 mod archive_age;
+pub(crate) mod backups;
 pub(crate) mod diagnosis;
 pub(crate) mod host_names;
 mod log_problems;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use quorate_basis::backup_ages::BackupAges;
 use quorate_basis::database_figures::{DatabaseFigures, of_cluster, of_group};
 use std::rc::Rc;
 
@@ -44,9 +45,13 @@ pub(crate) fn overview(supervisor: &Supervisor) -> String {
         row["databases"] = placement.map(|it| list(it.whole_databases())).into();
         row
     });
+    let verdict = view.verdict();
+    let backups = layout.groups.keys().filter_map(|group| Some(view.leader(*group)?.report.backups));
     let overview = json!({
         "id": own,
-        "verdict": view.verdict(),
+        "verdict": verdict.to_string(),
+        "tone": verdict.condition.tone(),
+        "backups": BackupAges::of_cluster(backups).to_string(),
         "problems": problems,
         "machines": Vec::from_iter(rows.iter().map(|row| machine(row, own_http))),
         "groups": Vec::from_iter(groups),
@@ -105,7 +110,8 @@ fn group(view: &View, rows: &[MachineRow<'_>], number: u8, group: &Group) -> Val
     });
     json!({
         "number": number,
-        "state": view.state_of(number),
+        "state": view.condition_of(number).words(),
+        "tone": view.condition_of(number).tone(),
         "leader": leader,
         "members": Vec::from_iter(members),
         "move": view.move_of(number),

@@ -3,12 +3,14 @@
 
 mod findings;
 mod restores;
+pub(crate) mod stalls;
 pub(crate) mod telling;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate::{Kind, with_host_names};
+use quorate_basis::verdict::Verdict;
 use quorate_basis::wording::list;
 use serde::{Deserialize, Serialize};
 
@@ -93,14 +95,13 @@ impl Diagnosis {
     }
 
     /// The verdict on the cluster, if this is the verdict on its groups.
-    pub fn verdict(&self, of_groups: String) -> String {
-        if self.problems.is_empty() || !of_groups.starts_with("Healthy") {
-            return of_groups;
-        }
-        match self.problems.iter().all(|problem| problem.starts_with(MachineProblem::FewCopies.name())) {
-            true => "Degraded: the cluster serves, but has too few copies.".to_owned(),
-            false => "Degraded: the cluster serves, but a machine has a problem.".to_owned(),
-        }
+    pub fn verdict(&self, of_groups: Verdict) -> Verdict {
+        let are_all = |kind: MachineProblem| self.problems.iter().all(|it| it.starts_with(kind.name()));
+        of_groups.with_problem(match () {
+            () if self.problems.is_empty() => None,
+            () if are_all(MachineProblem::FewCopies) => Some("the cluster serves, but has too few copies."),
+            () => Some("the cluster serves, but a machine has a problem."),
+        })
     }
 
     /// One line for each cause among the problems that the servers report. Problems that follow from those of

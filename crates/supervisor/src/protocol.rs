@@ -20,6 +20,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::diagnosis::stalls::Stalls;
 use crate::splits::SplitReport;
 
 /// The most bytes of one message.
@@ -190,6 +191,8 @@ pub struct MachineReport {
     pub is_proxy_down: bool,
     /// The groups that its proxy serves.
     pub proxy_serves: Vec<u8>,
+    /// The delays that have lasted too long, as far as this machine knows.
+    pub stalls: Stalls,
     /// The servers of the groups that the machine holds.
     pub servers: BTreeMap<u8, GroupServer>,
     /// The founders of the groups that are being created.

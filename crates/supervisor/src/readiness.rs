@@ -14,8 +14,8 @@ use crate::servers::{self, Slot};
 use crate::store::State;
 use crate::supervisor::Supervisor;
 
-/// An empty machine that hears from no other machine is ready after this time. An orchestrator may start the
-/// next machine only when the first one is ready.
+/// An empty machine that does not hear from all others is ready after this time. An orchestrator may start
+/// the next machine only when the first one is ready.
 const NEIGHBOURS_WAIT: Duration = Duration::from_secs(60);
 
 const STOPPING: &str = "stopping\n";
@@ -103,7 +103,7 @@ impl Supervisor {
                 }
             }
         });
-        let unsure = self.may_have_lost_data().then(|| "no other machine has answered yet\n".to_owned());
+        let unsure = self.may_have_lost_data().then(|| "no machine with data has answered yet\n".to_owned());
         let proxy = self.lacks_proxy().then(|| PROXY_DOWN.to_owned());
         let late = self.late_servers().into_iter().map(|late| self.explain(&late));
         lost.chain(unsure).chain(proxy).chain(late).collect()
@@ -132,11 +132,11 @@ impl Supervisor {
         }
     }
 
-    /// Only the other machines can tell an empty machine whether it is new, or has lost its disk.
+    /// Only the other machines can tell an empty machine whether it is new, or has lost its disk. Another
+    /// empty machine may have lost its disk too, so its answer alone proves nothing.
     fn may_have_lost_data(&self) -> bool {
-        self.own.settings.machines.len() > 1
-            && self.state().map.groups.is_empty()
-            && self.neighbours.each(|_| ()).is_empty()
+        self.state().map.groups.is_empty()
+            && self.neighbours.each(|_| ()).len() + 1 < self.own.settings.machines.len()
             && self.started.elapsed() < NEIGHBOURS_WAIT
     }
 

@@ -10,7 +10,7 @@
 
 mod carrying;
 mod copying;
-mod progress;
+pub mod progress;
 pub mod sizes;
 
 use std::cell::RefCell;

@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::diagnosis::stalls::Stalls;
 use crate::neighbours::Neighbours;
 use crate::orders::Preparations;
 use crate::own::Own;
@@ -35,6 +36,7 @@ pub(crate) struct Supervisor {
     pub(crate) proxy: RefCell<OwnProxy>,
     pub(crate) neighbours: Neighbours,
     pub(crate) splits: Splits,
+    pub(crate) stalls: Cell<Stalls>,
     /// Signals that the proxy must get the map at once.
     pub(crate) map_changed: Notify,
     /// What the machine does for commands that have not changed anything yet.
@@ -72,6 +74,7 @@ impl Supervisor {
             saved: RefCell::new(state.clone()),
             state: RefCell::new(state),
             splits: Splits::default(),
+            stalls: Cell::default(),
             map_changed: Notify::new(),
             slots: possible.clone().map(|group| (group, RefCell::default())).collect(),
             proxy: RefCell::default(),
@@ -181,6 +184,7 @@ impl Supervisor {
             is_leaving: state.is_leaving,
             is_stopping: self.is_stopping.get(),
             is_proxy_down: self.is_proxy_down(),
+            stalls: self.stalls.get(),
             proxy_serves: self.proxy.borrow().serving(),
             servers: servers.filter(|(group, _)| !self.is_unborn(*group)).collect(),
             is_sharded: settings.is_sharded,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate::ServerReport;
 use quorate_basis::address::Address;
-use quorate_basis::groups::{NOT_SERVING, verdict};
+use quorate_basis::verdict::{Condition, Verdict};
 use quorate_layout::map::Map;
 use quorate_layout::plan::{Group, Health, Host, Layout, Member, Vote};
 
@@ -216,12 +216,12 @@ impl View {
     }
 
     /// The verdict of the group's leader. If the leader's supervisor does not answer, that of a follower.
-    fn verdict_of(&self, group: u8) -> Option<&str> {
+    fn verdict_of(&self, group: u8) -> Option<Verdict> {
         let mut reports = self.servers(group).map(|(_, server)| &server.report);
         let follows =
             |it: &&ServerReport| it.has_caught_up && it.cluster.as_deref() == self.map.cluster_of(group);
         let report = self.leader(group).map(|leader| leader.report).or_else(|| reports.find(follows));
-        report.map(|report| report.verdict.as_str())
+        report.map(|report| Verdict::parse(&report.verdict))
     }
 
     /// The supervisors know of a lost directory earlier than the leader does.
@@ -229,26 +229,26 @@ impl View {
         self.leader(group).is_none() || self.group(group).has_all_copies()
     }
 
-    /// The health of one group in a word or three, such as `Healthy` or `Not serving`.
-    pub fn state_of(&self, group: u8) -> &str {
-        match self.verdict_of(group).and_then(|verdict| verdict.split(':').next()) {
-            Some("Healthy") if !self.has_all_copies(group) => "Degraded",
-            Some(state) => state,
-            None if self.serves_unseen(group) => "Degraded",
-            None => NOT_SERVING,
+    /// The health of one group.
+    pub fn condition_of(&self, group: u8) -> Condition {
+        match self.verdict_of(group) {
+            Some(verdict) if self.has_all_copies(group) => verdict.condition,
+            Some(verdict) => verdict.condition.min(Condition::Degraded),
+            None if self.serves_unseen(group) => Condition::Degraded,
+            None => Condition::NotServing,
         }
     }
 
     /// The health of the whole cluster in one sentence. `Healthy` means that all supervisors answer, and that
     /// any one machine may fail, unless the cluster has only one or two machines.
-    pub fn verdict(&self) -> String {
+    pub fn verdict(&self) -> Verdict {
         if self.map.groups.is_empty() && self.map.retired.is_empty() {
-            return format!("{NOT_SERVING}: the cluster has not been created yet.");
+            return Condition::NotServing.because("the cluster has not been created yet.");
         }
         Diagnosis::of(self).verdict(match self.verdict_of(1) {
-            Some(verdict) if self.groups == 1 => verdict.to_owned(),
-            None if self.groups == 1 => format!("{NOT_SERVING}: there is no leader."),
-            Some(_) | None => verdict((1..=self.groups).map(|group| self.state_of(group))),
+            Some(verdict) if self.groups == 1 => verdict,
+            None if self.groups == 1 => Condition::NotServing.because("there is no leader."),
+            Some(_) | None => Verdict::of_groups((1..=self.groups).map(|group| self.condition_of(group))),
         })
     }
 

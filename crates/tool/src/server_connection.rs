@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_basis::address::Address;
+use quorate_basis::backup_ages::{Age, BackupAges};
 use quorate_basis::database_figures::{DatabaseFigures, INFO_PREFIX};
 use quorate_basis::owner_path::OwnerPath;
 use quorate_client::{Login, Tls};
-use quorate_keyspace::Sharding;
+use quorate_keyspace::{GroupReply, Sharding};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde::Serialize;
@@ -73,6 +74,15 @@ impl Info {
     /// The databases that are in use. A server before version 0.4 names none.
     pub fn databases(&self) -> impl Iterator<Item = DatabaseFigures> {
         self.fields_after(INFO_PREFIX).filter_map(DatabaseFigures::of_info)
+    }
+
+    /// The ages of the latest backup and verification. A server before version 0.5 knows none.
+    pub fn backup_ages(&self) -> BackupAges {
+        let [backup, verification] = ["backup", "verification"].map(|event| {
+            let field = |name: &str| self.number(&format!("quorate_{event}_{name}"));
+            Age::at(self.number("quorate_time_ms"), field("time_ms"), field("age_max_ms"))
+        });
+        BackupAges { backup, verification }
     }
 
     /// The number of keys in all databases.
@@ -298,6 +308,11 @@ impl ServerConnection {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Sends `GROUP`. `None` if the server does not know its group yet, or is older than sharding.
+    pub fn group(&mut self, wait: Duration) -> io::Result<Option<GroupReply>> {
+        Ok(GroupReply::parse(&self.call(&["GROUP"], wait)?))
     }
 
     /// Asks for the server's `INFO`.

@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate::{Kind, degrades, with_host_names};
 use quorate_basis::address::Address;
-use quorate_basis::groups::NOT_SERVING;
+use quorate_basis::backup_ages::BackupAges;
+use quorate_basis::verdict::{Condition, ServingGroup, Verdict};
 use quorate_basis::wording;
 use quorate_supervisor::diagnosis::Diagnosis;
 use quorate_tool::groups::expected::WRONG_GROUP;
@@ -205,22 +206,30 @@ fn look(args: &StatusArgs, wait: Duration, direct: impl FnOnce() -> Option<Diagn
         None => of_group.clone(),
     };
     let notes = diagnosis.as_ref().map(|it| supervisors::notes(it, &answers)).unwrap_or_default();
-    let is_contradicted = of_group.starts_with("Healthy") && verdict != of_group;
+    let is_contradicted = of_group.is_healthy() && verdict != of_group;
     let databases = databases::figures([answers].into_iter());
+    let backups = group.backups().unwrap_or_default();
     let text = match args.json {
         true => {
             let mut status = group.to_json(&verdict);
             status["databases"] = json!(databases);
+            status["backups"] = json!(backups);
             status["notes"] = notes.into();
             format!("{status}\n")
         }
         false => {
-            lines([verdict].into_iter().chain(notes))
+            lines([verdict.to_string()].into_iter().chain(notes))
                 + &group.describe(diagnosis.as_ref())
                 + &databases::describe_in_status(&databases)
+                + &describe_backups(backups)
         }
     };
     Outcome { text, is_serving: group.serving.is_ok(), is_contradicted }
+}
+
+/// Empty if the cluster has recorded neither a backup nor a verification.
+fn describe_backups(ages: BackupAges) -> String {
+    if ages == BackupAges::default() { String::new() } else { format!("\n{ages}\n") }
 }
 
 fn lines(texts: impl IntoIterator<Item = String>) -> String {
@@ -254,43 +263,48 @@ impl GroupStatus {
         self.infos.iter().flatten()
     }
 
-    fn verdict(&self, diagnosis: Option<&Diagnosis>) -> String {
+    /// What the leader, or else any server, has recorded about backups.
+    fn backups(&self) -> Option<BackupAges> {
+        self.answers().min_by_key(|info| info.text("raft_role") != "leader").map(Info::backup_ages)
+    }
+
+    fn verdict(&self, diagnosis: Option<&Diagnosis>) -> Verdict {
         let Self { servers, infos, serving, .. } = self;
         // A read succeeds even while all writes are refused, so look for that problem separately.
         let refusal =
             self.answers().flat_map(Info::problems).find(|(name, _)| *name == Kind::DataRefused.name());
-        let verdict = match serving {
-            Ok(_) if let Some((_, refusal)) = refusal => format!("Not accepting data: {refusal}"),
+        let Verdict { condition, reason } = match serving {
+            Ok(_) if let Some((_, refusal)) = refusal => Condition::NotAcceptingData.because(refusal),
             Ok(Ok(report)) if diagnosis.is_some() => {
                 let refusing = refusing(report, servers, infos);
                 let behind = report.members.iter().filter(|it| it.vote == "voter" && it.health == "behind");
                 let behind: String = behind.map(|it| format!(" Server {} is catching up.", it.id)).collect();
-                summary(report, infos, &refusing) + &behind + &refusing
+                let Verdict { condition, reason } = summary(report, infos, &refusing);
+                condition.because(reason + &behind + &refusing)
             }
             Ok(Ok(report)) => health(report, infos, &refusing(report, servers, infos)),
-            Ok(Err(Failed { text, .. })) => {
-                format!("Degraded: the cluster serves, but its leader does not answer: {text}")
-            }
-            Err(failed) if failed.text.starts_with("NOPERM") => format!(
-                "Unknown: {}. `quorate status` needs a user with +info, +dbsize and +members",
+            Ok(Err(Failed { text, .. })) => Condition::Degraded
+                .because(format!("the cluster serves, but its leader does not answer: {text}")),
+            Err(failed) if failed.text.starts_with("NOPERM") => Condition::Unknown.because(format!(
+                "{}. `quorate status` needs a user with +info, +dbsize and +members",
                 failed.text.trim_end_matches('.')
-            ),
-            Err(_) if let Some(refusal) = refusal_of_client(infos) => format!("Unknown: {refusal}"),
+            )),
+            Err(_) if let Some(refusal) = refusal_of_client(infos) => Condition::Unknown.because(refusal),
             Err(_) if diagnosis.is_some() && self.answers().next().is_none() => {
-                format!("{NOT_SERVING}: no server answers.")
+                Condition::NotServing.because("no server answers.")
             }
-            Err(failed) => format!("{NOT_SERVING}: {}", reason(servers, infos, &failed.text)),
+            Err(failed) => Condition::NotServing.because(reason(servers, infos, &failed.text)),
         };
-        diagnosis.map(|diagnosis| with_host_names(&verdict, &diagnosis.names)).unwrap_or(verdict)
+        condition.because(diagnosis.map(|it| with_host_names(&reason, &it.names)).unwrap_or(reason))
     }
 
-    fn to_json(&self, verdict: &str) -> Value {
+    fn to_json(&self, verdict: &Verdict) -> Value {
         let describe = |(server, info): (&Address, &Result<Info, String>)| match info {
             Ok(info) => json!({ "server": server.to_string(), "info": info }),
             Err(error) => json!({ "server": server.to_string(), "error": error }),
         };
         let all: Vec<_> = self.servers.iter().zip(&self.infos).map(describe).collect();
-        json!({ "serving": self.serving.is_ok(), "verdict": verdict, "servers": all })
+        json!({ "serving": self.serving.is_ok(), "verdict": verdict.to_string(), "servers": all })
     }
 
     /// The table of the servers, and their problems.
@@ -363,29 +377,29 @@ fn refusing(report: &Report, servers: &[Address], infos: &[Result<Info, String>]
 }
 
 /// The state of a cluster that serves: `Healthy: 3 of 3 servers are up, 1 may fail.`
-fn summary(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> String {
+fn summary(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> Verdict {
     let voters = report.members.iter().filter(|member| member.vote == "voter");
     let (up, others): (Vec<&Member>, Vec<&Member>) = voters.partition(|member| member.health == "up");
     let (up, all) = (up.len() as u64, (up.len() + others.len()) as u64);
     let leader = infos.iter().flatten().find(|info| info.number("raft_id") == report.leader);
     let told = leader.and_then(|info| info.text("quorate_servers_may_fail").parse().ok());
-    let may_fail = match up.saturating_sub(report.quorum).min(told.unwrap_or(u64::MAX)) {
-        0 => "none".to_owned(),
-        count => count.to_string(),
-    };
-    let verb = if all == 1 { "is" } else { "are" };
+    let may_fail = up.saturating_sub(report.quorum).min(told.unwrap_or(u64::MAX));
     let is_degraded = infos.iter().flatten().flat_map(Info::problems).any(|(name, _)| degrades(name));
-    let word = if others.is_empty() && !is_degraded && refusing.is_empty() { "Healthy" } else { "Degraded" };
-    format!("{word}: {up} of {all} servers {verb} up, {may_fail} may fail.")
+    Verdict::of_group(ServingGroup {
+        voters: all,
+        up,
+        may_fail,
+        has_problem: is_degraded || !refusing.is_empty(),
+    })
 }
 
 /// The [`summary`], and what to do about each voter that is not up.
-fn health(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> String {
+fn health(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> Verdict {
     let others: Vec<&Member> =
         report.members.iter().filter(|it| it.vote == "voter" && it.health != "up").collect();
     let leader = infos.iter().flatten().find(|info| info.number("raft_id") == report.leader);
     let problems = problems(infos, others.is_empty());
-    let mut text = summary(report, infos, refusing);
+    let Verdict { condition, reason: mut text } = summary(report, infos, refusing);
     for Member { id, health, .. } in others {
         let answers = has_answered(infos, *id);
         text.push_str(&match (health.as_str(), report.command(*id)) {
@@ -409,7 +423,7 @@ fn health(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> St
     if !problems.is_empty() {
         text.push_str(&format!(" Problems: {problems}."));
     }
-    text
+    condition.because(text)
 }
 
 /// Lists the problems, such as `disk-low on server 2; limits-differ on servers 1 and 3`. A missing server is
@@ -497,12 +511,15 @@ mod tests {
     #[test]
     fn the_verdict_says_how_many_servers_may_fail() {
         assert_eq!(
-            health(&report(2, &["up", "up", "up"]), &[], ""),
+            health(&report(2, &["up", "up", "up"]), &[], "").to_string(),
             "Healthy: 3 of 3 servers are up, 1 may fail."
         );
-        assert_eq!(health(&report(1, &["up"]), &[], ""), "Healthy: 1 of 1 servers is up, none may fail.");
         assert_eq!(
-            health(&report(3, &["up", "up", "down", "up", "behind"]), &[], ""),
+            health(&report(1, &["up"]), &[], "").to_string(),
+            "Healthy: 1 of 1 servers is up, none may fail."
+        );
+        assert_eq!(
+            health(&report(3, &["up", "up", "down", "up", "behind"]), &[], "").to_string(),
             "Degraded: 3 of 5 servers are up, none may fail. Server 3 is down: start it. Server 5 is catching up."
         );
     }
@@ -515,11 +532,11 @@ mod tests {
         };
         let infos = [info(1, "limits-differ"), info(2, "disk-low"), info(3, "limits-differ")];
         assert_eq!(
-            health(&report(2, &["up", "up", "up"]), &infos, ""),
+            health(&report(2, &["up", "up", "up"]), &infos, "").to_string(),
             "Degraded: 3 of 3 servers are up, 1 may fail. Problems: disk-low on server 2; limits-differ on servers 1 and 3."
         );
         assert_eq!(
-            health(&report(2, &["up", "up", "down"]), &[info(1, "servers-missing")], ""),
+            health(&report(2, &["up", "up", "down"]), &[info(1, "servers-missing")], "").to_string(),
             "Degraded: 2 of 3 servers are up, none may fail. Server 3 is down: start it."
         );
     }

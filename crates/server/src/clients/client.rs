@@ -141,6 +141,7 @@ impl Client {
             now.saturating_duration_since(self.active).as_secs(),
             match subscriptions {
                 _ if multi.is_some() => "x",
+                _ if clients.is_waiting(self.id) => "b",
                 [0, 0, 0] if tracker.is_some() => "t",
                 [0, 0, 0] => "N",
                 _ => "P",

@@ -15,13 +15,16 @@
 //! read a piece again, and up to four pieces at once. `TRYAGAIN` means that four backups are already open, or
 //! that the file is not ready yet.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::command::{Operation, ReplyError};
+use quorate_replica::machine::backup_records::{BackupEvent, BackupNote};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::transfer::backup::BackupCall;
 
-use super::{Call, CommandError, Outcome, integer};
+use super::{Call, CommandError, Outcome, integer, is_word};
 
 /// `BACKUP BEGIN`.
 pub(super) fn begin(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -65,6 +68,28 @@ pub(super) fn log(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// problem. Answers 1 if the cluster expected an archive.
 pub(super) fn forget(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::ask(Operation::Write(LoggedWrite::ForgetArchive)))
+}
+
+/// `BACKUP NOTE BACKUP|VERIFICATION <time> [<maximum age>]`, with both numbers in milliseconds, or
+/// `BACKUP NOTE EXPORT-STOPPED`.
+pub(super) fn note(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    let number = |text: &Bytes| u64::try_from(integer(text)?).map_err(|_| CommandError::NotAnInteger);
+    let event = BackupEvent::ALL.into_iter().find(|event| is_word(call.argument(2), event.name()));
+    match (event, &call.arguments[3..]) {
+        (Some(event), [time, rest @ ..]) if rest.len() <= 1 => {
+            let note = BackupNote {
+                event,
+                time_ms: number(time)?,
+                age_ms_max: rest.first().map(number).transpose()?,
+            };
+            Ok(Outcome::ask(Operation::Write(LoggedWrite::NoteBackup(note))))
+        }
+        (None, []) if is_word(call.argument(2), "export-stopped") => {
+            call.server.figures.export_stopped_at.set(Some(Instant::now()));
+            call.ok()
+        }
+        _ => Err(CommandError::Syntax),
+    }
 }
 
 fn ask(call: BackupCall) -> Result<Outcome, CommandError> {

@@ -399,6 +399,11 @@ fn quorate(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_moves", moves.collect::<Vec<_>>().join(","));
     line(text, "quorate_archive_expected", u8::from(status.archive.is_some()));
     line(text, "quorate_archive_age_ms", status.archive_age_ms());
+    let [backup, verification] = status.backup_records;
+    line(text, "quorate_backup_time_ms", backup.time_ms);
+    line(text, "quorate_backup_age_max_ms", backup.age_ms_max);
+    line(text, "quorate_verification_time_ms", verification.time_ms);
+    line(text, "quorate_verification_age_max_ms", verification.age_ms_max);
     line(text, "quorate_gateway_waiting", status.gateway_waiting);
     line(text, "quorate_time_ms", status.time_ms);
     line(text, "quorate_dropped_messages", status.dropped_messages);

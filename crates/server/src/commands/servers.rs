@@ -7,6 +7,7 @@ use quorate_basis::clock::now_ms;
 use quorate_basis::database_figures::{DatabaseFigures, of_group};
 use quorate_basis::groups::GROUP_PORT_STEP;
 use quorate_basis::log_output;
+use quorate_basis::verdict::Condition;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_layout::map::Map;
 use quorate_raft::NodeId;
@@ -15,6 +16,7 @@ use serde::Serialize;
 
 use super::{Call, CommandError, Outcome, is_word, supervision};
 use crate::peers::reports::Report;
+use crate::watch::backups;
 use crate::watch::diagnosis::{diagnose, verdict};
 use crate::watch::own_report;
 
@@ -34,6 +36,10 @@ struct View {
     placement: Option<PlacementView>,
     sentence: String,
     is_serving: bool,
+    /// The colour of the sentence in the console.
+    tone: &'static str,
+    /// The ages of the latest backup and verification, in words.
+    backups: String,
     servers: Vec<ServerView>,
     /// The databases of the group. Their commands are those of all servers that have just reported.
     databases: Vec<DatabaseFigures>,
@@ -89,11 +95,11 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// such as `Not serving`. The whole sentence needs a login.
 fn short_verdict(call: &mut Call<'_>) -> Outcome {
     let (server, status) = (call.server, call.server.replica.status());
-    let (sentence, _) = verdict(server, &status, &diagnose(server, &status));
+    let verdict = verdict(server, &status, &diagnose(server, &status));
     let console = server.config.http_address().map(|address| address.to_string());
     let mut reply = call.reply();
     reply.array(2);
-    reply.bulk(sentence.split(':').next().unwrap_or_default().as_bytes());
+    reply.bulk(verdict.condition.words().as_bytes());
     reply.bulk(console.unwrap_or_default().as_bytes());
     Outcome::Answered
 }
@@ -135,7 +141,7 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let server = call.server;
     let status = server.replica.status();
     let problems = diagnose(server, &status);
-    let (sentence, is_serving) = verdict(server, &status, &problems);
+    let verdict = verdict(server, &status, &problems);
     let (heard, addresses) = (server.peers.reports.all(), server.peers.addresses());
     let all: BTreeSet<NodeId> = [status.id]
         .into_iter()
@@ -179,8 +185,10 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             groups: it.groups(),
             port_offset: GROUP_PORT_STEP * u16::from(it.group()),
         }),
-        sentence,
-        is_serving,
+        sentence: verdict.to_string(),
+        is_serving: verdict.condition != Condition::NotServing,
+        tone: verdict.condition.tone(),
+        backups: backups::ages(&status).to_string(),
         servers,
     };
     answer(call, &view)

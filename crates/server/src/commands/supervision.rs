@@ -4,6 +4,7 @@
 
 use std::time::Instant;
 
+use quorate_basis::backup_ages::BackupAges;
 use quorate_basis::database_figures::DatabaseFigures;
 use quorate_layout::map::{GroupMap, Place};
 use quorate_layout::service::Progress;
@@ -19,6 +20,7 @@ use super::{Call, CommandError, Outcome, integer, is_word};
 use crate::config::PortKind;
 use crate::problem::Kind;
 use crate::server::Server;
+use crate::watch::backups;
 use crate::watch::diagnosis::{diagnose, missing, verdict};
 use crate::watch::{metrics, monitor};
 
@@ -53,6 +55,8 @@ pub struct ServerReport {
     pub disk_free_bytes: Option<u64>,
     /// The age of the archive in seconds, if the group has one.
     pub archive_age_s: Option<u64>,
+    /// The ages of the latest backup and verification.
+    pub backups: BackupAges,
     /// The health of the group in one sentence, as this server sees it.
     pub verdict: String,
     /// The name and the description of each problem.
@@ -192,7 +196,8 @@ fn report(server: &Server) -> ServerReport {
         latency_p99_us: server.figures.history.latest_p99_us(),
         disk_free_bytes: status.disk.as_ref().map(|disk| disk.free_bytes),
         archive_age_s: has_archive.then(|| status.archive_age_ms() / 1_000),
-        verdict: verdict(server, &status, &problems).0,
+        verdict: verdict(server, &status, &problems).to_string(),
+        backups: backups::ages(&status),
         problems: problems
             .into_iter()
             .map(|problem| (problem.kind.name().to_owned(), problem.text))

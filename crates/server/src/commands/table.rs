@@ -125,6 +125,7 @@ mod tests {
             Action::DELETE_USERS,
             Action::BEGIN_BACKUP,
             Action::FORGET_ARCHIVE,
+            Action::NOTE_BACKUP,
         ];
         for action in all {
             let command = command(action.name.as_bytes()).unwrap().spec;

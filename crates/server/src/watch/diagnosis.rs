@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_basis::open_files;
+use quorate_basis::verdict::{Condition, ServingGroup, Verdict};
 use quorate_basis::wording::{self, Bytes, utc};
 use quorate_cutover::{Migration, Phase};
 use quorate_raft::NodeId;
@@ -23,6 +24,7 @@ use crate::peers::reports::Heard;
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
 use crate::watch::archive_age::archive_late;
+use crate::watch::backups::export_stopped;
 use crate::watch::host_names::{self, with_host_names};
 use crate::watch::log_problems::{cannot_catch_up, log_damaged};
 use crate::watch::reach::Reach;
@@ -48,28 +50,24 @@ const OLD_CLOCK_DIFFERENCE_MS_MAX: u64 = 100;
 /// of the leader.
 const CLOCKS_DO_NOT_COUNT_SINCE: [u64; 2] = [0, 2];
 
-/// The state of the cluster in one sentence, and whether it serves, as far as this server knows.
-pub(crate) fn verdict(server: &Server, status: &Status, problems: &[Problem]) -> (String, bool) {
+/// The health of the group, as far as this server knows.
+pub(crate) fn verdict(server: &Server, status: &Status, problems: &[Problem]) -> Verdict {
     if let Some(problem) = problems.first().filter(|problem| problem.kind.stops_service()) {
-        return (format!("Not serving: {}", problem.text), false);
+        return Condition::NotServing.because(&problem.text);
     }
     if let Some(problem) = problems.iter().find(|problem| problem.kind == Kind::DataRefused) {
-        return (format!("Not accepting data: {}", problem.text), true);
+        return Condition::NotAcceptingData.because(&problem.text);
     }
-    let (all, missing) = (status.members.len(), missing(server, status).len());
-    let up = all - missing;
-    let may_fail = match Reach::of(server, status).may_fail() {
-        0 => "none".to_owned(),
-        count => count.to_string(),
-    };
-    let verb = if all == 1 { "is" } else { "are" };
     let others = server.peers.reports.all();
     let theirs =
         status.members.iter().filter_map(|id| others.get(id)).flat_map(|heard| &heard.report.problems);
     let mut names = problems.iter().map(|own| own.kind.name()).chain(theirs.map(|their| their.name.as_str()));
-    let is_healthy = missing == 0 && !names.any(crate::problem::degrades);
-    let word = if is_healthy { "Healthy" } else { "Degraded" };
-    (format!("{word}: {up} of {all} servers {verb} up, {may_fail} may fail."), true)
+    Verdict::of_group(ServingGroup {
+        voters: status.members.len() as u64,
+        up: (status.members.len() - missing(server, status).len()) as u64,
+        may_fail: Reach::of(server, status).may_fail() as u64,
+        has_problem: names.any(crate::problem::degrades),
+    })
 }
 
 /// All problems, the most important first.
@@ -138,6 +136,7 @@ fn find(server: &Server, status: &Status) -> Vec<Problem> {
                 clock_wrong(server),
                 import_open(status).filter(|_| is_current),
                 archive_late(server, status).filter(|_| is_current),
+                export_stopped(server),
                 snapshot_failed(status),
                 server.tls.notice().map(|text| Problem { kind: Kind::CertificateExpires, text }),
             ];

@@ -209,6 +209,7 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
         ),
         one("snapshot_index", "Index of the last entry that the latest snapshot contains", status.snapshot),
     ];
+    metrics.extend(backups(status));
     if !status.moves.is_empty() {
         metrics.push(moves(status));
     }
@@ -328,4 +329,27 @@ impl Collector for Page {
         }
         Ok(())
     }
+}
+
+fn backups(status: &Status) -> [Metric; 4] {
+    let ages = super::backups::ages(status);
+    let [backup, verification] = [ages.backup, ages.verification].map(Option::unwrap_or_default);
+    [
+        one("backup_age_seconds", "Age of the latest complete backup; 0 if there is none", backup.age_s),
+        one(
+            "backup_age_max_seconds",
+            "The --max-age of the scheduled backups; 0 without a schedule",
+            backup.age_s_max,
+        ),
+        one(
+            "verification_age_seconds",
+            "Age of the newest data that was verified in a backup or archive; 0 if there is none",
+            verification.age_s,
+        ),
+        one(
+            "verification_age_max_seconds",
+            "The --max-age of the scheduled verifications; 0 without a schedule",
+            verification.age_s_max,
+        ),
+    ]
 }

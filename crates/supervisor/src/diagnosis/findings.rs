@@ -47,6 +47,7 @@ kinds! {
     SupervisorSilent = "supervisor-silent",
     SupervisorsApart = "supervisors-apart",
     ProxyDown = "proxy-down",
+    ProxyCutOff = "proxy-cut-off",
     DataLost = "data-lost",
     ForeignDisk = "foreign-disk",
     ServerFailing = "server-failing",
@@ -54,6 +55,8 @@ kinds! {
     ServerStopped = "server-stopped",
     OtherCluster = "other-cluster",
     JoinStuck = "join-stuck",
+    SplitStuck = "split-stuck",
+    SplitUnreleased = "split-unreleased",
     FewCopies = "few-copies",
 }
 
@@ -102,6 +105,7 @@ impl View {
         all.extend(self.supervisors_apart());
         all.extend((1..=self.groups).filter_map(|group| self.other_cluster(group)));
         all.extend((1..=self.groups).filter_map(|group| self.join_stuck(group)));
+        all.extend(self.of_stalls());
         all.extend(self.few_copies(&layout));
         all
     }
@@ -171,7 +175,10 @@ impl View {
         let has_lost = |(number, group): &(&u8, &Group)| {
             let is_empty = machine.servers.get(number).is_none_or(|server| server.report.cluster.is_none());
             let member = group.members.get(&machine.id).filter(|_| !failing.contains(number));
-            let member = member.filter(|_| !self.awaits_restore(**number));
+            // A founder reports the server of a child apart, until it has heard of the takeover.
+            let is_founding = machine.splits.child.as_ref().is_some_and(|it| it.split.child == **number)
+                && machine.splits.server.is_some();
+            let member = member.filter(|_| !self.awaits_restore(**number) && !is_founding);
             member.is_some_and(|it| it.health == Health::Lost || is_empty && it.vote == Vote::Voter)
         };
         let lost: BTreeSet<u8> = layout.groups.iter().filter(has_lost).map(|(group, _)| *group).collect();

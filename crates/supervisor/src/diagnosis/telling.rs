@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::stalls::StallTimers;
 use super::{Diagnosis, OUTDATED_AFTER};
 use crate::servers::Owner;
 use crate::supervisor::Supervisor;
@@ -33,9 +34,12 @@ struct Told {
 /// Runs as long as the supervisor does.
 pub(crate) async fn watch(supervisor: Rc<Supervisor>) {
     let (mut seen, mut told) = (BTreeMap::new(), BTreeMap::new());
+    let mut timers = StallTimers::default();
     loop {
         sleep(LOOK_EVERY).await;
-        let mut diagnosis = Diagnosis::of(&supervisor.view());
+        let view = supervisor.view();
+        supervisor.stalls.set(timers.observe(&view, supervisor.own.id, Instant::now()));
+        let mut diagnosis = Diagnosis::of(&view);
         if supervisor.started.elapsed() < STARTING_LASTS {
             diagnosis =
                 Diagnosis { names: diagnosis.names, groups: diagnosis.groups, ..Diagnosis::default() };

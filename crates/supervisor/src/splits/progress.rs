@@ -7,7 +7,30 @@ use quorate_layout::splitting::{Split, SplitState};
 use crate::protocol::{MachineReport, ProcessState};
 use crate::view::View;
 
+/// A value that grows while a split advances. The slowest founder counts, because the split waits for it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SplitReached {
+    groups: u8,
+    has_ended: bool,
+    followed: Option<u64>,
+    started: usize,
+    copied_bytes: u64,
+}
+
 impl View {
+    /// How far the latest split has come.
+    pub fn split_reached(&self) -> SplitReached {
+        let ids = self.split().map_or(&[][..], |(split, _)| &split.founders);
+        let founders = || ids.iter().map(|id| self.machine(*id).map(|machine| &machine.splits));
+        SplitReached {
+            groups: self.groups,
+            has_ended: self.split().is_none(),
+            followed: founders().map(|it| it?.server.as_ref()?.report.splitting.followed).min().flatten(),
+            started: founders().flatten().filter(|it| it.server.is_some()).count(),
+            copied_bytes: founders().flatten().map(|it| it.copied_bytes).sum(),
+        }
+    }
+
     /// The sharding of the cluster. `None` if no server has reported it.
     pub fn sharding(&self) -> Option<Sharding> {
         let reports = (1..=self.groups).flat_map(|group| {

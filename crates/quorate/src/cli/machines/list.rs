@@ -47,7 +47,7 @@ pub(super) async fn list(cluster: &mut Cluster, is_json: bool) -> Result<(), Fai
         let machines: Vec<_> = rows.iter().map(object).collect();
         return Ok(print(format!(
             "{}\n",
-            json!({ "verdict": view.verdict(), "machines": machines, "notes": notes })
+            json!({ "verdict": view.verdict().to_string(), "machines": machines, "notes": notes })
         ))?);
     }
     let cells = |row: &MachineRow<'_>| {

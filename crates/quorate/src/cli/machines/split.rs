@@ -164,22 +164,13 @@ async fn wait_for_end(
             || begun.filter(is_unseen).map(|it| (it.parent, "no server reports its state".to_owned()));
         let busy = (1..=view.groups).find_map(|group| Some((group, view.split_progress(group)?)));
         let Some((group, progress)) = busy.or_else(unseen) else { return Ok(view) };
-        let reached = Some(reached(&view));
+        let reached = Some(view.split_reached());
         if reached > furthest {
             furthest = reached;
             patience.allow(unseen_work(view.layout().groups.get(&group).map_or(0, |it| it.bytes)));
         }
         patience.wait(&format!("group {group}: {progress}")).await?;
     }
-}
-
-/// A value that grows while a split advances. The slowest founder counts, because the split waits for it.
-fn reached(view: &View) -> (u8, bool, Option<u64>, usize, u64) {
-    let Some((split, _)) = view.split() else { return (view.groups, true, None, 0, 0) };
-    let founders = || split.founders.iter().map(|id| view.machine(*id).map(|machine| &machine.splits));
-    let followed = founders().map(|it| it?.server.as_ref()?.report.splitting.followed).min().flatten();
-    let started = founders().flatten().filter(|it| it.server.is_some()).count();
-    (view.groups, false, followed, started, founders().flatten().map(|it| it.copied_bytes).sum())
 }
 
 async fn cancel(cluster: &mut Cluster, patience: &mut Patience) -> Result<(), Failed> {

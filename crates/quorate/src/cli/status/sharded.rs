@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_basis::address::Address;
-use quorate_basis::groups::verdict;
+use quorate_basis::backup_ages::BackupAges;
+use quorate_basis::verdict::{Condition, Verdict};
 use quorate_supervisor::diagnosis::Diagnosis;
 use serde_json::json;
 
 use super::overview::{self, Figures, Overview};
 use super::users::{self, Users};
-use super::{GroupStatus, Outcome, ask_infos, lines, supervisors};
+use super::{GroupStatus, Outcome, ask_infos, describe_backups, lines, supervisors};
 use crate::cli::databases;
 use crate::cli::{Info, Target};
 
@@ -38,11 +39,8 @@ pub(super) fn look(
     let groups = match target.each_in(&map, count) {
         Ok(groups) => groups,
         Err(error) => {
-            return Outcome {
-                text: format!("Unknown: {error}\n"),
-                is_serving: false,
-                is_contradicted: false,
-            };
+            let text = format!("{}\n", Condition::Unknown.because(error.to_string()));
+            return Outcome { text, is_serving: false, is_contradicted: false };
         }
     };
     let (looks, proxies): (Vec<Look>, _) = std::thread::scope(|scope| {
@@ -65,33 +63,32 @@ pub(super) fn look(
     let answers: Vec<&Info> = looks.iter().flat_map(|look| look.status.answers()).collect();
     let of_proxies = || supervisors::of_proxies(&map, count).filter(|_| answers.is_empty());
     let diagnosis = supervisors::diagnosis(direct(), &answers).or_else(of_proxies);
-    let verdicts: Vec<String> = looks.iter().map(|look| look.status.verdict(diagnosis.as_ref())).collect();
-    let of_groups = verdict(verdicts.iter().map(String::as_str));
-    let (mut verdict, mut notes) = match &diagnosis {
+    let verdicts: Vec<Verdict> = looks.iter().map(|look| look.status.verdict(diagnosis.as_ref())).collect();
+    let of_groups = Verdict::of_groups(verdicts.iter().map(|verdict| verdict.condition));
+    let (verdict, mut notes) = match &diagnosis {
         Some(it) => (supervisors::verdict(it, of_groups.clone()), supervisors::notes(it, &answers)),
         None => (of_groups.clone(), Vec::new()),
     };
-    let is_contradicted = of_groups.starts_with("Healthy") && verdict != of_groups;
+    let is_contradicted = of_groups.is_healthy() && verdict != of_groups;
     let users = users::compare(&looks.iter().filter_map(|look| look.users.as_ref()).collect::<Vec<_>>());
-    if users.differ() && verdict.starts_with("Healthy") {
-        "Degraded: the groups have different users.".clone_into(&mut verdict);
-    }
     let mut problems = overview.problems();
-    if !problems.is_empty() && verdict.starts_with("Healthy") {
-        "Degraded: the groups serve, but a proxy has a problem.".clone_into(&mut verdict);
-    }
+    let verdict = verdict
+        .with_problem(users.differ().then_some("the groups have different users."))
+        .with_problem(problems.first().map(|_| "the groups serve, but a proxy has a problem."))
+        .to_string();
     problems.retain(|problem| !notes.iter().any(|note| note.ends_with(problem)));
     // Supervisors spread the leaders by themselves.
     let busy = busy_machine(&looks).filter(|_| map.machines.is_empty() && diagnosis.is_none());
     notes.extend(problems.into_iter().chain(users.notes()).chain(busy));
     let databases = databases::figures(looks.iter().map(|look| look.status.answers().collect()));
+    let backups = BackupAges::of_cluster(looks.iter().filter_map(|look| look.status.backups()));
     if is_json {
         let objects: Vec<_> = looks.iter().zip(&verdicts).map(|(look, it)| look.status.to_json(it)).collect();
         let machines = overview.machines_in_json();
-        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "machines": machines, "groups": objects, "databases": databases });
+        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "machines": machines, "groups": objects, "databases": databases, "backups": backups });
         return Outcome { text: format!("{status}\n"), is_serving, is_contradicted };
     }
-    let tables = overview.tables(verdicts.iter().map(|verdict| state(verdict)));
+    let tables = overview.tables(verdicts.iter().map(|verdict| verdict.condition.words()));
     let groups =
         looks.iter().zip(&verdicts).map(|(look, it)| describe(&look.status, it, diagnosis.as_ref(), &notes));
     let groups: String = groups.collect();
@@ -99,28 +96,29 @@ pub(super) fn look(
         text: lines([verdict].into_iter().chain(notes))
             + &tables
             + &databases::describe_in_status(&databases)
+            + &describe_backups(backups)
             + &groups,
         is_serving,
         is_contradicted,
     }
 }
 
-/// The beginning of a verdict, such as `Healthy`.
-fn state(verdict: &str) -> &str {
-    verdict.split(':').next().unwrap_or_default()
-}
-
 /// The part about one group, without a cause that the notes at the top have given.
-fn describe(group: &GroupStatus, verdict: &str, diagnosis: Option<&Diagnosis>, notes: &[String]) -> String {
+fn describe(
+    group: &GroupStatus,
+    verdict: &Verdict,
+    diagnosis: Option<&Diagnosis>,
+    notes: &[String],
+) -> String {
     let servers = group.describe(diagnosis);
-    if servers.is_empty() && !verdict.starts_with("Unknown") {
+    if servers.is_empty() && verdict.condition != Condition::Unknown {
         return servers;
     }
     let is_cause = |(name, text): (&str, &str)| {
-        verdict.ends_with(text) && notes.iter().any(|note| note.starts_with(name))
+        verdict.reason.ends_with(text) && notes.iter().any(|note| note.starts_with(name))
     };
     match diagnosis.is_some() && group.answers().flat_map(Info::problems).any(is_cause) {
-        true => format!("\nGroup {}: {}.\n{servers}", group.number, state(verdict)),
+        true => format!("\nGroup {}: {}.\n{servers}", group.number, verdict.condition.words()),
         false => format!("\nGroup {}: {verdict}\n{servers}", group.number),
     }
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_basis::groups::NOT_SERVING;
+use quorate_basis::verdict::{Condition, Verdict};
 use quorate_layout::map::Map;
 use quorate_supervisor::diagnosis::{Diagnosis, MachineProblem, OUTDATED_AFTER, ServerProblem};
 
@@ -52,10 +52,10 @@ pub(super) fn of_proxies(map: &Map, groups: u8) -> Option<Diagnosis> {
 }
 
 /// The verdict on the cluster, if this is the verdict on its groups.
-pub(super) fn verdict(diagnosis: &Diagnosis, of_groups: String) -> String {
+pub(super) fn verdict(diagnosis: &Diagnosis, of_groups: Verdict) -> Verdict {
     let is_new = diagnosis.problems.iter().any(|it| it.starts_with(MachineProblem::NotCreated.name()));
-    match is_new && of_groups.starts_with(NOT_SERVING) {
-        true => format!("{NOT_SERVING}: the cluster has not been created yet."),
+    match is_new && of_groups.condition == Condition::NotServing {
+        true => Condition::NotServing.because("the cluster has not been created yet."),
         false => diagnosis.verdict(of_groups),
     }
 }

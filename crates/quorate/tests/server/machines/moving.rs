@@ -50,7 +50,7 @@ fn one_group_moves_between_machines_in_a_single_process_each() {
     assert!(fleet.children(1).is_empty());
     let shop = Shop::open(fleet.proxy(1, &[]));
     fleet.start([4, 5]);
-    // An empty machine is ready as soon as another machine has answered.
+    // An empty machine is ready as soon as a machine with data has answered.
     eventually("readiness", || fleet.http(4, "/readyz").0 == 200);
     assert!(fleet.succeeds(1, "machines add #4").contains("127.0.1.4 stays empty"));
     fleet.kill(1);

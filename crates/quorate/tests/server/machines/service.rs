@@ -16,6 +16,18 @@ use rustix::process::{Signal, kill_process, test_kill_process};
 use super::{Shop, payments};
 
 #[test]
+fn two_empty_machines_are_not_ready_while_the_third_may_have_the_data() {
+    let mut fleet = Fleet::plan(2);
+    fleet.start([1, 2]);
+    eventually("the other machine", || {
+        fleet.http(1, "/machines").1.contains(&format!("\"name\":\"{}\"", host(2)))
+    });
+    assert_eq!(fleet.http(1, "/readyz"), (503, "no machine with data has answered yet\n".to_owned()));
+    fleet.start([3]);
+    eventually("readiness", || fleet.http(1, "/readyz").0 == 200);
+}
+
+#[test]
 fn the_supervisor_restarts_its_children_and_they_end_with_it() {
     let mut fleet = Fleet::bootstrap(2);
     let shop = Shop::open(fleet.proxy(2, &[]));

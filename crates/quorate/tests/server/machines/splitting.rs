@@ -4,7 +4,7 @@
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 
-use quorate_harness::{Client, Fleet, assert_says, eventually, host, ok};
+use quorate_harness::{Client, Fleet, assert_says, eventually, host, ok, wait_closely, wait_long};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -226,6 +226,22 @@ fn a_proxy_closes_the_copies_of_its_sessions_in_the_child_of_a_split() {
     drop(client);
     assert!(proxy.stop().success());
     eventually("the end of the sessions", || (1..=3).all(|group| sessions_of(group) == 0));
+}
+
+#[test]
+fn a_split_without_progress_is_a_problem_and_a_normal_split_is_none() {
+    let fleet = Fleet::plan_for_splits(2, 3).founded();
+    let obstacle = fleet.data(3).join("group-3");
+    std::os::unix::fs::symlink("nowhere", &obstacle).unwrap();
+    fleet.says(1, "machines split --to 3 --yes --timeout 1s", "The machines continue");
+    wait_long("the problem", || fleet.running[&1].log().contains("problem split-stuck").then_some(()));
+    assert_says(&fleet.says(2, "status", "split-stuck"), &["Degraded", "`quorate machines split --cancel`"]);
+    fs::remove_file(obstacle).unwrap();
+    wait_closely("the end of the split", || {
+        let said = fleet.run(1, "machines list").1;
+        assert!(!said.contains("data-lost"), "{said}");
+        said.starts_with("Healthy: all 3 groups").then_some(())
+    });
 }
 
 #[test]

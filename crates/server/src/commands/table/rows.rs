@@ -350,6 +350,8 @@ pub(super) static ROWS: &[Row] = &[
         .about("", "Makes the cluster forget that it has an archive."),
     row("server", ADMIN.and(NOT_IN_MULTI), "backup|log", 6, OURS, backup::log)
         .about("index term count stored", "Returns entries of the log after this position."),
+    row("server", CHANGES, "backup|note", -3, "quorate 0.5.0", backup::note)
+        .about("event [time [max-age]]", "Tells the cluster the result of a backup, verification or export."),
     row("server", ADMIN.and(NOT_IN_MULTI), "backup|read", 5, OURS, backup::read)
         .about("backup offset count", "Returns a piece of a backup."),
     row("server", ADMIN.and(NOT_IN_MULTI), "backup|state", 3, OURS, backup::state)
