@@ -3,7 +3,7 @@
 //! have renewed them.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use anyhow::Context as _;
 use quorate_basis::settings::{password_doubt, password_variable, unquoted};
@@ -32,7 +32,15 @@ pub(super) enum CurrentCredentials {
 }
 
 impl CurrentCredentials {
+    /// A tool opens a location for each group and file. They all share one role, and print a warning only
+    /// once.
     pub(super) fn read() -> anyhow::Result<Self> {
+        static SHARED: OnceLock<CurrentCredentials> = OnceLock::new();
+        let found = SHARED.get().cloned().map_or_else(Self::find, Ok)?;
+        Ok(SHARED.get_or_init(|| found).clone())
+    }
+
+    fn find() -> anyhow::Result<Self> {
         let Some(credentials) = read()? else {
             let role = Role::from_variables()?.context(
                 "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or name a file with credentials in AWS_SHARED_CREDENTIALS_FILE. \
@@ -83,7 +91,7 @@ impl CurrentCredentials {
     }
 }
 
-/// `None` if there are neither keys in the environment nor a file.
+/// `None` if there are neither keys in the environment nor a file, or if a role replaces the default profile.
 fn read() -> anyhow::Result<Option<Credentials>> {
     let [key, secret, token] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]
         .map(|name| password_variable(name).filter(|value| !value.trim().is_empty()));
@@ -96,7 +104,11 @@ fn read() -> anyhow::Result<Option<Credentials>> {
     let Some(path) = path else { return Ok(None) };
     let text = text_file::read(&path).with_context(|| path.display().to_string())?;
     let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-    parse(&text, &profile).map(Some).with_context(|| {
+    let found = parse(&text, &profile);
+    if found.is_none() && variable("AWS_PROFILE").is_none() && Role::from_variables()?.is_some() {
+        return Ok(None);
+    }
+    found.map(Some).with_context(|| {
         format!("{}: [{profile}] has no aws_access_key_id and aws_secret_access_key", path.display())
     })
 }

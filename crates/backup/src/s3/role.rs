@@ -3,6 +3,7 @@
 //! They are requested only at an address that a variable names. There is no default address, so a token never
 //! goes to a host that the operator has not chosen.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -21,9 +22,11 @@ use super::{SILENCE_MAX, agent, element, variable};
 const WEB_TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const STS_URL: &str = "AWS_ENDPOINT_URL_STS";
 const CONTAINER_URL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const CONTAINER_PATH: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const CONTAINER_TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 /// The longest time for a request, including its answer.
 const REQUEST_WAIT: Duration = Duration::from_secs(10);
+const PLAIN_ERROR_BYTES_MAX: usize = 500;
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// The shortest time between two renewals of valid credentials.
 const RENEWAL_PAUSE_MIN: SignedDuration = SignedDuration::from_secs(1);
@@ -63,14 +66,20 @@ impl Role {
             })?;
             (Issuer::WebIdentity { token_file, role }, url)
         } else if let Some(url) = url_in(CONTAINER_URL)? {
-            (Issuer::Container, url)
-        } else if variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").is_some() {
-            bail!(
-                "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI names no host: set {CONTAINER_URL} to the whole URL"
-            );
+            // ECS sets only the path, and an image without a shell cannot join two variables.
+            let path = variable(CONTAINER_PATH).filter(|_| url.path() == "/");
+            let joined = path.map(|path| format!("{url}{}", path.trim_start_matches('/')).parse());
+            (Issuer::Container, joined.transpose().context(CONTAINER_PATH)?.unwrap_or(url))
+        } else if variable(CONTAINER_PATH).is_some() {
+            bail!("{CONTAINER_PATH} names no host: set {CONTAINER_URL} to the URL of the host");
         } else {
             return Ok(None);
         };
+        if crosses_network_unencrypted(&url) {
+            quorate_tool::complain(&format!(
+                "warning: {url} gets the role's token without encryption: use https://"
+            ));
+        }
         Ok(Some(Self { issuer, url, agent: agent(SILENCE_MAX), lease: Mutex::new(None) }))
     }
 
@@ -141,6 +150,9 @@ impl Role {
         let field = |name: &str| json[name].as_str().or_else(|| element(&text, name)).map(str::trim);
         if !answer.status().is_success() {
             let said = ["Code", "code", "Message", "message"].into_iter().filter_map(field);
+            // EKS Pod Identity explains an error in plain text.
+            let is_plain = |line: &&str| line.len() <= PLAIN_ERROR_BYTES_MAX && !line.contains(['<', '{']);
+            let said = said.chain(text.trim().lines().next().filter(is_plain));
             let said: Vec<_> =
                 [answer.status().to_string()].into_iter().chain(said.map(str::to_owned)).collect();
             bail!("{}", said.join(": ").replace(char::is_control, " "));
@@ -151,6 +163,17 @@ impl Role {
         let expires = needed("Expiration")?.parse().ok().context("Expiration in the answer is not a time")?;
         Ok((Credentials::new_with_token(key, secret, token), expires))
     }
+}
+
+/// The agents of ECS and EKS run on the same machine, at link-local or unique local addresses.
+fn crosses_network_unencrypted(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_local = match host.parse() {
+        Ok(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
+        Ok(IpAddr::V6(address)) => address.is_loopback() || address.segments()[..2] == [0xfd00, 0xec2],
+        Err(_) => host == "localhost",
+    };
+    url.scheme_str() == Some("http") && !is_local
 }
 
 /// The URL in this variable; `None` if the variable is not set.
@@ -164,4 +187,18 @@ fn url_in(name: &str) -> anyhow::Result<Option<Uri>> {
 fn read_token(variable: &str, file: &str) -> anyhow::Result<String> {
     let text = text_file::read(Path::new(file)).with_context(|| format!("{variable} {file}"))?;
     Ok(text.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_http_is_expected_only_on_this_machine() {
+        let crosses = |url: &str| crosses_network_unencrypted(&url.parse().unwrap());
+        assert!(crosses("http://agent.example/") && crosses("http://192.0.2.1:80/"));
+        assert!(
+            !["https://agent.example/", "http://[::1]:80/", "http://localhost/"].into_iter().any(crosses)
+        );
+    }
 }

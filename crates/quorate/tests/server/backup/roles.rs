@@ -137,10 +137,26 @@ fn a_role_without_an_address_names_the_missing_variable() {
 }
 
 #[test]
+fn a_role_needs_only_the_host_of_its_agent_and_replaces_a_missing_default_profile() {
+    let agent = Mock::start(|number| from_agent(number, 3600));
+    let role = [
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*agent.url),
+        ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/v2/task"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "token"),
+        ("AWS_PROFILE", "named"),
+    ];
+    assert_says(&verify(&role).0, &["[named] has no aws_access_key_id"]);
+    let (said, requests) = verify(&role[..3]);
+    assert_says(requests.first().expect(&said), &["session-1"]);
+    assert_says(&agent.requests()[0], &["GET /v2/task "]);
+}
+
+#[test]
 fn an_issuer_that_gives_no_credentials_is_named_without_secrets() {
     let proxy = Mock::start(|_| (502, String::new()));
     for (status, body, reason) in [
         (403, r#"{"code": "AccessDenied", "message": "no\nassociation"}"#, "AccessDenied: no association"),
+        (400, "Service account token cannot be empty\n", "Service account token cannot be empty"),
         (200, r#"{"AccessKeyId": "key", "SecretAccessKey": "hidden"}"#, "the answer lacks Token"),
     ] {
         let agent = Mock::start(move |_| (status, body.to_owned()));
