@@ -66,6 +66,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Database {{ $labels.database }} uses {{ $value | humanizePercentage }} of its memory limit{{ if $labels.group }} in group {{ $labels.group }}{{ end }}, at which writes are refused"
+      - alert: QuorateBackupLate
+        # Only a schedule sets a maximum age, so a backup by hand causes no alert.
+        expr: max(quorate_backup_age_seconds{job="quorate"} > (quorate_backup_age_max_seconds{job="quorate"} > 0))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last complete backup is {{ $value | humanizeDuration }} old: look at the job that takes the backups"
+      - alert: QuorateVerificationLate
+        expr: max(quorate_verification_age_seconds{job="quorate"} > (quorate_verification_age_max_seconds{job="quorate"} > 0))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last verified data is {{ $value | humanizeDuration }} old: look at the job that verifies the backups or the archive"
       - alert: QuorateServerFallsBehind
         expr: max by (group) (quorate_commit_index{job="quorate"}) - on (group) group_right quorate_applied_index{job="quorate"} > 10000
         for: 1m

@@ -77,7 +77,7 @@ archive:
   keep: 30d
   # For a bucket: a secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.
   existingSecret: ""
-  # For a bucket, instead of keys: an existing service account with a role. Only the archiver and a restore use it.
+  # For a bucket, instead of keys: an existing service account with a role. Only the pods that need the archive use it.
   serviceAccount: ""
   # For a bucket: a secret whose keys become files in /etc/bucket, such as credentials or a private authority.
   existingFiles: ""
@@ -88,6 +88,13 @@ archive:
   memory: 512Mi
   # The size of the temporary volumes of the archiver and of a restore, which must hold all data. Empty: disk.size.
   scratch: ""
+
+# Reads the newest snapshot of the archive back, and replays the log after it. The job needs the memory of a machine.
+verification:
+  # In the form of cron, such as "0 12 * * 1". Empty: no verification.
+  schedule: ""
+  # From this age of the verified data on, the alert QuorateVerificationLate fires.
+  maxAge: 8d
 
 # Replaces all data, once for each pair of `from` and `at`. Set archive.to to a new place in the same command.
 restore:

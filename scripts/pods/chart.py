@@ -33,6 +33,7 @@ WRONG_VALUES = {
     "archive.to=/archive": "archive",
     "archive.to=s3://bucket/folder": "archive.existingSecret is empty",
     "archive.to=folder": "archive.existingClaim is empty",
+    "verification.schedule=@weekly": "needs an archive",
     "monitoring.enabled=true": "monitoring.existingSecret is empty",
     "restore.at=2026-12-22T10:15:03Z": "restore.from is empty",
     "restore.from=old,archive.existingClaim=archives": "A restore needs a cluster",

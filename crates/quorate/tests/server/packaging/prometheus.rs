@@ -92,6 +92,29 @@ fn test_alerts(test: &str) {
 }
 
 #[test]
+fn only_a_scheduled_backup_can_be_late() {
+    test_alerts(
+        r#"
+  - interval: 10m
+    input_series:
+      - { series: 'quorate_backup_age_seconds{job="quorate",instance="a"}', values: "0+600x600" }
+      - { series: 'quorate_backup_age_max_seconds{job="quorate",instance="a"}', values: "172800x600" }
+      - { series: 'quorate_verification_age_seconds{job="quorate",instance="a"}', values: "0+600x600" }
+      - { series: 'quorate_verification_age_max_seconds{job="quorate",instance="a"}', values: "0x600" }
+    alert_rule_test:
+      - { eval_time: 1d, alertname: QuorateBackupLate, exp_alerts: [] }
+      - { eval_time: 3d, alertname: QuorateVerificationLate, exp_alerts: [] }
+      - eval_time: 3d
+        alertname: QuorateBackupLate
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "The last complete backup is 3d 0h 0m 0s old: look at the job that takes the backups"
+"#,
+    );
+}
+
+#[test]
 fn an_alert_comes_days_before_the_disk_is_full() {
     // The disk loses 10 GB of free space a day. On the first day, it has room for ten days.
     test_alerts(
