@@ -9,17 +9,17 @@
 //! | `filter` | runs the command that encrypts or decrypts |
 //! | [`replay`] | builds the state at a point in time |
 //! | [`family`] | the archives of all groups, across their splits |
-//! | `ttls` | extends the TTLs of a restored state |
+//! | [`ttls`] | extends the TTLs of a restored state |
 
 pub mod family;
 mod filter;
 mod keeper;
 mod log_reader;
-mod name;
+pub(crate) mod name;
 mod part;
 pub mod replay;
 mod spool;
-mod ttls;
+pub mod ttls;
 
 use std::fmt;
 use std::path::Path;

@@ -1,9 +1,8 @@
 //! `quorate backup`: downloads a snapshot of all data, checks it, and writes it to a file or a bucket.
 
 mod all_groups;
-mod forget;
+mod archives;
 mod output;
-mod series;
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -23,6 +22,8 @@ use quorate_tool::groups::expected::is_wrong_group;
 use super::backup_file::{self, describe_damage};
 use super::server_connection::refusal as refused;
 use super::{Failed, LOOK_EVERY, STATUS_WAIT_MAX, ServerConnection, Target, ask_info, complain, pause};
+use crate::head::Head;
+use crate::notes;
 use output::{Output, Received};
 
 /// The number of bytes to ask for in one request. A server sends no more than this.
@@ -47,10 +48,14 @@ pub struct BackupArgs {
     /// restore the state of any chosen second
     #[arg(long, requires = "to")]
     continuous: bool,
-    /// After the backup, deletes older backups in the directory of --to, so that N are left. With
-    /// --continuous: how far back point-in-time recovery must reach, such as 30d
+    /// After the backup, deletes older backups in the directory of --to, so that N complete ones are left.
+    /// With --continuous: how far back point-in-time recovery must reach, such as 30d
     #[arg(long, value_name = "N", requires = "to", value_parser = parse_keep)]
     keep: Option<Keep>,
+    /// For scheduled backups: the age, such as 26h, from which the cluster reports its last complete backup
+    /// as late. It holds until another value is given. 0: the schedule has ended
+    #[arg(long, value_name = "DURATION", conflicts_with_all = ["continuous", "forget_archive", "group"], value_parser = notes::parse_age)]
+    max_age: Option<Duration>,
     /// With --continuous: the command that encrypts the archive, such as "age --recipient age1…". The command
     /// must read standard input and write standard output
     #[arg(long, value_name = "COMMAND", requires = "continuous")]
@@ -120,6 +125,7 @@ struct Download {
     bytes: u64,
     received: u64,
     check: StreamCheck,
+    head: Head,
 }
 
 /// Tracks when the backup last made progress, and shows the progress.
@@ -150,8 +156,8 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failed> {
         (Some(_) | None, _) => {}
     }
     match &args.to {
-        _ if args.forget_archive => forget::forget_archives(&args.target.each_group()?),
-        Some(place) if args.continuous => all_groups::keep_archives(args, place),
+        _ if args.forget_archive => args.target.on_all_groups(notes::forget_archives),
+        Some(place) if args.continuous => archives::keep(args, place),
         Some(_) | None => all_groups::back_up(args),
     }
 }
@@ -165,7 +171,8 @@ impl BackupArgs {
 
 /// Writes a backup to this file, without printing a summary.
 pub fn back_up(target: &Target, path: &Path) -> Result<(), Failed> {
-    let (output, received) = download(target, Output::open(&path.to_string_lossy())?)?;
+    let (mut output, received) = download(target, Output::open(&path.to_string_lossy())?)?;
+    output.check(&received)?;
     output.finish_file(&received)
 }
 
@@ -278,7 +285,8 @@ fn fetch<'a>(
         if piece.is_empty() {
             return Err(malformed("the data ends early"));
         }
-        download.check.push(&piece).map_err(|error| Miss::OtherServer(describe_damage(error).to_string()))?;
+        let pushed = download.check.push_to(&piece, &mut |block| download.head.take(block));
+        pushed.map_err(|error| Miss::OtherServer(describe_damage(error).to_string()))?;
         output.write(&piece).map_err(Miss::Output)?;
         download.received += piece.len() as u64;
         watch.moves();
@@ -290,7 +298,7 @@ fn fetch<'a>(
     // If this command is lost, the server releases the backup after a timeout.
     let _ = connection.call(&["BACKUP", "END", &backup.id], STATUS_WAIT_MAX);
     let Download { position, cluster, bytes, .. } = *download;
-    Ok(Received { cluster, position, bytes, digest })
+    Ok(Received { cluster, position, bytes, digest, placement: download.head.placement })
 }
 
 /// Waits until the server has written its snapshot. If the server already has a snapshot of its current
@@ -312,7 +320,14 @@ fn wait_for_snapshot(
             let cluster = cluster.ok_or_else(|| malformed("no cluster"))?;
             let check = StreamCheck::new("the received data", cluster, position);
             watch.moves();
-            return Ok(Download { position, cluster, bytes: number(bytes)?, received: 0, check });
+            return Ok(Download {
+                position,
+                cluster,
+                bytes: number(bytes)?,
+                received: 0,
+                check,
+                head: Head::new(cluster, position),
+            });
         }
         let info = connection.info(watch.patience)?;
         let written = info.number("quorate_snapshot_written_bytes");

@@ -1,7 +1,7 @@
 //! Reads a backup, or another snapshot file, without changing that file. Also writes a state to a new file.
 
 use std::fs::{DirBuilder, File};
-use std::io::{Read as _, Write as _};
+use std::io::{self, BufReader, Read, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use quorate_keyspace::Placement;
 use quorate_replica::{Loader, Machine};
 use quorate_storage::{SnapshotError, SnapshotFile, SnapshotWriter};
 
+use super::place::Place;
 use super::s3::Location;
 
 /// The most bytes that are downloaded at once.
@@ -56,6 +57,24 @@ pub fn write(machine: &Machine, directory: &Path) -> anyhow::Result<SnapshotFile
         writer.block(&block)?;
     }
     Ok(writer.finish(digest)?)
+}
+
+/// Stores a durable copy of an open backup, which only its owner can read.
+pub fn copy(file: &SnapshotFile, path: &Path) -> anyhow::Result<()> {
+    struct Source<'a>(&'a SnapshotFile, u64);
+
+    impl Read for Source<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            let piece = self.0.read_at(self.1, buffer.len()).map_err(io::Error::other)?;
+            buffer[..piece.len()].copy_from_slice(&piece);
+            self.1 += piece.len() as u64;
+            Ok(piece.len())
+        }
+    }
+
+    let (directory, name) = path.parent().zip(path.file_name()).context("not a file")?;
+    let source = BufReader::with_capacity(READ_BYTES, Source(file, 0));
+    Place::Directory(directory.to_owned()).store(&name.to_string_lossy(), source, file.bytes())
 }
 
 fn download(place: &str) -> anyhow::Result<SnapshotFile> {

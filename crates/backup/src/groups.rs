@@ -17,7 +17,7 @@ use quorate_keyspace::{Placement, Sharding};
 use quorate_replica::Machine;
 
 use crate::archive::{end_s, is_archive, time_of};
-use crate::backup_file;
+use crate::head::placement_at;
 use crate::s3::Location;
 
 /// The most seconds by which the ends of two groups' archives may differ. An archiver stores something for
@@ -52,10 +52,17 @@ fn create(directory: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// The number of groups for which this backup or archive has files on this machine; 1 without sharding. If
+/// The number of groups for which this backup or archive has files; 1 without sharding. If
 /// the files of the last groups are missing, the result is too low, so the caller must also call [`narrow`].
 pub fn count_in(path: &Path) -> u8 {
+    let address = path.to_str().filter(|text| Location::is_meant(text) && !text.ends_with(".snap"));
+    let in_bucket =
+        address.map(|text| Location::open(text).and_then(|it| it.list("group-")).unwrap_or_default());
     let is_there = |group: &u8| {
+        if let Some(names) = &in_bucket {
+            let directory = directory_of(*group);
+            return names.iter().any(|name| Path::new(name).starts_with(&directory));
+        }
         if path.exists() { path.join(directory_of(*group)).is_dir() } else { file_of(*group, path).is_file() }
     };
     // A directory with only `group-1` is an incomplete backup of at least two groups.
@@ -67,12 +74,22 @@ pub fn file_in(sharding: Sharding, group: u8, file: &Path) -> PathBuf {
     if sharding.founding_groups() == 1 && group == 1 { file.to_owned() } else { file_of(group, file) }
 }
 
-/// The latest sharding in the files of a backup on this machine. `None` if the file of group 1 cannot be
-/// read, or if `file` is that of a single group.
+/// The latest sharding in the files of a backup. `None` if the file of group 1 cannot be read, or if `file`
+/// is that of a single group.
 pub fn sharding_in(file: &Path) -> Option<Sharding> {
-    let first = placement_in(&if file.exists() { file.to_owned() } else { file_of(1, file) })?;
-    let is_whole = first.group() == 1 && file.exists() == (first.sharding().founding_groups() == 1);
-    is_whole.then(|| later_sharding_in(first.sharding(), file))
+    let first = match placement_at(file) {
+        Ok(plain) => plain.filter(|it| it.began_alone()),
+        Err(_) if file.exists() => None,
+        Err(_) => placement_in(&file_of(1, file)).filter(|it| it.group() == 1 && !it.began_alone()),
+    };
+    first.map(|it| if it.groups() == 1 { it.sharding() } else { later_sharding_in(it.sharding(), file) })
+}
+
+/// The file of a backup whose group is accepted by `has_keys`. A parent comes before its children, whose
+/// files can be from another time. If no file fits, the result is `file` itself.
+pub fn file_with(file: &Path, has_keys: impl Fn(Placement) -> bool) -> PathBuf {
+    let mut all = [file.to_owned()].into_iter().chain((1..=GROUPS_MAX).map(|group| file_of(group, file)));
+    all.find(|path| placement_in(path).is_some_and(&has_keys)).unwrap_or_else(|| file.to_owned())
 }
 
 /// Like [`sharding_in`], for a backup of a cluster that has at least this sharding.
@@ -87,7 +104,7 @@ pub fn later_sharding_in(sharding: Sharding, file: &Path) -> Sharding {
 }
 
 fn placement_in(file: &Path) -> Option<Placement> {
-    backup_file::placement(&backup_file::open(Some(file).filter(|it| it.is_file())?).ok()?)
+    placement_at(file).ok()?
 }
 
 /// Makes this the state of the `expected` group and number of groups, by applying the splits that it lacks.
@@ -141,4 +158,9 @@ pub fn gap_between(place: &str, groups: u8) -> anyhow::Result<Option<String>> {
             time(first_s)
         )
     }))
+}
+
+/// Whether this directory or bucket has an archive, of one group or of several.
+pub fn has_archive(place: &str) -> bool {
+    !place.ends_with(".snap") && (is_archive(place) || is_archive(&place_of(1, place)))
 }

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use quorate_keyspace::collection::Id;
-use quorate_keyspace::{Call, matches};
+use quorate_keyspace::{Call, DATABASES, Placement, matches};
 use quorate_raft::{Entry, Index, Payload};
 use quorate_replica::Machine;
 use quorate_replica::command::{Reply, Seq, SessionKey};
@@ -43,6 +43,9 @@ pub struct HistoryArgs {
     /// Shows only writes to keys that match this pattern, such as `user:*`
     #[arg(long, value_name = "PATTERN")]
     key: Option<String>,
+    /// Shows only the writes to this database
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..DATABASES as i64))]
+    database: Option<u8>,
     /// Shows only the writes of this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
@@ -80,17 +83,30 @@ pub fn parse_position(text: &str) -> Result<WritePlace, String> {
 
 /// Runs `quorate history`.
 pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
-    match groups::count_in(Path::new(&args.place)) {
-        1 => show(args, &args.place),
-        count => for_each(1..=count, |group| {
+    let count = groups::count_in(Path::new(&args.place));
+    let show_group = |group: u8, place: &str| {
+        let placement = show(args, place)?;
+        let is_whole = count > 1 || placement.began_alone();
+        match placement.groups() {
+            last if is_whole && last > count => Err(Failed::not_executed(format!(
+                "group {group} was split, and the archive {} is missing, so some writes are not shown",
+                groups::place_of(last, &args.place)
+            ))),
+            _ => Ok(()),
+        }
+    };
+    match count {
+        1 => show_group(1, &args.place),
+        _ => for_each(1..=count, |group| {
             // The reader of the output may have closed the pipe.
             let _ = print(format!("group {group}:\n"));
-            show(args, &groups::archive_of(group, &args.place))
+            show_group(group, &groups::archive_of(group, &args.place))
         }),
     }
 }
 
-fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
+/// Returns the placement of the last state that was shown.
+fn show(args: &HistoryArgs, place: &str) -> Result<Placement, Failed> {
     let place = Archive::open(place, args.decrypt.as_ref())?;
     let mut replay = match args.from {
         Some(from_ms) => Replay::near(&place, PointInTime::At(from_ms))?,
@@ -100,6 +116,7 @@ fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
         args,
         out: BufWriter::new(io::stdout().lock()),
         failed: None,
+        has_printed: false,
         mark: replay.machine.keyspace().history().last(),
         writes: Vec::new(),
         stamp_ms: 0,
@@ -119,12 +136,20 @@ fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
         ended = replay.go_to(end, &mut printer);
     }
     let failed = printer.out.flush().err().or(printer.failed);
+    let placement = replay.machine.keyspace().placement();
     match failed {
         // The reader of the output has closed the pipe, as `head` does.
-        Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(placement),
         Some(error) => Err(error.into()),
         None => match ended {
-            Ok(_) => Ok(()),
+            Ok(None) if !printer.has_printed && args.to.is_none() => {
+                let end = time_of(replay.until_ms());
+                complain(&format!(
+                    "{place} has no such write. It ends at {end}, and a running archiver adds to it every 10 seconds"
+                ));
+                Ok(placement)
+            }
+            Ok(_) => Ok(placement),
             Err(error) => {
                 complain("everything until here is shown");
                 Err(error.into())
@@ -137,6 +162,7 @@ struct Printer<'a> {
     args: &'a HistoryArgs,
     out: BufWriter<io::StdoutLock<'a>>,
     failed: Option<io::Error>,
+    has_printed: bool,
     /// The id of the last change that was handled.
     mark: Id,
     /// The writes of the current entry.
@@ -172,6 +198,9 @@ impl Printer<'_> {
         }
         let (mut shown, mut count, mut is_wanted) = (Vec::new(), 0, self.args.key.is_none());
         for change in history.after(mark).into_iter().flatten() {
+            if self.args.database.is_some_and(|database| database != change.database) {
+                continue;
+            }
             let key = change.key.unwrap_or(b"*");
             let is_match = |pattern: &String| change.key.is_none() || matches(pattern.as_bytes(), key);
             is_wanted |= self.args.key.as_ref().is_some_and(is_match);
@@ -183,7 +212,7 @@ impl Printer<'_> {
                 shown.push(format!("{event} {database}{}", key.escape_ascii()));
             }
         }
-        if !is_wanted {
+        if !is_wanted || count == 0 && self.args.database.is_some() {
             return;
         }
         if count > shown.len() {
@@ -200,6 +229,7 @@ impl Printer<'_> {
             shown.join(", ")
         );
         self.failed = line.err();
+        self.has_printed = true;
     }
 }
 

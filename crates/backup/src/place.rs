@@ -55,14 +55,18 @@ impl Place {
         }
     }
 
+    pub(crate) fn reader<'a>(&'a self, name: &'a str) -> anyhow::Result<Box<dyn Read + 'a>> {
+        Ok(match self {
+            Self::Directory(directory) => Box::new(
+                File::open(directory.join(name)).with_context(|| self.path(name).display().to_string())?,
+            ),
+            Self::Bucket(location) => Box::new(location.read(name, None)?),
+        })
+    }
+
     pub(crate) fn read(&self, name: &str) -> anyhow::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        let read = match self {
-            Self::Directory(directory) => {
-                File::open(directory.join(name)).and_then(|mut file| file.read_to_end(&mut bytes))
-            }
-            Self::Bucket(location) => location.read(name, None)?.read_to_end(&mut bytes),
-        };
+        let read = self.reader(name)?.read_to_end(&mut bytes);
         read.with_context(|| self.path(name).display().to_string())?;
         Ok(bytes)
     }

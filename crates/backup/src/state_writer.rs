@@ -41,8 +41,9 @@ impl StateWriter {
     }
 
     pub(super) fn write(&mut self, command: Command) -> anyhow::Result<()> {
+        // The default user may be switched off.
         let write =
-            entry::encode_write_of(&self.machine.for_log(Caller::default()), &LoggedWrite::Plain(command));
+            entry::encode_write_of(&self.machine.for_log(Caller::owner()), &LoggedWrite::Plain(command));
         self.bytes += write.len();
         self.writes.push(write);
         if self.bytes >= ENTRY_BYTES { self.flush() } else { Ok(()) }

@@ -5,7 +5,6 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `overwrite` | writes and deletes keys for `quorate restore --only` |
 //! | `load` | writes all keys of a snapshot, a file or a scan |
 //! | `file_summary` | what a load has found, and which keys it has left out |
 //! | `large_collection` | writes a large collection part by part |
@@ -24,7 +23,6 @@ pub(crate) mod keepalive;
 mod large_collection;
 pub(crate) mod load;
 pub(crate) mod migrations;
-pub(crate) mod overwrite;
 pub(crate) mod record;
 pub(crate) mod route;
 pub(crate) mod writer;

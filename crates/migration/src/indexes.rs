@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use quorate_keyspace::Keyspace;
 use quorate_resp::Frame;
 
 use crate::keys::{Words, select, words};
@@ -31,6 +32,15 @@ impl SearchIndex {
             .chain(aliases)
             .collect()
     }
+}
+
+/// The indexes of one database of a state, by their names.
+pub(crate) fn of_keyspace(keyspace: &Keyspace, database: u8) -> impl Iterator<Item = (Bytes, SearchIndex)> {
+    keyspace.index_definitions(database).map(|lists| {
+        let [mut aliases, definition] =
+            lists.map(|list| Vec::from_iter(list.iter().cloned().map(Bytes::from)));
+        (aliases.remove(0), SearchIndex { definition, aliases })
+    })
 }
 
 pub(crate) fn described((database, name): &(u8, Bytes)) -> String {

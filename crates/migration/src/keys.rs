@@ -168,6 +168,10 @@ pub(crate) struct Pieces {
     pub(crate) requests: Vec<BytesMut>,
     /// The origin of the requests, if they contain `RESTORE … MERGE`, which an older cluster does not know.
     stream: Option<(Value, Option<PartPlace>)>,
+    /// The first request creates the temporary key.
+    pub(crate) is_first: bool,
+    /// The temporary key gets a TTL, so that it does not stay if this process dies.
+    pub(crate) expires: bool,
 }
 
 /// The place of a part in its collection.
@@ -201,7 +205,8 @@ impl Pieces {
     /// Splits the value again, for a cluster whose `RESTORE` has no option `MERGE`.
     pub(crate) fn plain(self) -> Self {
         let Some((value, place)) = &self.stream else { return self };
-        Self::for_receiver(value, &self.part, *place, Receiver::Plain).expect("the value was split before")
+        let plain = Self::for_receiver(value, &self.part, *place, Receiver::Plain);
+        Self { expires: self.expires, ..plain.expect("the value was split before") }
     }
 
     fn for_receiver(
@@ -231,7 +236,13 @@ impl Pieces {
         }
         let merges = receiver == Receiver::Merging && is_last && dump::is_stream(&value.payload);
         let stream = merges.then(|| (Value { payload: value.payload.clone(), due_ms: value.due_ms }, place));
-        Ok(Self { part: part.to_vec(), requests, stream })
+        Ok(Self {
+            part: part.to_vec(),
+            requests,
+            stream,
+            is_first: place.is_none_or(|it| it.is_first),
+            expires: false,
+        })
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! | module | contents | begin with |
 //! |---|---|---|
-//! | [`restore_keys`] | `quorate restore --only`: restores some keys into a running cluster | |
+//! | [`restore_keys`] | `quorate restore --database` and `--only`: restore a database or some keys into a running cluster | |
 //! | [`export`] | `quorate export`: writes an RDB file, fills a running Redis, or migrates back | |
 //! | [`import`] | `quorate import`: loads RDB files, or migrates a running source | |
 //! | `steps` | the steps of a live migration: copying, following, comparing, and the cutover | `acts.rs` |

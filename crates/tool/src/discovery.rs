@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_basis::address::Address;
+use quorate_keyspace::GroupReply;
 use quorate_layout::map::Map;
 use quorate_resp::Frame;
 
@@ -31,8 +32,7 @@ static LEARNED: Mutex<BTreeMap<Address, String>> = Mutex::new(BTreeMap::new());
 pub fn ask_map(machine: &Address, wait: Duration) -> io::Result<Map> {
     let mut connection = ServerConnection::open_as_stranger(machine, wait)?;
     // If a server answers, the user has named the port of a group, and the check of the group explains that.
-    if matches!(connection.call(&["GROUP"], wait)?, Frame::Array(items) if items.first() != Some(&Frame::Integer(0)))
-    {
+    if connection.group(wait)?.is_some_and(|reply| !reply.is_proxy()) {
         return Err(io::Error::other("it is a server, not a proxy"));
     }
     let reply = connection.call(&["GROUP", "MAP"], wait)?;
@@ -111,7 +111,7 @@ impl Access {
     pub fn behind_proxies(&self, groups_max: u8) -> Option<Self> {
         ask_groups(&self.machines, PROBE_WAIT)
             .iter()
-            .find(|(group, it)| *group == 0 && it.groups() <= groups_max)?;
+            .find(|reply| reply.is_proxy() && reply.sharding.groups() <= groups_max)?;
         let machines = Self { servers: self.machines.clone(), ..self.clone() };
         Some(Self { group: None, ..machines.of_group(1).ok()?.located() })
     }
@@ -131,9 +131,7 @@ impl Access {
         // Behind NAT or a forwarded port, only the given addresses work.
         let probe = |server: &Address| {
             let mut connection = ServerConnection::open_as_stranger(server, PROBE_WAIT).ok()?;
-            prove(&mut connection, server, PROBE_WAIT)
-                .and_then(|()| connection.call(&["GROUP"], PROBE_WAIT))
-                .ok()
+            prove(&mut connection, server, PROBE_WAIT).and_then(|()| connection.group(PROBE_WAIT)).ok()
         };
         let others: Vec<Address> = given.into_iter().filter(|server| !servers.contains(server)).collect();
         if !others.is_empty() && ask_all(servers.clone(), probe).recv_timeout(PROBE_WAIT).is_err() {
@@ -153,9 +151,14 @@ pub(crate) fn prove(connection: &mut ServerConnection, server: &Address, wait: D
     if let Frame::Error(text) = &reply {
         return Err(refusal(text));
     }
-    let is_known = |items: &[Frame]| items.get(2).and_then(Frame::as_text).is_some_and(|id| *id == cluster);
-    match matches!(&reply, Frame::Array(items) if is_known(items)) {
+    match GroupReply::parse(&reply).is_some_and(|reply| reply.cluster == cluster) {
         true => Ok(()),
         false => Err(io::Error::other("it belongs to another cluster")),
     }
+}
+
+/// Whether a server of this cluster answers at an address that the cluster has named. From this machine, the
+/// address can lead elsewhere, so no password is sent.
+pub fn is_member(server: &Address, cluster: &str) -> bool {
+    ask_groups(std::slice::from_ref(server), STATUS_WAIT_MAX).iter().any(|reply| reply.cluster == cluster)
 }

@@ -1,5 +1,6 @@
 //! Runs a tool on the groups of a sharded cluster.
 
+mod coverage;
 pub mod expected;
 
 use std::time::Duration;
@@ -7,13 +8,13 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::builder::RangedI64ValueParser;
 use quorate_basis::address::Address;
-use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_keyspace::{GroupReply, Placement};
 use quorate_layout::map::Map;
-use quorate_resp::Frame;
 
 use crate::discovery::{OTHERS_WAIT, ask_all};
 use crate::{Access, Failed, STATUS_WAIT_MAX, ServerConnection, Target};
+pub use coverage::Coverage;
 
 /// The parser of `--group` and `--groups`.
 pub fn parser() -> RangedI64ValueParser<u8> {
@@ -41,20 +42,20 @@ impl Target {
         }
         let of_proxies = ask_groups(&Vec::from_iter(self.access.known_machines()), self.timeout)
             .into_iter()
-            .filter(|(group, _)| *group == 0);
-        of_proxies.map(|(_, sharding)| sharding.groups()).fold(self.access.groups.unwrap_or(1), u8::max)
+            .filter(GroupReply::is_proxy);
+        of_proxies.map(|reply| reply.sharding.groups()).fold(self.access.groups.unwrap_or(1), u8::max)
     }
 
     /// A target for each of `count` groups, with the addresses at which that group is now. Without sharding,
     /// that is this target itself.
-    pub fn each_of(&self, count: u8) -> anyhow::Result<Vec<Self>> {
+    fn each_of(&self, count: u8) -> anyhow::Result<Vec<Self>> {
         if count == 1 {
             return Ok(vec![self.located()]);
         }
         self.each_in(&self.access.ask_map(), count)
     }
 
-    /// Like [`Self::each_of`] for a sharded cluster whose map is known already.
+    /// A target for each of the `count` groups of a sharded cluster with this map.
     pub fn each_in(&self, map: &Map, count: u8) -> anyhow::Result<Vec<Self>> {
         let all = Access { groups: Some(count), ..self.access.clone() };
         let target = |group| Ok(Self { access: all.of_group(group)?.located_by(map), timeout: self.timeout });
@@ -66,46 +67,45 @@ impl Target {
         Self { access: self.access.located(), timeout: self.timeout }
     }
 
-    /// A target for each group that the command concerns.
-    pub fn each_group(&self) -> anyhow::Result<Vec<Self>> {
-        self.all_groups().map(|(groups, _)| groups)
+    /// The groups at the given addresses, without the rule of [`Self::coverage`]. This is for tools that
+    /// concern the servers themselves, and not their data.
+    pub fn named_groups(&self) -> anyhow::Result<Vec<Self>> {
+        Ok(self.groups_behind_addresses()?.targets)
     }
 
-    /// Like [`Self::each_group`], with the sharding if there are several groups, and a server has answered.
-    pub fn all_groups(&self) -> anyhow::Result<(Vec<Self>, Option<Sharding>)> {
+    fn groups_behind_addresses(&self) -> anyhow::Result<Coverage> {
         let mut count = self.count_groups();
         loop {
-            let groups = self.each_of(count)?;
-            let servers: Vec<Address> =
-                groups.iter().filter(|_| count > 1).flat_map(|it| it.access.servers.clone()).collect();
+            let targets = self.each_of(count)?;
+            let servers = Vec::from_iter(targets.iter().flat_map(|it| it.access.servers.clone()));
+            let placement = ask_placement(&servers, self.timeout);
+            if count == 1 && (self.access.group.is_some() || servers == self.access.servers) {
+                return Ok(Coverage { targets, placement });
+            }
             // A proxy may be unreachable, or may not know of the latest split yet.
-            match ask_sharding(&servers, self.timeout).filter(|it| it.founding_groups() <= count) {
-                Some(sharding) if sharding.groups() > count => count = sharding.groups(),
-                sharding => return Ok((groups, sharding.and_then(|it| it.grown_to(count)))),
+            match placement.filter(|it| it.sharding().founding_groups() <= count) {
+                Some(placement) if placement.groups() > count => count = placement.groups(),
+                found => {
+                    let placement = found.and_then(|it| it.sharding().grown_to(count)?.placement(1));
+                    return Ok(Coverage { targets, placement });
+                }
             }
         }
     }
 }
 
-/// The group and the sharding that these servers or proxies report, as far as they answer soon. A proxy is
-/// group 0, and its sharding has only the right number of groups.
-pub(crate) fn ask_groups(addresses: &[Address], wait: Duration) -> Vec<(i64, Sharding)> {
+/// What these servers or proxies say about themselves, as far as they answer soon.
+pub(crate) fn ask_groups(addresses: &[Address], wait: Duration) -> Vec<GroupReply> {
     let answers = ask_all(addresses.iter().cloned(), |address| {
-        let reply = ServerConnection::open_as_stranger(address, STATUS_WAIT_MAX)
-            .ok()?
-            .call(&["GROUP"], STATUS_WAIT_MAX);
-        let Frame::Array(items) = reply.ok()? else { return Some(None) };
-        let [Frame::Integer(group), Frame::Integer(code), ..] = items[..] else { return None };
-        Some(Sharding::of_code(code).map(|sharding| (group, sharding)))
+        ServerConnection::open_as_stranger(address, STATUS_WAIT_MAX).ok()?.group(STATUS_WAIT_MAX).ok()
     });
     let waits = [wait.min(STATUS_WAIT_MAX)].into_iter().chain(std::iter::repeat(OTHERS_WAIT));
     waits.map_while(|wait| answers.recv_timeout(wait).ok()).filter_map(|(_, answer)| answer).collect()
 }
 
-/// The latest sharding that one of these servers reports.
-pub fn ask_sharding(servers: &[Address], wait: Duration) -> Option<Sharding> {
-    let of_servers = ask_groups(servers, wait).into_iter().filter(|(group, _)| *group > 0);
-    of_servers.map(|(_, sharding)| sharding).reduce(Sharding::or_later)
+/// The placement with the most groups that one of these servers reports.
+pub fn ask_placement(servers: &[Address], wait: Duration) -> Option<Placement> {
+    ask_groups(servers, wait).iter().filter_map(GroupReply::placement).max_by_key(|it| it.groups())
 }
 
 /// Does the work for each of these groups, even if the work fails for some groups. The error names all

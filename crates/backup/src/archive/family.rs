@@ -91,10 +91,9 @@ impl<'a> Archives<'a> {
             Ok(replay) => return Ok((replay, None)),
             Err(why) => why,
         };
-        // A position belongs to one group.
-        let Some(parent) = self.parent_of(group).filter(|_| !matches!(point, PointInTime::Before(_))) else {
-            return Err(why);
-        };
+        // The indexes of a child continue those of its parent, so a position before the split is the
+        // parent's.
+        let Some(parent) = self.parent_of(group) else { return Err(why) };
         let inherited = self.begin(parent, point).and_then(|(mut replay, _)| {
             while replay.heir.is_none() && replay.machine.keyspace().placement().groups() >= group {
                 let earlier = before(replay.machine.applied());

@@ -4,13 +4,14 @@
 use std::time::{Duration, Instant};
 
 use quorate_basis::address::Address;
+use quorate_keyspace::Placement;
 use quorate_keyspace::levels::LEVEL_OF_ARCHIVES;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::{Index, Position, Term};
 use quorate_resp::Frame;
 use quorate_storage::ClusterId;
 use quorate_tool::Access;
-use quorate_tool::groups::ask_sharding;
+use quorate_tool::groups::ask_placement;
 
 use crate::server_connection::{Info, ServerConnection, refusal};
 
@@ -127,7 +128,7 @@ impl<'a> LogReader<'a> {
         // The only group may have received proxies since, and may have been split.
         let first = self.access.behind_proxies(GROUPS_MAX).map(|access| access.servers);
         first
-            .filter(|servers| ask_sharding(servers, self.wait).is_some_and(|it| it.founding_groups() == 1))
+            .filter(|servers| ask_placement(servers, self.wait).is_some_and(Placement::began_alone))
             .unwrap_or_default()
     }
 

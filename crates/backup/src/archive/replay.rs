@@ -150,6 +150,11 @@ impl<'a> Replay<'a> {
         self.heir.is_some_and(|child| self.machine.keyspace().placement().groups() >= child)
     }
 
+    /// Every write that was acknowledged before this replicated time was read.
+    pub(crate) fn until_ms(&self) -> u64 {
+        self.until_ms
+    }
+
     /// The archive that is read.
     pub fn archive(&self) -> &'a Archive {
         self.place
@@ -315,9 +320,11 @@ impl<'a> Replay<'a> {
         match self.gap() {
             Some(next) => anyhow!(
                 "{}: the entries after {applied} up to {} are missing. The latest point in time before the \
-                 gap is {state}",
+                 gap is {state}. The name of the last missing file ends in -{:012}.log, and {} follows it",
                 self.place,
-                next.after
+                next.after,
+                next.after.0,
+                next.name
             ),
             None => {
                 anyhow!(
@@ -342,7 +349,12 @@ impl<'a> Replay<'a> {
 
     /// Returns the state for a new cluster. Each TTL is extended, so that a key has as much time left as it
     /// had at the restored point in time.
-    pub fn finish(mut self, now_ms: u64) -> anyhow::Result<Machine> {
+    pub fn finish(self, now_ms: u64) -> anyhow::Result<Machine> {
+        ttls::extend_to(self.into_state()?, now_ms)
+    }
+
+    /// Returns the state with the keys of the wanted group, and with their original deadlines.
+    pub fn into_state(mut self) -> anyhow::Result<Machine> {
         if self.machine.now_ms() == 0 {
             bail!("there was no cluster yet at that time: choose a later point in time");
         }
@@ -350,14 +362,13 @@ impl<'a> Replay<'a> {
         let own = self.machine.keyspace().placement();
         let wanted = self.heir.and_then(|child| own.sharding().placement(child)).unwrap_or(own);
         self.machine.narrow_to(wanted).map_err(anyhow::Error::msg)?;
-        let by_ms = now_ms.saturating_sub(self.machine.now_ms());
-        ttls::extend(self.machine, by_ms)
+        Ok(self.machine)
     }
 }
 
 /// Reads and applies the whole archive, and describes which points in time can be restored. Also returns the
 /// latest state.
-pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
+pub fn verify(place: &Archive) -> anyhow::Result<(String, Replay<'_>)> {
     let mut replay = Replay::oldest(place)?;
     let (mut text, mut is_intact) = (String::new(), true);
     for snapshot in &replay.contents.snapshots {
@@ -382,11 +393,22 @@ pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
         }
         match replay.skip_gap() {
             Ok(true) => {}
-            Ok(false) if is_intact && ended.is_ok() => return Ok((text, replay.machine)),
+            Ok(false) if is_intact && ended.is_ok() => return Ok((text, replay)),
             Ok(false) => bail!("{}", text.trim_end()),
             Err(error) => bail!("{text}{error:#}"),
         }
     }
+}
+
+/// Like [`verify`], for the newest snapshot and the log after it. Unlike a restore, it does not fall back on
+/// an older snapshot.
+pub(crate) fn verify_latest(place: &Archive) -> anyhow::Result<(String, Replay<'_>)> {
+    let mut replay = match Contents::of(&place.place)?.snapshots.last() {
+        Some(newest) => Replay::of(place, load(place, newest)?)?,
+        None => Replay::oldest(place)?,
+    };
+    replay.go_to(PointInTime::Latest, &mut NoObserver)?;
+    Ok((format!("{place}: {} can be restored\n", describe(&replay.machine)), replay))
 }
 
 /// Reads every byte of a snapshot.

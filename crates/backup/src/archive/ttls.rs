@@ -14,8 +14,9 @@ use crate::state_writer::StateWriter;
 /// The RDB version that the `DUMP` payload of a hash needs if its fields have TTLs.
 const VERSION_OF_FIELD_DEADLINES: u16 = 12;
 
-/// Postpones all deadlines by this many milliseconds.
-pub(super) fn extend(machine: Machine, by_ms: u64) -> anyhow::Result<Machine> {
+/// Postpones all deadlines by the time from this state until `now_ms`.
+pub fn extend_to(machine: Machine, now_ms: u64) -> anyhow::Result<Machine> {
+    let by_ms = now_ms.saturating_sub(machine.now_ms());
     let mut writes = Vec::new();
     let later = |deadline_ms: u64| deadline_ms.saturating_add(by_ms).to_string().into_bytes();
     for database in 0..DATABASES as u8 {
@@ -68,7 +69,7 @@ fn fields(machine: &Machine, database: u8, key: &[u8]) -> anyhow::Result<Vec<Vec
 }
 
 fn ask(machine: &Machine, database: u8, words: &[&[u8]]) -> anyhow::Result<Data> {
-    match machine.answer(&Caller::default(), &command(database, words)?, (0, 0), u64::MAX) {
+    match machine.answer(&Caller::owner(), &command(database, words)?, (0, 0), u64::MAX) {
         Some(Reply::Data(data)) => Ok(data),
         other => Err(anyhow!("unexpected answer: {other:?}")),
     }

@@ -5,17 +5,17 @@ mod file;
 mod upload;
 
 use std::io::{self, IsTerminal, Read, Write};
-use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{anyhow, bail};
 use quorate_basis::progress::Progress;
+use quorate_keyspace::Placement;
 use quorate_raft::Position;
 use quorate_storage::{ClusterId, StreamCheck};
 
 use super::super::{Failed, backup_file::describe_damage, complain, place::Place, print, s3::Upload};
-use super::series;
 use file::BackupFile;
+pub(super) use file::delete_interrupted;
 
 /// The most bytes that are read back at once.
 const READ_BYTES: usize = 1 << 20;
@@ -26,11 +26,13 @@ pub(super) struct Received {
     pub(super) position: Position,
     pub(super) bytes: u64,
     pub(super) digest: u64,
+    /// `None` if the server has a newer format than this tool.
+    pub(super) placement: Option<Placement>,
 }
 
 impl Received {
     pub(crate) fn describe(&self) -> String {
-        let Self { cluster, position, bytes, digest } = self;
+        let Self { cluster, position, bytes, digest, .. } = self;
         format!("{bytes} bytes, the state of cluster {cluster} at {position}, digest {digest:016x}")
     }
 
@@ -63,9 +65,9 @@ pub(super) enum Output {
     /// `--out FILE`
     File(BackupFile),
     /// `--to DIR`
-    Series { file: BackupFile, directory: PathBuf, keep: Option<NonZeroUsize> },
+    Series(BackupFile),
     /// `--to s3://…`
-    Object { upload: Box<Upload>, keep: Option<NonZeroUsize> },
+    Object(Box<Upload>),
     /// `--out -`
     Stdout { is_begun: bool },
 }
@@ -91,42 +93,26 @@ impl Output {
         }
     }
 
-    /// Opens a new backup in the directory or bucket of `--to`. The backup gets the `wanted` name if that
-    /// name is free.
-    pub(super) fn open_in(
-        place: &str,
-        keep: Option<NonZeroUsize>,
-        mut wanted: Option<&str>,
-    ) -> Result<Self, Failed> {
-        let directory = match Place::open(place)? {
-            Place::Directory(directory) => directory,
-            Place::Bucket(location) => {
-                return Ok(Self::Object { upload: Box::new(upload::begin(&location, wanted)?), keep });
-            }
-        };
-        loop {
-            let path = directory.join(wanted.take().map_or_else(series::new_name, str::to_owned));
-            // Another backup may have begun in the same second.
-            if !path.exists()
-                && let Some(file) = BackupFile::open(&path)?
-            {
-                return Ok(Self::Series { file, directory, keep });
-            }
-            super::super::pause();
-        }
+    /// Opens a new backup in the directory or bucket of `--to`. `None` if another backup has this name.
+    pub(super) fn open_in(place: &str, name: &str) -> Result<Option<Self>, Failed> {
+        Ok(match Place::open(place)? {
+            Place::Directory(directory) if directory.join(name).exists() => None,
+            Place::Directory(directory) => BackupFile::open(&directory.join(name))?.map(Self::Series),
+            Place::Bucket(location) => upload::begin(&location, name)?.map(Box::new).map(Self::Object),
+        })
     }
 
     /// Announces the size of the backup.
     pub(super) fn expect(&mut self, bytes: u64) {
-        if let Self::Object { upload, .. } = self {
+        if let Self::Object(upload) = self {
             upload.expect(bytes);
         }
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failed> {
         match self {
-            Self::File(file) | Self::Series { file, .. } => file.write(bytes),
-            Self::Object { upload, .. } => Ok(upload.write(bytes)?),
+            Self::File(file) | Self::Series(file) => file.write(bytes),
+            Self::Object(upload) => Ok(upload.write(bytes)?),
             Self::Stdout { is_begun } => {
                 *is_begun = true;
                 io::stdout().lock().write_all(bytes).map_err(|error| stdout_failed(&error))
@@ -142,8 +128,8 @@ impl Output {
     /// Discards all written bytes, because the download restarts from another server.
     pub(super) fn restart(&mut self, why: &str) -> Result<(), Failed> {
         match self {
-            Self::File(file) | Self::Series { file, .. } => file.restart(),
-            Self::Object { upload, .. } => Ok(upload::restart(upload)?),
+            Self::File(file) | Self::Series(file) => file.restart(),
+            Self::Object(upload) => Ok(upload::restart(upload)?),
             Self::Stdout { is_begun: false } => Ok(()),
             Self::Stdout { is_begun: true } => {
                 Err(Failed::not_executed(format!("{why}; the output is incomplete: do not use it")))
@@ -151,31 +137,35 @@ impl Output {
         }
     }
 
-    /// Verifies the complete backup, gives it its name, and deletes older backups.
+    /// Reads a file back before it has its name. After a failure, the file is gone.
+    pub(super) fn check(&mut self, received: &Received) -> Result<(), Failed> {
+        match self {
+            Self::File(file) | Self::Series(file) => file.check(received),
+            Self::Object(_) | Self::Stdout { .. } => Ok(()),
+        }
+    }
+
+    /// Whether [`Self::finish`] would replace an earlier backup.
+    pub(super) fn replaces(&self) -> bool {
+        matches!(self, Self::File(file) if file.path.exists())
+    }
+
+    /// Gives the checked backup its name. An object in a bucket can be read back only then.
     pub(crate) fn finish(self, received: &Received) -> Result<(), Failed> {
         let description = received.describe();
         // Once the backup is complete, a failure to print does not matter.
         match self {
             Self::File(file) => {
-                let path = file.finish(received)?;
-                let _ = print(format!("{}: {description}\n", path.display()));
+                let _ = print(format!("{}: {description}\n", file.finish()?.display()));
             }
-            Self::Series { file, directory, keep } => {
-                let path = file.finish(received)?;
-                let _ = print(format!("{}\n", path.display()));
+            Self::Series(file) => {
+                let _ = print(format!("{}\n", file.finish()?.display()));
                 complain(&description);
-                if let Some(keep) = keep {
-                    file::prune(&directory, keep.get(), &path).map_err(|error| not_pruned(&error.into()))?;
-                }
             }
-            Self::Object { mut upload, keep } => {
+            Self::Object(mut upload) => {
                 upload::finish(&mut upload, received)?;
-                let Upload { location, name, .. } = &*upload;
-                let _ = print(format!("{location}/{name}\n"));
+                let _ = print(format!("{}/{}\n", upload.location, upload.name));
                 complain(&description);
-                if let Some(keep) = keep {
-                    upload::prune(location, keep.get(), name).map_err(|error| not_pruned(&error))?;
-                }
             }
             Self::Stdout { .. } => {
                 io::stdout().lock().flush().map_err(|error| stdout_failed(&error))?;
@@ -185,18 +175,18 @@ impl Output {
         Ok(())
     }
 
-    /// Verifies and names a single backup file, without printing a summary.
+    /// Names a single checked file, without printing a summary.
     pub(super) fn finish_file(self, received: &Received) -> Result<(), Failed> {
         match self {
-            Self::File(file) => file.finish(received).map(drop),
-            Self::Series { .. } | Self::Object { .. } | Self::Stdout { .. } => self.finish(received),
+            Self::File(file) => file.finish().map(drop),
+            Self::Series(_) | Self::Object(_) | Self::Stdout { .. } => self.finish(received),
         }
     }
 
     pub(super) fn abandon(self) {
         match self {
-            Self::File(file) | Self::Series { file, .. } => file.abandon(),
-            Self::Object { upload, .. } => upload::abandon(&upload),
+            Self::File(file) | Self::Series(file) => file.abandon(),
+            Self::Object(upload) => upload::abandon(&upload),
             Self::Stdout { .. } => {}
         }
     }
@@ -204,8 +194,4 @@ impl Output {
 
 fn stdout_failed(error: &io::Error) -> Failed {
     Failed::not_executed(format!("standard output: {error}"))
-}
-
-fn not_pruned(error: &anyhow::Error) -> Failed {
-    Failed::unknown(format!("the backup is complete, but old ones were not deleted: {error:#}"))
 }

@@ -6,8 +6,8 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use quorate_client::pipeline::Pipeline;
 use quorate_keyspace::long_strings::STRING_BYTES_MAX;
-use quorate_keyspace::{ErrorText, Placement, Sharding, dump};
-use quorate_resp::Frame;
+use quorate_keyspace::{ErrorText, GroupReply, Placement, Sharding, dump};
+use quorate_resp::{Frame, encode_command};
 
 use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
 use crate::{Target, complain};
@@ -16,6 +16,10 @@ use crate::{Target, complain};
 const REPLY_BYTES_MAX: usize = STRING_BYTES_MAX as usize + (1 << 10);
 /// The most bytes of values to read at once, unless a single value is larger.
 const VALUES_BYTES: u64 = 8 << 20;
+
+/// The TTL of the temporary key of a large value, in seconds. Each piece renews it.
+const TEMPORARY_TTL_S: &str = "600";
+pub(super) const TEMPORARY_LOST: &str = "ERR its temporary key has expired, or was evicted or deleted";
 
 /// A pipelined connection to one group. Clones share the connection.
 #[derive(Clone)]
@@ -33,6 +37,11 @@ impl Cluster {
     /// Makes all commands fail once the cluster has closed the session of this connection.
     pub(crate) fn in_one_session(self) -> Self {
         Self(self.0.in_one_session())
+    }
+
+    /// Waits until the session is closed, if this is the last clone.
+    pub(crate) async fn close(self) {
+        self.0.close().await;
     }
 
     /// Sends commands in one pipeline. Returns their replies, including error replies.
@@ -62,12 +71,9 @@ impl Cluster {
         if groups == 1 {
             return Ok(Placement::ALONE.sharding());
         }
-        let reply = self.ask(&["GROUP"]).await?;
-        let code = if let Frame::Array(items) = &reply { items.get(1) } else { None };
-        let sharding = if let Some(Frame::Integer(code)) = code { Sharding::of_code(*code) } else { None };
         // Only some groups know of a split.
-        sharding
-            .and_then(|it| it.grown_to(groups as u8))
+        GroupReply::parse(&self.ask(&["GROUP"]).await?)
+            .and_then(|reply| reply.sharding.grown_to(groups as u8))
             .filter(|it| usize::from(it.groups()) == groups)
             .with_context(|| {
                 format!("the cluster does not have {groups} groups: check --groups and --servers")
@@ -133,8 +139,17 @@ impl Cluster {
             );
             pieces = pieces.plain();
         }
-        for request in pieces.requests {
-            if let Some(text) = error_in(&self.send_encoded(request).await?) {
+        for (at, mut request) in pieces.requests.into_iter().enumerate() {
+            if pieces.expires {
+                // If the key has expired or was evicted, the next piece creates it without a TTL. `XX` shows
+                // that.
+                let mut renewal = words([b"EXPIRE", &pieces.part, TEMPORARY_TTL_S.as_bytes()]);
+                renewal.extend((at > 0 || !pieces.is_first).then_some(Bytes::from_static(b"XX")));
+                encode_command(&mut request, &renewal);
+            }
+            let answers = self.send_encoded(request).await?;
+            let is_lost = pieces.expires && answers.last() == Some(&Frame::Integer(0));
+            if let Some(text) = error_in(&answers).or(is_lost.then(|| TEMPORARY_LOST.to_owned())) {
                 self.send(&[words([b"DEL", &pieces.part])]).await?;
                 return Ok(Err(text));
             }

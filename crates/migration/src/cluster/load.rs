@@ -13,7 +13,7 @@ use tokio::runtime::Builder;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinSet;
 
-use super::connection::Cluster;
+use super::connection::{Cluster, TEMPORARY_LOST};
 use super::file_summary::Found;
 use super::large_collection::{Building, Part};
 use super::migrations::{Membership, join_run};
@@ -44,6 +44,10 @@ struct Batch {
     /// The group that receives the batch, counted from 0.
     group: usize,
     database: u64,
+    /// Temporary keys get a TTL. Under an import they get none, because its user may lack the permissions.
+    has_expiring_parts: bool,
+    /// `request` begins with the command that replaces the TTL of a temporary key.
+    ends_ttl: bool,
     /// A large value, which is built before `request` is sent. It is the only key of its batch.
     pieces: Option<Pieces>,
     /// One part of a large collection. Only the last part has a `request` and a subject.
@@ -60,6 +64,15 @@ struct Batch {
 
 /// The batches in flight.
 type Sent = JoinSet<(Batch, anyhow::Result<Vec<Frame>>)>;
+
+/// The connections to one group.
+#[derive(Clone, Default)]
+struct GroupConnections {
+    database: Option<u64>,
+    connections: Vec<Cluster>,
+    /// The number of batches sent, which selects the next connection.
+    next: usize,
+}
 
 enum Subject {
     Key { name: Vec<u8>, deadline_ms: Option<u64> },
@@ -91,14 +104,24 @@ pub(crate) fn load(
     show: &mut dyn FnMut(u64),
 ) -> (Found, anyhow::Result<()>) {
     let mut found = Found::default();
-    let result = run(items, (groups, import), replaces, &mut found, show);
+    let result = run(items, (groups, import), replaces, false, &mut found, show);
     (found, result)
+}
+
+/// Writes all items into one group that applications may be using. Fails if a key is left out.
+pub(crate) fn put_back(items: Items, group: &Target, replaces: bool) -> anyhow::Result<()> {
+    let mut found = Found::default();
+    let result = run(items, (std::slice::from_ref(group), None), replaces, true, &mut found, &mut |_| {});
+    result.map_err(|error| anyhow!("{error:#}; {} keys are done. Run the same command again", found.keys))?;
+    anyhow::ensure!(found.left_out.is_empty(), "{}", found.to_string().trim_end());
+    Ok(())
 }
 
 fn run(
     items: Items,
     target: (&[Target], Option<Membership>),
     replaces: bool,
+    has_expiring_parts: bool,
     found: &mut Found,
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
@@ -111,7 +134,7 @@ fn run(
     let sharding = runtime.block_on(sharding)?;
     let thread = thread::Builder::new()
         .name("rdb".to_owned())
-        .spawn(move || read(items, (sharding, replaces), &messages))
+        .spawn(move || read(items, (sharding, replaces), has_expiring_parts, &messages))
         .context("the thread that reads the file")?;
     runtime.block_on(write(inbox, target, found, show))?;
     // Everything that was read before an error is in the cluster.
@@ -122,10 +145,12 @@ fn run(
 fn read(
     mut items: Items,
     (sharding, replaces): (Sharding, bool),
+    has_expiring_parts: bool,
     messages: &Sender<Message>,
 ) -> anyhow::Result<()> {
-    let mut batches: Vec<Batch> =
-        (0..sharding.groups().into()).map(|group| Batch { group, ..Batch::default() }).collect();
+    let mut batches: Vec<Batch> = (0..sharding.groups().into())
+        .map(|group| Batch { group, has_expiring_parts, ..Batch::default() })
+        .collect();
     let send = |batch: &mut Batch, database, position| {
         messages.blocking_send(Message::Batch(Box::new(batch.take(database, position)))).is_ok()
     };
@@ -161,11 +186,8 @@ fn read(
             }
             Item::Part { key, is_first, is_last } => {
                 let group = group_of(key.database as u8, &key.name, sharding);
-                Message::Batch(Box::new(Batch {
-                    group,
-                    position,
-                    ..Batch::of_part(key, (is_first, is_last), replaces)
-                }))
+                let batch = Batch { group, position, has_expiring_parts, ..Batch::default() };
+                Message::Batch(Box::new(batch.with_part(key, (is_first, is_last), replaces)))
             }
             Item::Library(text) => {
                 batches.iter_mut().for_each(|batch| batch.put_library(&text, replaces));
@@ -193,7 +215,8 @@ fn read(
 impl Batch {
     /// Ends this batch, and begins the next one for this database.
     fn take(&mut self, database: u64, position: u64) -> Self {
-        let full = std::mem::replace(self, Self { group: self.group, database, ..Self::default() });
+        let Self { group, has_expiring_parts, .. } = *self;
+        let full = std::mem::replace(self, Self { group, has_expiring_parts, database, ..Self::default() });
         Self { position, ..full }
     }
 
@@ -208,28 +231,45 @@ impl Batch {
             return Ok(());
         }
         let part = [PART.as_bytes(), name].concat();
-        self.pieces = Some(Pieces::of(&value, &part)?);
-        self.rename(&part, name, replaces);
+        let due_ms = value.due_ms;
+        let mut pieces = Pieces::of(&self.for_temporary_key(value), &part)?;
+        pieces.expires = self.has_expiring_parts;
+        self.pieces = Some(pieces);
+        self.rename(&part, name, due_ms, replaces);
         Ok(())
     }
 
-    /// A batch with one part of a large collection.
-    fn of_part(key: Key, (is_first, is_last): (bool, bool), replaces: bool) -> Self {
+    /// A temporary key with a TTL of its own gets the value's deadline only together with its name.
+    fn for_temporary_key(&self, value: Value) -> Value {
+        Value { due_ms: if self.has_expiring_parts { 0 } else { value.due_ms }, ..value }
+    }
+
+    /// This empty batch with one part of a large collection.
+    fn with_part(mut self, key: Key, (is_first, is_last): (bool, bool), replaces: bool) -> Self {
         let Key { database, name, deadline_ms, value } = key;
-        let (mut batch, part) = (Self { database, ..Self::default() }, [PART.as_bytes(), &name].concat());
+        let part = [PART.as_bytes(), &name].concat();
+        let due_ms = deadline_ms.unwrap_or(0);
         let pieces = value.map_err(|foreign| foreign.to_string()).and_then(|payload| {
-            let value = Value { payload: payload.into(), due_ms: deadline_ms.unwrap_or(0) };
-            Ok(Pieces::of_part(&value, &part, is_first, is_last)?)
+            let value = self.for_temporary_key(Value { payload: payload.into(), due_ms });
+            let mut pieces = Pieces::of_part(&value, &part, is_first, is_last)?;
+            pieces.expires = self.has_expiring_parts;
+            Ok(pieces)
         });
         if is_last {
-            batch.rename(&part, &name, replaces);
-            batch.subjects.push(Subject::Key { name, deadline_ms });
+            self.rename(&part, &name, due_ms, replaces);
+            self.subjects.push(Subject::Key { name, deadline_ms });
         }
-        Self { part: Some(Part { name: part, pieces, is_last }), ..batch }
+        Self { database, part: Some(Part { name: part, pieces, is_last }), ..self }
     }
 
     /// Gives a large value its real name.
-    fn rename(&mut self, part: &[u8], name: &[u8], replaces: bool) {
+    fn rename(&mut self, part: &[u8], name: &[u8], due_ms: u64, replaces: bool) {
+        self.ends_ttl = self.has_expiring_parts;
+        match due_ms {
+            _ if !self.ends_ttl => {}
+            0 => self.add(&[b"PERSIST", part]),
+            _ => self.add(&[b"PEXPIREAT", part, due_ms.to_string().as_bytes()]),
+        }
         let rename: &[u8] = if replaces { b"RENAME" } else { b"RENAMENX" };
         self.add(&[rename, part, name]);
         // Delete the temporary key, in case it was not renamed.
@@ -252,7 +292,12 @@ impl Batch {
         if let Some(text) = self.refusal.take() {
             return Ok(vec![Frame::Error(text.into())]);
         }
-        cluster.send_encoded(std::mem::take(&mut self.request)).await
+        let mut answers = cluster.send_encoded(std::mem::take(&mut self.request)).await?;
+        Ok(match self.ends_ttl.then(|| answers.remove(0)) {
+            Some(Frame::Integer(0)) => vec![Frame::Error(TEMPORARY_LOST.into())],
+            Some(error @ Frame::Error(_)) => vec![error],
+            Some(_) | None => answers,
+        })
     }
 }
 
@@ -275,10 +320,14 @@ async fn write(
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
     let mut sent = JoinSet::new();
-    let mut result = send_all(inbox, &mut sent, target, found, show).await;
+    let mut all = vec![GroupConnections::default(); target.0.len()];
+    let mut result = send_all(inbox, &mut sent, &mut all, target, found, show).await;
     // After an error, other batches are still in flight, and their keys belong in the summary.
     while !sent.is_empty() {
         result = result.and(settle(&mut sent, found).await.map(&mut *show));
+    }
+    for connection in all.into_iter().flat_map(|group| group.connections).filter(|_| result.is_ok()) {
+        connection.close().await;
     }
     result
 }
@@ -286,13 +335,11 @@ async fn write(
 async fn send_all(
     mut inbox: Receiver<Message>,
     sent: &mut Sent,
+    all: &mut [GroupConnections],
     (groups, import): (&[Target], Option<Membership>),
     found: &mut Found,
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
-    // For each group: its database, its connections, and the number of batches sent, which selects the next
-    // connection.
-    let mut all: Vec<(Option<u64>, Vec<Cluster>, usize)> = vec![Default::default(); groups.len()];
     let mut building = Building::default();
     while let Some(message) = inbox.recv().await {
         let mut batch = match message {
@@ -310,7 +357,7 @@ async fn send_all(
                 continue;
             }
         };
-        let (database, connections, next) = &mut all[batch.group];
+        let GroupConnections { database, connections, next } = &mut all[batch.group];
         let is_other = database.replace(batch.database) != Some(batch.database);
         let is_alone = is_other || batch.pieces.is_some() || batch.part.is_some();
         while !sent.is_empty() && (is_alone || sent.len() >= groups.len() * CONNECTIONS * BATCHES_EACH) {

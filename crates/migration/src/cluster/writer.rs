@@ -72,6 +72,11 @@ impl Writer {
         Ok(())
     }
 
+    /// Closes the sessions, which would otherwise stay until their TTL ends.
+    pub(crate) fn close(&mut self) {
+        self.groups.drain(..).for_each(|group| self.runtime.block_on(group.close()));
+    }
+
     pub(crate) fn is_enrolled(&self) -> bool {
         !self.enrolled.borrow().is_empty()
     }

@@ -5,20 +5,20 @@ use std::ops::Range;
 use std::path::Path;
 
 use anyhow::Context as _;
-use quorate_backup::groups::{count_in, narrow};
+use quorate_backup::groups::{count_in, narrow, sharding_in};
 use quorate_basis::groups::file_of;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_keyspace::dump::{self, Dialect};
 use quorate_keyspace::slots::{IMPORT_RECORD, is_in_each_group};
-use quorate_keyspace::{DATABASES, Keyspace, Kind, Placement, Record};
+use quorate_keyspace::{DATABASES, Keyspace, Kind, Placement, Record, Sharding};
 use quorate_replica::Machine;
 use quorate_storage::SnapshotFile;
 use quorate_tool::Access;
 use quorate_tool::groups::of_group;
 
 use super::args::ExportArgs;
-use crate::indexes::{Indexes, SearchIndex};
+use crate::indexes::{Indexes, of_keyspace};
 use crate::{Failed, Target, backup, backup_file, complain, old_backup};
 
 /// The oldest RDB version that can hold function libraries and streams.
@@ -30,8 +30,8 @@ type Backup = (String, Option<SnapshotFile>);
 /// The backups of all groups. Groups are counted from 0 here.
 pub(super) struct Backups {
     files: Vec<Backup>,
-    /// The groups of the running cluster. Empty if the backups come from `--from`.
-    cluster: Vec<Target>,
+    /// The running cluster. `None` if the backups come from `--from`.
+    cluster: Option<Target>,
     /// The backups must be those of all groups of one cluster.
     is_whole: bool,
     loaded: Option<(usize, Machine)>,
@@ -61,11 +61,10 @@ impl Backups {
     /// Opens the backup of `--from`, or takes a backup of each group.
     pub(super) fn open(args: &ExportArgs) -> Result<Self, Failed> {
         let (files, cluster) = match &args.from {
-            Some(from) => (open_all(from, &args.target.access)?, Vec::new()),
+            Some(from) => (open_all(from, &args.target.access)?, None),
             None => {
                 args.target.read_secrets()?;
-                let cluster = args.target.each_group()?;
-                (take(&cluster)?, cluster)
+                (take(&args.target)?, Some(args.target.clone()))
             }
         };
         Ok(Self { is_whole: files.len() > 1 || args.to.is_some(), files, cluster, loaded: None })
@@ -73,9 +72,9 @@ impl Backups {
 
     /// Replaces the backups of a running cluster with new ones.
     pub(super) fn renew(&mut self) -> Result<(), Failed> {
-        if !self.cluster.is_empty() {
+        if let Some(cluster) = &self.cluster {
             (self.files, self.loaded) = (Vec::new(), None);
-            self.files = take(&self.cluster)?;
+            self.files = take(cluster)?;
         }
         Ok(())
     }
@@ -130,11 +129,9 @@ impl Backups {
                 complain(&format!("the export has only the keys of {}", keyspace.placement()));
             }
             for database in 0..DATABASES as u8 {
-                for lists in keyspace.index_definitions(database) {
-                    let [mut aliases, definition] =
-                        lists.map(|list| Vec::from_iter(list.iter().cloned().map(bytes::Bytes::from)));
-                    survey.indexes.insert((database, aliases.remove(0)), SearchIndex { definition, aliases });
-                }
+                survey
+                    .indexes
+                    .extend(of_keyspace(keyspace, database).map(|(name, index)| ((database, name), index)));
             }
             survey.bytes += keyspace.data_bytes();
             let record = IMPORT_RECORD.as_bytes();
@@ -172,12 +169,10 @@ fn open_all(from: &Path, access: &Access) -> anyhow::Result<Vec<Backup>> {
         let name = path.display().to_string();
         backup_file::open(path).context(name.clone()).map(|file| (name, Some(file)))
     };
-    let count = access.groups.unwrap_or_else(|| count_in(from));
+    let count =
+        access.groups.or_else(|| sharding_in(from).map(Sharding::groups)).unwrap_or_else(|| count_in(from));
     let mut files = match (open(from), access.group) {
-        (Ok(only), None)
-            if placement_of(&only)
-                .is_some_and(|it| it.group() == 1 && it.sharding().founding_groups() == 1) =>
-        {
+        (Ok(only), None) if placement_of(&only).is_some_and(Placement::began_alone) => {
             vec![only]
         }
         (Ok(_), Some(group @ 2..)) if file_of(group, from).exists() => {
@@ -201,15 +196,21 @@ fn placement_of((_, file): &Backup) -> Option<Placement> {
     backup_file::placement(file.as_ref()?)
 }
 
-fn take(cluster: &[Target]) -> Result<Vec<Backup>, Failed> {
-    if let [only] = cluster {
-        return Ok(vec![("the backup".to_owned(), Some(backup::take(only)?))]);
+/// Takes a backup of each group, also of the groups that splits add meanwhile.
+fn take(cluster: &Target) -> Result<Vec<Backup>, Failed> {
+    let mut coverage = cluster.coverage()?;
+    let mut files = Vec::new();
+    while let Some(target) = coverage.targets.get(files.len()) {
+        let group = files.len() as u8 + 1;
+        files.push(match (coverage.targets.len(), backup::take(target)) {
+            (1, file) => ("the backup".to_owned(), Some(file?)),
+            (_, file) => {
+                (format!("the backup of group {group}"), Some(file.map_err(|it| of_group(group, it))?))
+            }
+        });
+        cluster.extend_coverage(&mut coverage, &Vec::from_iter(files.iter().map(placement_of)))?;
     }
-    let take = |(group, target)| {
-        let file = backup::take(target).map_err(|failed| of_group(group, failed))?;
-        Ok((format!("the backup of group {group}"), Some(file)))
-    };
-    (1..).zip(cluster).map(take).collect()
+    Ok(files)
 }
 
 /// The keys of a group, with their databases. The keys that an import keeps in every group are left out,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::BytesMut;
 use quorate_basis::address::Address;
 use quorate_basis::text_file;
@@ -15,10 +15,11 @@ use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::changes::Changes;
+use super::feed::report_stops;
 use super::replica::{INPUT_BYTES_MAX, Progress, ReplicaConnection, SILENCE_MAX};
 use super::users;
 use crate::cluster::connection::Cluster;
@@ -34,6 +35,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 struct Shared {
     cluster: Cluster,
     changes: Arc<Changes>,
+    /// The cluster hands out no changes, so a replica must not believe that it is up to date.
+    is_stopped: watch::Sender<bool>,
     /// `None` while a replica is connected, because its connection has taken the value.
     progress: Mutex<Option<Progress>>,
     password: Option<String>,
@@ -70,13 +73,18 @@ pub(super) fn serve(listen: &Address, password: Option<String>, target: &Target)
         let open = || Cluster::open(target, target.timeout.max(OUTAGE_MAX));
         let (follower, changes) = (open()?, Arc::new(Changes::default()));
         let position = follower.position().await?;
+        let is_stopped = watch::Sender::new(false);
         let shared = Arc::new(Shared {
             cluster: open()?,
             changes: Arc::clone(&changes),
             progress: Mutex::new(Some(Progress::default())),
             password,
+            is_stopped: is_stopped.clone(),
         });
-        tokio::spawn(async move { follower.follow(position, &changes).await });
+        let watched = is_stopped.clone();
+        let cluster = target.clone();
+        std::thread::spawn(move || report_stops(&cluster, &watched));
+        tokio::spawn(async move { follower.follow(position, &changes, &is_stopped).await });
         tokio::spawn(users::watch(open()?));
         complain(&format!("ready. On the source: REPLICAOF {} {}", listen.host, listen.port));
         let (mut terminate, mut interrupt) =
@@ -141,6 +149,9 @@ async fn greet(mut stream: TcpStream, name: String, shared: &Shared) -> anyhow::
             _ if !may_copy => encoder.error("NOAUTH Authentication required."),
             (b"ping", []) => encoder.simple("PONG"),
             (b"replconf", _) => encoder.ok(),
+            (b"psync", _) if *shared.is_stopped.borrow() => {
+                encoder.error("NOMASTERLINK the export cannot follow the cluster");
+            }
             (b"psync", [history, next]) => {
                 let free = shared.progress.lock().unwrap_or_else(PoisonError::into_inner).take();
                 let Some(mut progress) = free else {
@@ -156,7 +167,11 @@ async fn greet(mut stream: TcpStream, name: String, shared: &Shared) -> anyhow::
                     (stream, name),
                     (decoder, buffer),
                 );
-                let result = link.run(&mut progress, known).await;
+                let mut is_stopped = shared.is_stopped.subscribe();
+                let result = tokio::select! {
+                    result = link.run(&mut progress, known) => result,
+                    _ = is_stopped.wait_for(|it| *it) => Err(anyhow!("disconnected, because no changes can be read")),
+                };
                 *shared.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
                 link.close().await;
                 return result;

@@ -125,5 +125,5 @@ pub(super) fn each_group(target: &Target) -> Result<Vec<Target>, Failed> {
     if target.access.group.is_some() {
         return Err(Failed::not_executed("an import concerns all groups: leave out --group"));
     }
-    Ok(target.each_group()?)
+    Ok(target.coverage()?.targets)
 }

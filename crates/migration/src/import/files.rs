@@ -67,7 +67,7 @@ pub(super) fn import(args: &ImportArgs) -> Result<(), Failed> {
         if paths.len() == 1 { "its" } else { "their" },
         if args.files.empty_first { "" } else { " with --replace" },
     );
-    match ended {
+    match ended.and_then(|()| args.target.confirm_coverage(&groups)) {
         Ok(()) if found.reasons().is_empty() => Ok(print(format!("imported {found}"))?),
         Ok(()) => Err(Failed::not_executed(format!("imported {found}").trim_end())),
         Err(error) if found.keys == 0 => Err(Failed::not_executed(format!("{name}: {error:#}"))),

@@ -4,33 +4,15 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
-use quorate_keyspace::Sharding;
+use quorate_keyspace::GroupReply;
 use quorate_layout::map::{GroupMap, Map};
 use quorate_resp::Frame;
 
 use super::at_once::at_once;
-use super::server::{Questions, Source, text};
+use super::server::{Questions, Source};
 use super::share::Share;
 use super::topology::{ANSWER_MAX, Topology};
 use crate::server_connection::ServerConnection;
-
-/// The reply to `GROUP`. A proxy has the group 0.
-struct Identity {
-    group: u8,
-    /// A proxy reports only the number of groups.
-    sharding: Sharding,
-    cluster: String,
-    is_leader: bool,
-}
-
-impl Identity {
-    fn parse(answer: &Frame) -> Option<Self> {
-        let Frame::Array(items) = answer else { return None };
-        let item = |place: usize| items.get(place).map(text).unwrap_or_default();
-        let (group, sharding) = (item(0).parse().ok()?, Sharding::of_code(item(1).parse().ok()?)?);
-        Some(Self { group, sharding, cluster: item(2), is_leader: item(3) == "1" })
-    }
-}
 
 /// Sends a command that needs no login, so that no password goes to an address that was only guessed.
 fn ask(given: &Source, address: &Address, command: &[&str]) -> Option<Frame> {
@@ -45,7 +27,7 @@ fn map_of(given: &Source, address: &Address) -> Map {
 
 /// `None` if the source is a server of the only group.
 pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<Option<Topology>> {
-    let identity = questions.try_all(&[vec!["GROUP"]])?.first().and_then(Identity::parse);
+    let identity = questions.try_all(&[vec!["GROUP"]])?.first().and_then(GroupReply::parse);
     let sharded = identity.filter(|it| it.group == 0 || it.sharding.groups() > 1);
     let Some((group, groups)) = sharded.map(|it| (it.group, it.sharding.groups())) else {
         return Ok(None);
@@ -60,7 +42,7 @@ pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
         }
     }
     // Only some groups know of a split. A proxy knows of all.
-    let of_proxy = machine.as_ref().and_then(|machine| Identity::parse(&ask(given, machine, &["GROUP"])?));
+    let of_proxy = machine.as_ref().and_then(|machine| GroupReply::parse(&ask(given, machine, &["GROUP"])?));
     let of_proxy =
         of_proxy.filter(|it| it.group == 0 && map.groups.len() > 1).map_or(0, |it| it.sharding.groups());
     let groups = map.count_groups(groups.max(of_proxy));
@@ -76,7 +58,7 @@ pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
     });
     let mut topology = Topology { is_quorate: true, ..Topology::default() };
     for (group, servers) in numbers.into_iter().zip(found) {
-        let Some((address, identity)) = servers.iter().max_by_key(|(_, identity)| identity.is_leader) else {
+        let Some((address, identity)) = servers.iter().max_by_key(|(_, identity)| identity.leads) else {
             topology.silent_groups.push(group);
             continue;
         };
@@ -86,7 +68,7 @@ pub(crate) fn find(given: &Source, questions: &mut Questions) -> anyhow::Result<
             .and_then(|it| it.placement(group))
             .with_context(|| format!("{given} has {groups} groups"))?;
         topology.servers.push(Source { share: Share::Group(placement), ..given.at(address) });
-        topology.ids.push(identity.cluster.clone());
+        topology.ids.push(String::from_utf8_lossy(&identity.cluster).into_owned());
         topology.addresses.extend(servers.into_iter().map(|(address, _)| address));
     }
     if topology.servers.is_empty() {
@@ -101,9 +83,9 @@ fn servers_of(
     (group, groups): (u8, u8),
     candidates: &[Address],
     map: &Map,
-) -> Vec<(Address, Identity)> {
-    let identities = at_once(candidates, |address| Identity::parse(&ask(given, address, &["GROUP"])?));
-    let is_member = |it: &Identity| {
+) -> Vec<(Address, GroupReply)> {
+    let identities = at_once(candidates, |address| GroupReply::parse(&ask(given, address, &["GROUP"])?));
+    let is_member = |it: &GroupReply| {
         let is_known = map.cluster_of(group).is_none_or(|cluster| *cluster == it.cluster);
         it.group == group && it.sharding.groups() <= groups && !it.cluster.is_empty() && is_known
     };

@@ -30,9 +30,13 @@ enum ConfigCommand {
 pub(crate) fn config(args: &ConfigArgs) -> Result<(), Failed> {
     let ConfigCommand::Set { name, value } = &args.command;
     args.target.read_secrets()?;
+    args.target.on_all_groups(|groups| set(groups, name, value))
+}
+
+fn set(groups: &[Target], name: &str, value: &str) -> Result<(), Failed> {
     let mut members = Vec::new();
-    for group in args.target.each_group()? {
-        members.extend(Leader::new(group.access.servers, group.timeout).report()?.members);
+    for group in groups {
+        members.extend(Leader::new(group.access.servers.clone(), group.timeout).report()?.members);
     }
     let mut failures = Vec::new();
     for member in &members {

@@ -58,20 +58,15 @@ fn parse_policy(text: &str) -> Result<&'static str, String> {
 
 pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
-    let mut groups = args.target.each_group()?;
     match args.command {
-        DatabasesCommand::List { json } => list(&groups, json),
+        DatabasesCommand::List { json } => list(&args.target.coverage()?.targets, json),
         DatabasesCommand::Set { database, memory_max, memory_policy } => {
             let mut words = vec!["DATABASE".to_owned(), "SETLIMITS".to_owned(), database.to_string()];
             words
                 .extend(memory_max.into_iter().flat_map(|bytes| ["MAXMEMORY".to_owned(), bytes.to_string()]));
             words.extend(memory_policy.into_iter().flat_map(|policy| ["POLICY", policy].map(str::to_owned)));
-            let mut done = 0;
             // A split may add a group meanwhile, which has copied its parent before the change.
-            while done < groups.len() {
-                set(&groups, &words)?;
-                (done, groups) = (groups.len(), args.target.each_group()?);
-            }
+            args.target.on_all_groups(|groups| set(groups, &words))?;
             let limit = memory_max.map(|bytes| match bytes {
                 0 => "no memory limit".to_owned(),
                 bytes => format!("a memory limit of {}", Bytes(bytes)),

@@ -55,7 +55,7 @@ struct BundleArgs {
 pub(crate) fn debug(args: DebugArgs) -> Result<(), Failed> {
     let Action::Bundle(BundleArgs { out, target }) = args.action;
     target.read_secrets()?;
-    let groups = target.each_group()?;
+    let groups = target.named_groups()?;
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)

@@ -46,8 +46,13 @@ pub(crate) fn defaults(matches: &ArgMatches) -> Option<Vec<OsString>> {
         given.ids().any(|it| it == id) && given.value_source(id) != Some(ValueSource::DefaultValue)
     };
     // A proxy would give the rights of admin to all its clients. A restore into files needs no cluster.
-    let is_tool =
-        given.ids().any(|id| id == "servers") && name != "proxy" && (name != "restore" || has("only"));
+    let needs_cluster = match name {
+        "proxy" => false,
+        "restore" => has("only") || has("database"),
+        "verify" => has("record"),
+        _ => true,
+    };
+    let is_tool = given.ids().any(|id| id == "servers") && needs_cluster;
     let file = settings_file();
     if !is_tool || has("servers") || !file.is_file() {
         return None;

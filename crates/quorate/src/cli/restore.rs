@@ -1,24 +1,27 @@
-//! `quorate restore`: turns a backup into the data directory of one founding server of a new cluster. From an
-//! archive, it restores a point in time: as a backup file, or as single keys in a running cluster.
+//! `quorate restore`: turns a backup into the data directory of one founding server of a new cluster. It also
+//! writes a point in time of an archive to a backup file, and restores a database or single keys in a running
+//! cluster.
 
 mod from_archive;
+mod into_cluster;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clap::Args;
+use clap::builder::RangedI64ValueParser;
+use clap::{ArgGroup, Args};
 use quorate_backup::groups;
 use quorate_basis::address::parse_id;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::groups::{directory_of, file_of};
 use quorate_basis::progress::Progress;
-use quorate_keyspace::Sharding;
+use quorate_keyspace::{DATABASES, Sharding};
 use quorate_raft::NodeId;
 use quorate_storage::restore::{self as storage, RestoreDirectoryError};
 use quorate_storage::{Disk, Incarnation, WritePlace};
 
-use super::groups::for_each;
+use super::groups::{Coverage, for_each};
 use super::history::{parse_position, parse_time};
 use super::{
     EXIT_NOT_EXECUTED, EXIT_UNKNOWN, Failed, Target, archive, backup_file, complain, old_backup, print,
@@ -26,23 +29,24 @@ use super::{
 
 /// The arguments of `quorate restore`.
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("keys").args(["only", "database"]).multiple(true)))]
 pub(crate) struct RestoreArgs {
-    /// The backup to read: a path, or `s3://BUCKET/FILE`. With --out or --only, the archive: the directory of
-    /// `quorate backup --continuous`
+    /// The backup to read: a path, or `s3://BUCKET/FILE`. With --out, it is an archive: the directory of
+    /// `quorate backup --continuous`. --database and --only take either
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
     /// The data directory to create from the backup. It must be missing or empty
-    #[arg(long, value_name = "DIR", required_unless_present_any = ["out", "only"], requires = "id")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["out", "only", "database"], requires = "id")]
     data: Option<PathBuf>,
     /// Node id of the server that will use the data directory: 1 or more
     #[arg(long, value_name = "N", value_parser = parse_id)]
     id: Option<NodeId>,
     /// Point-in-time recovery: restores the state at this time, such as "2026-12-22 10:15:03". The time is in
-    /// UTC unless a zone follows. Needs --out or --only
+    /// UTC unless a zone follows. Needs --out, --database or --only
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["before", "data"])]
     at: Option<u64>,
     /// Point-in-time recovery: restores the state just before the command at this position, as
-    /// `quorate history` shows it. Needs --out or --only
+    /// `quorate history` shows it. Needs --out, --database or --only
     #[arg(long, value_name = "POSITION", value_parser = parse_position, conflicts_with = "data")]
     before: Option<WritePlace>,
     /// If the archive of a group ends before the point in time, or a group from a split has no archive:
@@ -60,11 +64,21 @@ pub(crate) struct RestoreArgs {
     /// --yes, it only shows what would change
     #[arg(long, value_name = "PATTERN", conflicts_with_all = ["data", "out"])]
     only: Option<String>,
-    /// With --only: really changes the keys in the cluster
-    #[arg(long, requires = "only")]
+    /// Restores only this database, with its search indexes, into the running cluster. Without --only or
+    /// --missing, newer keys are deleted. Without --yes, it only shows what would change
+    #[arg(long, value_name = "N", value_parser = database_parser(), conflicts_with_all = ["data", "out", "group"])]
+    database: Option<u8>,
+    /// With --database: puts the keys into this empty database instead, for a look
+    #[arg(long, value_name = "N", value_parser = database_parser(), requires = "database", conflicts_with_all = ["missing", "only"])]
+    into: Option<u8>,
+    /// With --database: the directory for a backup of the present data, from which the restore can be undone
+    #[arg(long, value_name = "DIR", requires = "database", default_value = ".")]
+    undo_dir: PathBuf,
+    /// With --database or --only: really changes the keys in the cluster
+    #[arg(long, requires = "keys")]
     yes: bool,
-    /// With --only: restores only the keys that are missing, and leaves existing keys alone
-    #[arg(long, requires = "only", conflicts_with = "delete")]
+    /// With --database or --only: restores only the keys that are missing, and leaves existing keys alone
+    #[arg(long, requires = "keys", conflicts_with = "delete")]
     missing: bool,
     /// With --only: also deletes the matching keys that did not exist at the restored point in time
     #[arg(long, requires = "only")]
@@ -77,12 +91,34 @@ pub(crate) struct RestoreArgs {
     pub(crate) has_servers: bool,
 }
 
+impl RestoreArgs {
+    /// The groups of the running cluster. Without proxies, only `count` says how many there are: the number
+    /// of groups in the files.
+    fn coverage(&self, count: u8) -> anyhow::Result<Coverage> {
+        let found = self.target.coverage()?;
+        if found.placement.is_some() || usize::from(count) <= found.targets.len() {
+            return Ok(found);
+        }
+        let mut target = self.target.clone();
+        target.access.groups = Some(count);
+        target.coverage()
+    }
+}
+
+fn database_parser() -> RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(..DATABASES as i64)
+}
+
 pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
-    if args.has_servers || args.only.is_some() {
+    let is_into_cluster = args.only.is_some() || args.database.is_some();
+    if args.has_servers || is_into_cluster {
         args.target.read_secrets()?;
     }
     let access = &args.target.access;
     let count = access.groups.unwrap_or_else(|| groups::count_in(&args.from));
+    if is_into_cluster {
+        return into_cluster::restore(args, count);
+    }
     let (Some(data), Some(id)) = (&args.data, args.id) else { return from_archive::restore(args, count) };
     let sharding = groups::sharding_in(&args.from);
     let count = sharding.map_or(count, Sharding::groups);

@@ -56,7 +56,7 @@ pub(crate) fn upgrade(args: UpgradeArgs) -> Result<(), Failed> {
     let UpgradeArgs { target, command } = args;
     target.read_secrets()?;
     let connect = |group: Target| Leader::new(group.access.servers, target.timeout.min(ANSWER_WAIT_MAX));
-    let mut leaders: Vec<Leader> = target.each_group()?.into_iter().map(connect).collect();
+    let mut leaders: Vec<Leader> = target.named_groups()?.into_iter().map(connect).collect();
     match command {
         UpgradeCommand::Next { mut to, all } => {
             while next(&mut leaders, &mut to, all, target.timeout)? && all {}

@@ -10,8 +10,6 @@ use std::{fmt, io};
 
 use quorate_basis::address::Address;
 use quorate_basis::groups::GROUP_PORT_STEP;
-use quorate_keyspace::Sharding;
-use quorate_resp::Frame;
 
 use crate::ServerConnection;
 
@@ -88,11 +86,8 @@ pub(crate) fn check(connection: &mut ServerConnection, server: &Address, wait: D
 }
 
 fn ask_group(connection: &mut ServerConnection, wait: Duration) -> io::Result<Found> {
-    if let Frame::Array(items) = connection.call(&["GROUP"], wait)?
-        && let [Frame::Integer(group), Frame::Integer(code), ..] = items[..]
-    {
-        let groups = Sharding::of_code(code).map_or(code.unsigned_abs(), |it| it.founding_groups().into());
-        return Ok(Found { group: group.unsigned_abs(), groups });
+    if let Some(reply) = connection.group(wait)? {
+        return Ok(Found { group: reply.group.into(), groups: reply.sharding.founding_groups().into() });
     }
     // A server that has no state yet knows its group from its settings. A version that predates sharding
     // reports no group.

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Advice, fadvise};
 
 use super::super::super::place::names_in;
-use super::super::series;
 use super::{Failed, Received};
+use crate::series;
 
 /// The number of bytes that are written between two syncs, so that the final sync is short.
 const SYNC_STEP_BYTES: u64 = 16 << 20;
 const PART: &str = ".part";
 
 pub(in super::super) struct BackupFile {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     /// The file's name until the backup is complete.
     part: PathBuf,
     /// The open file. It is locked, so that no other backup writes or deletes it.
@@ -65,14 +65,19 @@ impl BackupFile {
         emptied.map_err(|error| not_written(&self.part, &error))
     }
 
-    /// Syncs the file, reads it back, and gives it its name, which is returned.
-    pub(crate) fn finish(mut self, received: &Received) -> Result<PathBuf, Failed> {
-        let checked = self.check(received);
-        if let Err(error) = checked.and_then(|()| Ok(std::fs::rename(&self.part, &self.path)?)) {
-            let text = format!("{}: {error:#}; no backup was written", self.part.display());
-            self.abandon();
-            return Err(Failed::not_executed(text));
-        }
+    /// Syncs the file, and reads it back.
+    pub(super) fn check(&mut self, received: &Received) -> Result<(), Failed> {
+        self.read_back(received).map_err(|error| self.fail(&error))
+    }
+
+    fn fail(&self, error: &anyhow::Error) -> Failed {
+        self.abandon();
+        Failed::not_executed(format!("{}: {error:#}; no backup was written", self.part.display()))
+    }
+
+    /// Gives the checked file its name, which is returned.
+    pub(crate) fn finish(self) -> Result<PathBuf, Failed> {
+        std::fs::rename(&self.part, &self.path).map_err(|error| self.fail(&error.into()))?;
         let directory = self.path.parent().filter(|directory| !directory.as_os_str().is_empty());
         let synced =
             File::open(directory.unwrap_or(Path::new("."))).and_then(|directory| directory.sync_all());
@@ -83,7 +88,7 @@ impl BackupFile {
         Ok(self.path)
     }
 
-    fn check(&mut self, received: &Received) -> anyhow::Result<()> {
+    fn read_back(&mut self, received: &Received) -> anyhow::Result<()> {
         self.file.sync_all()?;
         // Drop the cached pages, so that the check reads from the disk. If this fails, the check reads from
         // memory.
@@ -92,14 +97,14 @@ impl BackupFile {
         received.compare(&self.path.display().to_string(), &mut self.file)
     }
 
-    pub(super) fn abandon(self) {
+    pub(super) fn abandon(&self) {
         // A failure is ignored, because a leftover `.part` file does no harm.
-        let _ = std::fs::remove_file(self.part);
+        let _ = std::fs::remove_file(&self.part);
     }
 }
 
-/// Deletes the oldest backups in the directory, and the `.part` files of interrupted backups.
-pub(super) fn prune(directory: &Path, keep: usize, newest: &Path) -> io::Result<()> {
+/// Deletes the `.part` files of interrupted backups.
+pub(in super::super) fn delete_interrupted(directory: &Path) -> io::Result<()> {
     let names: Vec<String> = names_in(directory)?.collect::<io::Result<_>>()?;
     let is_part = |name: &&String| name.strip_suffix(PART).is_some_and(series::is_name);
     for name in names.iter().filter(is_part) {
@@ -110,14 +115,6 @@ pub(super) fn prune(directory: &Path, keep: usize, newest: &Path) -> io::Result<
             && is_at(&file, &part)
         {
             std::fs::remove_file(part)?;
-        }
-    }
-    let newest = newest.file_name().unwrap_or_default().to_string_lossy();
-    for name in series::outdated(names, keep, &newest) {
-        match std::fs::remove_file(directory.join(name)) {
-            // Another backup has deleted the file.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            other => other?,
         }
     }
     Ok(())

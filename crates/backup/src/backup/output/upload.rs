@@ -3,19 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
-use super::super::super::{pause, s3::Location, s3::Upload};
-use super::super::series;
+use super::super::super::s3::{Location, Upload};
 use super::{Failed, Received, complain};
 
 /// Begins the upload. This shows whether the store accepts the backup, before a server prepares it.
-pub(super) fn begin(location: &Arc<Location>, wanted: Option<&str>) -> anyhow::Result<Upload> {
-    let mut name = wanted.map_or_else(series::new_name, str::to_owned);
-    // Another backup may have begun in the same second.
-    while location.list(&name)?.contains(&name) {
-        pause();
-        name = series::new_name();
-    }
-    Upload::begin(location, name)
+/// `None` if the name is taken.
+pub(super) fn begin(location: &Arc<Location>, name: &str) -> anyhow::Result<Option<Upload>> {
+    let is_free = location.list(name)?.iter().all(|other| other != name);
+    is_free.then(|| Upload::begin(location, name.to_owned())).transpose()
 }
 
 pub(super) fn restart(upload: &mut Upload) -> anyhow::Result<()> {
@@ -59,12 +54,4 @@ pub(super) fn abandon(upload: &Upload) {
     if let Err(error) = upload.abort() {
         complain(&format!("the uploaded parts were not deleted, and may cost money: {error:#}"));
     }
-}
-
-/// Deletes the oldest backups.
-pub(super) fn prune(location: &Location, keep: usize, newest: &str) -> anyhow::Result<()> {
-    for name in series::outdated(location.list(series::PREFIX)?, keep, newest) {
-        location.delete(&name)?;
-    }
-    Ok(())
 }

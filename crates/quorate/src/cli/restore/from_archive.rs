@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use jiff::Timestamp;
 use quorate_backup::archive::family::Archives;
 use quorate_backup::archive::replay::PointInTime;
-use quorate_backup::archive::{is_archive, time_of};
+use quorate_backup::archive::{time_of, ttls};
 use quorate_backup::groups;
 use quorate_backup::history::{LatestWrite, first_write};
+use quorate_basis::clock::now_ms;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_keyspace::{Placement, Sharding};
@@ -17,48 +17,53 @@ use quorate_replica::Machine;
 use quorate_tool::groups::{for_each, of_group};
 
 use super::RestoreArgs;
-use crate::cli::restore_keys::RestoreKeys;
 use crate::cli::{Failed, Target, backup_file, complain, print};
 
-struct Recovery<'a> {
+pub(super) struct Recovery<'a> {
     args: &'a RestoreArgs,
     archives: Archives<'a>,
     point: PointInTime,
     /// The archive is known to have the directories of groups. If not, it can also be that of a single group.
-    has_groups: bool,
+    pub(super) has_groups: bool,
+    count: u8,
 }
 
-/// `count` is the number of groups that the flags or the directories show.
+/// Writes a point in time to the backup of `--out`.
 pub(super) fn restore(args: &RestoreArgs, count: u8) -> Result<(), Failed> {
-    let (from, only_group) = (args.from.to_string_lossy(), args.target.access.group);
-    let has_groups = count.max(groups::count_in(&args.from)) > 1 || is_archive(&groups::place_of(2, &from));
-    let point =
-        args.at.map(PointInTime::At).or(args.before.map(PointInTime::Before)).unwrap_or(PointInTime::Latest);
-    let recovery = Recovery {
-        args,
-        archives: Archives::new(&from, args.decrypt.as_ref(), has_groups),
-        point,
-        has_groups,
-    };
-    if has_groups && only_group.is_none() {
-        recovery.refuse_position()?;
-        // A missing archive is reported below, with the name of its group.
-        if args.at.is_none()
-            && let Ok(Some(gap)) = groups::gap_between(&from, count.max(groups::count_in(&args.from)))
-        {
-            complain(&format!("{gap}. Without --at, each group is restored to its own end"));
-        }
-    }
-    match (&args.out, &args.only, only_group) {
-        (Some(out), _, None) => recovery.write_all(out),
-        (Some(out), _, Some(group)) => for_each([group], |group| recovery.write_one(group, out)),
-        (None, Some(pattern), _) => recovery.put_back(pattern, count),
-        (None, None, _) => Err(Failed::not_executed("--data and --id say which data directory to create")),
+    let from = args.from.to_string_lossy();
+    let recovery = Recovery::new(args, &from, count)?;
+    match (&args.out, args.target.access.group) {
+        (Some(out), None) => recovery.write_all(out),
+        (Some(out), Some(group)) => for_each([group], |group| recovery.write_one(group, out)),
+        (None, _) => Err(Failed::not_executed("--data and --id say which data directory to create")),
     }
 }
 
-impl Recovery<'_> {
-    fn refuse_position(&self) -> Result<(), Failed> {
+impl<'a> Recovery<'a> {
+    /// `count` is the number of groups that the flags or the directories show.
+    pub(super) fn new(args: &'a RestoreArgs, from: &'a str, count: u8) -> Result<Self, Failed> {
+        let count = count.max(groups::count_in(&args.from));
+        let has_groups = count > 1;
+        let point = args
+            .at
+            .map(PointInTime::At)
+            .or(args.before.map(PointInTime::Before))
+            .unwrap_or(PointInTime::Latest);
+        let archives = Archives::new(from, args.decrypt.as_ref(), has_groups);
+        let recovery = Self { args, archives, point, has_groups, count };
+        if has_groups && args.target.access.group.is_none() && args.database.is_none() {
+            recovery.refuse_position()?;
+            // A missing archive is reported later, with the name of its group.
+            if args.at.is_none()
+                && let Ok(Some(gap)) = groups::gap_between(from, count)
+            {
+                complain(&format!("{gap}. Without --at, each group is restored to its own end"));
+            }
+        }
+        Ok(recovery)
+    }
+
+    pub(super) fn refuse_position(&self) -> Result<(), Failed> {
         match self.args.before {
             Some(_) => Err(Failed::not_executed(
                 "each group has positions of its own: go back to a time with --at, or add --group",
@@ -128,39 +133,20 @@ impl Recovery<'_> {
         Ok(print(format!("{} is a backup\n", file.display()))?)
     }
 
-    /// Restores keys into the groups that the cluster has now.
-    fn put_back(&self, pattern: &str, count: u8) -> Result<(), Failed> {
-        let args = self.args;
-        let run = |target: &Target, group: u8| {
-            let (replaces, deletes, is_confirmed) = (!args.missing, args.delete, args.yes);
-            RestoreKeys { target, pattern, replaces, deletes, is_confirmed }.run(&self.go_back(group)?)
-        };
-        if let Some(group) = args.target.access.group {
-            return for_each([group], |group| {
-                run(&args.target.located(), if self.has_groups { group } else { 1 })
-            });
-        }
-        match &args.target.each_of(count.max(args.target.count_groups()))?[..] {
-            [only] => run(only, 1),
-            all => {
-                self.refuse_position()?;
-                for_each(1..=all.len() as u8, |group| run(&all[usize::from(group - 1)], group))
-            }
-        }
-    }
-
     /// The running servers of the group that has this state.
     fn servers_of(&self, machine: &Machine) -> anyhow::Result<Target> {
-        let (Target { access, timeout }, group) = (&self.args.target, machine.keyspace().placement().group());
-        let is_named = access.group.is_some() || !self.has_groups && self.args.target.count_groups() == 1;
-        Ok(Target {
-            access: if is_named { access.located() } else { access.of_group(group)?.located() },
-            timeout: *timeout,
-        })
+        let groups = self.args.coverage(self.count)?.targets;
+        let at = if groups.len() == 1 { 0 } else { machine.keyspace().placement().group() - 1 };
+        groups.into_iter().nth(at.into()).context("the cluster has fewer groups than the archive")
+    }
+
+    /// Like [`Self::state_of`], with the TTLs that a new cluster should have.
+    fn go_back(&self, group: u8) -> Result<Machine, Failed> {
+        Ok(ttls::extend_to(self.state_of(group)?, now_ms())?)
     }
 
     /// Builds a state that has the keys of this group at the point in time. It can be that of an ancestor.
-    fn go_back(&self, group: u8) -> Result<Machine, Failed> {
+    pub(super) fn state_of(&self, group: u8) -> Result<Machine, Failed> {
         let ((mut replay, unusable), point) = (self.archives.begin(group, self.point)?, self.point);
         let mut latest = LatestWrite::default();
         let (next, lack) = match replay.go_to(point, &mut latest) {
@@ -185,7 +171,7 @@ impl Recovery<'_> {
             Some(why) => return Err(why.into()),
             None => {}
         }
-        let machine = replay.finish(u64::try_from(Timestamp::now().as_millisecond())?)?;
+        let machine = replay.into_state()?;
         let mut text = format!("{place} at {reached}: {}\n", plural(machine.keyspace().keys(), "key"));
         if let Some(write) = latest.describe() {
             text.push_str(&format!("last command: {write}\n"));
