@@ -31,7 +31,7 @@ class Backups:
 
     def take(self) -> None:
         try:
-            self.taken.append(run(BINARY, "backup", "--to", self.directory, "--keep", BACKUPS_KEPT, *self.access))
+            self.taken.append(run(BINARY, "backup", "--to", self.directory, "--keep", BACKUPS_KEPT, "--max-age", "2d", *self.access))
         except Failed as failure:
             self.failures.append(f"a scheduled backup has failed at {time.strftime('%H:%M:%S')}: {failure}")
 
@@ -62,12 +62,13 @@ class Backups:
         self.archiver.check_running()
         self.archiver.stop()
         complaints = list(self.failures)
-        latest = max(self.directory.glob("group-1/*.snap"), default=None)
-        if latest is None:
+        if not self.taken:
             return [*complaints, "no backup was taken"]
-        for path in (self.archive, self.directory / latest.name):
-            done = attempt(BINARY, "verify", path)
+        for path, flags in ((self.archive, []), (self.directory, ["--latest"])):
+            done = attempt(BINARY, "verify", path, *flags, "--record", *self.access)
             if done.returncode or re.search(r"\bgap\b", done.stdout):
                 complaints.append(f"{path.name} is damaged or incomplete: {done.stdout}{done.stderr}")
+        if not re.search(r"Last complete backup: \d+ \w+ old\. Last verified data: \d+ ", self.fleet.tool("status")):
+            complaints.append("status lacks the age of the backup or of its verification")
         print(f"\n{len(self.taken)} scheduled backups were taken, and {len(self.failures)} have failed")
         return complaints

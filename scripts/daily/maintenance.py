@@ -4,7 +4,8 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from harness.steps import say
+from harness.script import BINARY
+from harness.steps import attempt, say, wait_until
 
 from daily.applications import BLOG, CHAT, JOBS, SHOP, Outcome
 from daily.installation import GROUPS_AFTER_SPLIT, Installation
@@ -14,6 +15,7 @@ from daily.traffic import Request, Traffic
 WINDOW_SECONDS_MAX = 300
 # A proxy needs the former password to close its spare sessions, which it keeps for a minute.
 BOTH_PASSWORDS_SECONDS = 80
+RESTORED_DATABASE = 14
 
 
 def replace_machine(installation: Installation, traffic: Traffic) -> None:
@@ -54,6 +56,19 @@ def split_group(installation: Installation, _traffic: Traffic) -> None:
     installation.fleet.split(GROUPS_AFTER_SPLIT)
 
 
+def restore_database(installation: Installation, _traffic: Traffic) -> None:
+    """A database without running applications is flushed, and returns from the archive."""
+    fleet, archive = installation.fleet, installation.backups.archive
+    with fleet.first.connect() as client:
+        for command in (f"SELECT {RESTORED_DATABASE}", "SET price 7 EX 9000", "FLUSHDB", "SET newer 1"):
+            client.ask(command)
+        source = ["--database", RESTORED_DATABASE]
+        history = [BINARY, "history", archive, *source, "--command", "FLUSHDB"]
+        lines = wait_until("the accident", lambda: [it for it in attempt(*history).stdout.splitlines() if "FLUSHDB" in it], every=5)
+        fleet.tool("restore", "--from", archive, "--before", lines[0].split()[1], *source, "--yes")
+        client.expect(["7", None], "MGET", "price", "newer")
+
+
 def remove_passwords(installation: Installation, traffic: Traffic) -> None:
     traffic.continue_until(installation.passwords_changed + BOTH_PASSWORDS_SECONDS)
     while installation.former_passwords:
@@ -77,6 +92,7 @@ STEPS = [
     Step("add passwords", add_passwords),
     Step("kill a proxy", kill_proxy, {BLOG.name: Outcome.DISCONNECTED}),
     Step("split a group", split_group, {CHAT.name: Outcome.UNSUBSCRIBED}),
+    Step("restore a database", restore_database),
     Step("remove the former passwords", remove_passwords),
 ]
 
