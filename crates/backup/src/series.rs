@@ -117,7 +117,7 @@ fn is_gone(error: &anyhow::Error) -> bool {
 }
 
 /// If this is the subdirectory of one group: the directory above it, and the group.
-fn above(place: &str) -> Option<(String, u8)> {
+pub(crate) fn above(place: &str) -> Option<(String, u8)> {
     let path =
         if Location::is_meant(place) { PathBuf::from(place) } else { std::path::absolute(place).ok()? };
     let group = (1..=GROUPS_MAX).find(|group| path.ends_with(directory_of(*group)))?;

@@ -84,6 +84,12 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
     let text = given.to_string_lossy();
     let path = if args.latest && !groups::has_archive(&text) { &series::newest(&text)? } else { given };
     let found = verify_all(args, path)?;
+    if path != given && !is_whole(&found.states) && series::above(&text).is_none() {
+        return Err(Failed::not_executed(format!(
+            "the newest backup, {}, has only one group. To verify just that file, name it without --latest",
+            path.display()
+        )));
+    }
     if args.record {
         record(args, &found.states).map_err(|Failed { text, code }| Failed {
             text: format!("{} is intact, but that is not recorded: {text}", path.display()),
@@ -97,9 +103,12 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
     Ok(print(found.text)?)
 }
 
+fn is_whole(states: &[VerifiedState]) -> bool {
+    states.iter().all(|it| usize::from(it.placement.groups()) <= states.len())
+}
+
 fn record(args: &VerifyArgs, states: &[VerifiedState]) -> Result<(), Failed> {
-    let is_whole = states.iter().all(|it| usize::from(it.placement.groups()) <= states.len());
-    let until_ms = states.iter().map(|it| it.until_ms).min().filter(|_| is_whole);
+    let until_ms = states.iter().map(|it| it.until_ms).min().filter(|_| is_whole(states));
     let until_ms = until_ms.context("it is no backup or archive of all groups")?;
     let clusters = &Vec::from_iter(states.iter().map(|it| it.cluster));
     let verified = Achievement { event: BackupEvent::Verification, clusters, age_max: args.max_age };

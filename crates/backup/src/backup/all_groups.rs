@@ -87,6 +87,13 @@ impl NewBackup<'_> {
         let output = self.open(group)?;
         self.replaces |= output.replaces();
         let (mut output, received) = download(&self.coverage.targets[usize::from(group - 1)], output)?;
+        // If no server has answered at the start, the place of group 1 was only a guess.
+        let is_misplaced = received.placement.is_some_and(|it| it.began_alone() != self.is_first_plain);
+        if group == 1 && self.coverage.targets.len() > 1 && is_misplaced {
+            output.abandon();
+            self.is_first_plain = !self.is_first_plain;
+            return self.take(group);
+        }
         output.check(&received)?;
         let Received { cluster, placement, .. } = received;
         match self.args.to {

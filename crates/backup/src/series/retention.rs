@@ -58,7 +58,9 @@ fn placement(content: Option<&Content>) -> Option<Placement> {
 fn is_complete(files: &BTreeMap<Subdirectory, Content>) -> bool {
     let of_group = |group| placement(files.get(&Some(group))).filter(|it| it.group() == group);
     let plain = placement(files.get(&None)).filter(|it| it.began_alone());
-    let Some(first) = plain.or(of_group(1).filter(|it| !it.began_alone())) else { return false };
+    let Some(first) = plain.or(of_group(1).filter(|it| !it.began_alone() || it.groups() == 1)) else {
+        return false;
+    };
     let mut sharding = first.sharding();
     let mut group = 1;
     while group < sharding.groups() {
@@ -89,7 +91,8 @@ pub(super) fn is_overtaken(sets: &Sets, run: &Run<'_>) -> bool {
 /// The files to delete. The run's own set always stays, even if the clock was set back.
 pub(super) fn outdated<'a>(sets: &'a Sets, run: &Run<'_>) -> Vec<(&'a str, Subdirectory)> {
     let is_known_complete = |name: &str| name == run.name && run.extent == Extent::Complete;
-    let is_safe = unfinished(sets).is_none_or(is_known_complete);
+    // The set of a failed run looks complete if only the reading back has failed.
+    let is_safe = run.extent != Extent::Partial && unfinished(sets).is_none_or(is_known_complete);
     let mut newer_sets = 0;
     let mut newer_files: Vec<(Subdirectory, Option<u8>)> = Vec::new();
     let mut outdated = Vec::new();

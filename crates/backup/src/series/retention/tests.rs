@@ -191,3 +191,18 @@ fn a_slow_run_notices_that_a_failed_run_has_replaced_its_first_file() {
     world.run(world.begin(3, 1, None), 0);
     assert!(!is_overtaken(&world.sets, &run));
 }
+
+#[test]
+fn a_set_that_was_not_read_back_replaces_nothing() {
+    let mut world = World::new(2);
+    (1..=2).for_each(|time| world.run(world.begin(time, 2, None), 0));
+    assert_eq!(outdated(&world.sets, &Run { name: "000000002", extent: Extent::Partial, keep: 1 }), []);
+}
+
+#[test]
+fn the_only_group_is_complete_in_its_own_subdirectory_too() {
+    let [half, _] = Placement::ALONE.split(2).unwrap();
+    let set = |name: &str, placement| (name.to_owned(), [(Some(1), Content::Group(placement))].into());
+    let sets = [set("1", Placement::ALONE), set("2", half)].into();
+    assert_eq!(outdated(&sets, &Run { name: "2", extent: Extent::OneGroup(Some(1)), keep: 1 }), []);
+}

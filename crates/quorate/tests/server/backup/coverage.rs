@@ -142,6 +142,8 @@ fn each_tool_covers_all_groups_at_each_port_or_fails() {
     let at_port = |port, line: &str| trial.run(&format!("{line} --servers {}", address(fleet, port)));
     assert_says(&at_port(2, "backup --out child.snap").unwrap(), &["concerns only that group"]);
     assert_says(&at_port(1, "backup --out all.snap --no-discovery").unwrap_err(), &["add --group 1"]);
+    at_port(2, "backup --to series-1").unwrap();
+    assert_says(&trial.run("verify series-1 --latest").unwrap_err(), &["has only one group"]);
     fs::remove_dir_all(fleet.path("archive-0/group-2")).unwrap();
     for line in ["history archive-0", "verify archive-0", "restore --from archive-0 --out point.snap"] {
         assert_says(&trial.run(line).unwrap_err(), &["group"]);
@@ -156,6 +158,19 @@ fn each_tool_covers_all_groups_at_each_port_or_fails() {
     let said =
         trial.run(&format!("restore --from s3://backups/{} --data restored --id 1", files[1])).unwrap();
     assert_says(&said, &["restored/group-2"]);
+}
+
+#[test]
+fn a_backup_that_begins_before_the_servers_puts_group_1_in_its_place() {
+    let fleet = splittable();
+    fleet.succeeds(1, "machines split --to 2 --database-0 spread --yes");
+    (1..=2).for_each(|group| drop(fleet.succeeds(1, &format!("machines stop --group {group}"))));
+    let line = format!("backup --out all.snap --timeout 60s --servers {}", address(&fleet, 0));
+    let mut tool = Process::spawn(&mut fleet.command(1, &line));
+    eventually("the guess", || fleet.path("group-1/all.snap.part").exists());
+    (1..=2).for_each(|group| drop(fleet.succeeds(1, &format!("machines start --group {group}"))));
+    assert!(tool.child.wait().unwrap().success());
+    assert!(fleet.path("all.snap").exists() && !fleet.path("group-1/all.snap").exists());
 }
 
 #[test]
