@@ -3,6 +3,7 @@
 mod disks;
 mod firewall;
 mod network;
+mod splits;
 mod state;
 
 use std::collections::BTreeSet;
@@ -60,6 +61,10 @@ const BY_HANGS_AND_LIMITS: Caused = Caused {
         "disk-full",
     ],
 };
+/// `backup::coverage` causes the first of these problems in a cluster. The other two are caused only in the
+/// view of a supervisor, by the unit test of `diagnosis::stalls`.
+const IN_OTHER_TESTS: Caused =
+    Caused { repaired: &[], undone: &["export-stopped", "proxy-cut-off", "split-unreleased"] };
 
 /// An operator on machine 1, who remembers the problems that `status` has reported.
 struct Operator {
@@ -397,7 +402,15 @@ fn undoes_the_causes_in_servers(operator: &mut Operator) {
 fn each_kind_of_problem_is_caused_by_a_test_and_the_manual_has_the_same_lists() {
     let kinds = Kind::ALL.iter().map(|it| it.name()).chain(MachineProblem::ALL.iter().map(|it| it.name()));
     let kinds: BTreeSet<&str> = kinds.collect();
-    let tests = [BY_MISTAKES, BY_HANGS_AND_LIMITS, disks::CAUSED, network::CAUSED, state::CAUSED];
+    let tests = [
+        BY_MISTAKES,
+        BY_HANGS_AND_LIMITS,
+        disks::CAUSED,
+        network::CAUSED,
+        splits::CAUSED,
+        state::CAUSED,
+        IN_OTHER_TESTS,
+    ];
     let repaired: BTreeSet<&str> = tests.iter().flat_map(|test| test.repaired).copied().collect();
     let undone: BTreeSet<&str> = tests.iter().flat_map(|test| test.undone).copied().collect();
     let mut listed: Vec<&str> = repaired.iter().chain(&undone).copied().collect();

@@ -2,7 +2,7 @@
 //! same address, so its rules name processes.
 
 use std::collections::BTreeMap;
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::{fs, io, thread};
 
@@ -86,13 +86,16 @@ fn pass(outer: TcpStream, address: &(String, u16), port: &Mutex<Port>) {
 
 /// Whether one of these processes has the other end of this connection. `None` if that end is not found.
 fn comes_from(connection: &TcpStream, processes: &[Pid]) -> Option<bool> {
-    let [theirs, ours] = [connection.peer_addr().ok()?, connection.local_addr().ok()?]
-        .map(|address| format!(":{:04X}", address.port()));
+    // All machines have the same ports, so connections to two of them can differ only in the IP address.
+    let [theirs, ours] = [connection.peer_addr().ok()?, connection.local_addr().ok()?].map(|address| {
+        let SocketAddr::V4(address) = address else { panic!("{address} is no IPv4 address") };
+        format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())
+    });
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let socket = table.lines().filter(|line| line.contains(&theirs)).find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let is_established = fields[3] == "01";
-        (fields[1].ends_with(&theirs) && fields[2].ends_with(&ours) && is_established)
+        (fields[1] == theirs && fields[2] == ours && is_established)
             .then(|| format!("socket:[{}]", fields[9]))
     })?;
     let files = processes.iter().flat_map(|it| fs::read_dir(format!("/proc/{}/fd", it.as_raw_nonzero())));
