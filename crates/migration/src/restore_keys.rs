@@ -115,7 +115,7 @@ impl RestoreKeys<'_> {
         }
         watch.confirm()?;
         let loses_data = found.iter().any(|it| it.loses_data());
-        print(self.undo.prepare(selection, database, &backups, loses_data)?)?;
+        print(self.undo.prepare(selection, database, &earlier.origin, &backups, loses_data)?)?;
         drop(backups);
         for (group, found) in groups.iter().zip(&found) {
             writing::apply(selection, &earlier, found, group)

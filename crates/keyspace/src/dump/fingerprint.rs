@@ -10,7 +10,7 @@ use crate::record::Record;
 /// It can differ between versions, so it must not be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// A hash of the type and the elements. It covers which fields have a TTL, but not their deadlines.
+    /// A hash of the type and the elements. The deadlines of fields count relative to the earliest one.
     pub content: u64,
     /// The earliest deadline of a hash's fields; 0 if none has a TTL.
     pub field_deadline_ms: u64,
@@ -28,7 +28,8 @@ impl Fingerprint {
         let field_deadline_ms = collection.next_deadline().unwrap_or(0);
         let hashes = collection.names(0..collection.len()).map(|(name, value)| {
             let mut hasher = DefaultHasher::new();
-            (name, value, field_deadline_ms > 0 && collection.deadline(name).is_some()).hash(&mut hasher);
+            let deadline_ms = (field_deadline_ms > 0).then(|| collection.deadline(name)).flatten();
+            (name, value, deadline_ms.map(|ms| ms - field_deadline_ms)).hash(&mut hasher);
             hasher.finish()
         });
         Self { content: hashes.fold(collection.kind() as u64, u64::wrapping_add), field_deadline_ms }

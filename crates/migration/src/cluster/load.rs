@@ -113,6 +113,8 @@ pub(crate) fn put_back(items: Items, group: &Target, replaces: bool) -> anyhow::
     let mut found = Found::default();
     let result = run(items, (std::slice::from_ref(group), None), replaces, true, &mut found, &mut |_| {});
     result.map_err(|error| anyhow!("{error:#}; {} keys are done. Run the same command again", found.keys))?;
+    // An application has created the key meanwhile, so it is no longer missing.
+    found.left_out.retain(|reason, _| !reason.ends_with(ErrorText::BusyKey.text()));
     anyhow::ensure!(found.left_out.is_empty(), "{}", found.to_string().trim_end());
     Ok(())
 }

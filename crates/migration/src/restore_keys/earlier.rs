@@ -58,6 +58,8 @@ pub(super) struct Earlier {
     pub(super) indexes: BTreeMap<Bytes, SearchIndex>,
     /// The values, with extended TTLs.
     pub(super) files: Vec<File>,
+    /// Names the states from which the keys are. It is equal when a restore is repeated.
+    pub(super) origin: String,
     /// The least and the most by which the TTLs of a group were extended.
     extensions_ms: Option<[u64; 2]>,
 }
@@ -81,6 +83,7 @@ impl Earlier {
                 .extend(keys.map(|it| (it.key().into(), KeySummary::of(&state, from, it))));
             self.indexes.extend(of_keyspace(state.keyspace(), from).filter(|_| selection.pattern.is_none()));
         }
+        self.origin += &format!("{:x} ", state.digest());
         let now_ms = now_ms();
         let by_ms = now_ms.saturating_sub(state.now_ms());
         let [least_ms, most_ms] = self.extensions_ms.unwrap_or([by_ms; 2]);

@@ -210,7 +210,9 @@ fn blocked_client(group: &Target, database: u8) -> anyhow::Result<Option<String>
         };
         for line in String::from_utf8_lossy(&list).lines() {
             let field = |name: &str| line.split(' ').find_map(|it| it.strip_prefix(name)).unwrap_or_default();
-            if field("flags=").contains('b') && field("db=") == database.to_string() {
+            // `XREAD` takes nothing. An export waits in it, for example.
+            let is_worker = field("flags=").contains('b') && field("cmd=") != "xread";
+            if is_worker && field("db=") == database.to_string() {
                 return Ok(Some(
                     format!("{} of user {}", field("cmd="), field("user=")).escape_debug().to_string(),
                 ));

@@ -41,7 +41,7 @@ impl Selection<'_> {
     }
 
     /// Whether a whole database becomes equal to its earlier state.
-    pub fn replaces_database(&self) -> bool {
+    pub(super) fn replaces_database(&self) -> bool {
         self.pattern.is_none() && self.replaces
     }
 

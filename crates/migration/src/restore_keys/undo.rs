@@ -16,8 +16,6 @@ use crate::backup_file;
 pub struct Undo {
     /// The directory of the files.
     pub directory: PathBuf,
-    /// The source and the point in time. They are equal when the command is repeated.
-    pub origin: String,
     /// The flags with which the user has reached the cluster, each after a space.
     pub flags: String,
 }
@@ -29,6 +27,7 @@ impl Undo {
         &self,
         selection: &Selection<'_>,
         database: OneDatabase,
+        origin: &str,
         backups: &[SnapshotFile],
         loses_data: bool,
     ) -> anyhow::Result<String> {
@@ -39,7 +38,7 @@ impl Undo {
         let directory = std::path::absolute(&self.directory)?;
         let id = checksum_after(
             0,
-            format!("{} {} {:?}", backups[0].cluster(), self.origin, selection.pattern).as_bytes(),
+            format!("{} {} {:?}", backups[0].cluster(), origin, selection.pattern).as_bytes(),
         );
         let path_of =
             |number: u32| directory.join(format!("undo-database-{into}-{:08x}-{number}.snap", id as u32));
@@ -47,13 +46,12 @@ impl Undo {
         let exists = |path: PathBuf| path.exists() || file_of(backups.len() as u8, &path).exists();
         let number = (1..u32::MAX).find(|number| !exists(path_of(*number))).context("too many files")?;
         let only = selection.pattern.map(|it| format!(" --only {} --delete", shell_word(Path::new(it))));
+        // Applications may have kept writing, and the undo would also take their writes back.
+        let yes = if selection.replaces_database() { " --yes" } else { "" };
         let command = |number| {
             let from = shell_word(&path_of(number));
-            format!(
-                "quorate restore --from {from} --database {into}{}{} --yes",
-                only.as_deref().unwrap_or_default(),
-                self.flags
-            )
+            let flags = format!("{}{}{yes}", only.as_deref().unwrap_or_default(), self.flags);
+            format!("quorate restore --from {from} --database {into}{flags}")
         };
         if number == 1 || loses_data {
             store(backups, &path_of(number)).context(
@@ -68,7 +66,8 @@ impl Undo {
                 command(1),
                 command(number)
             ),
-        } + "That backup also has other databases, unencrypted: delete it when you no longer need it.\n")
+        } + "An undo also takes back all later writes to these keys. Its backup also has other databases, unencrypted: \
+             delete it when you no longer need it.\n")
     }
 }
 

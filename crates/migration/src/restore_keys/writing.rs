@@ -1,4 +1,4 @@
-//! Makes the changes of a restore in one group. It deletes first, so that the memory is free for the rest.
+//! Makes the changes of a restore in one group.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -36,7 +36,11 @@ pub(super) fn apply(
     for name in &found.dropped_indexes {
         send(&writer, database, &[words([b"FT.DROPINDEX", name])])?;
     }
-    for names in [&found.leftovers, found.to_delete(selection)] {
+    // Deleting first frees memory for the rest. Without a saved backup, keys go only after all writes have
+    // succeeded.
+    let deleted = found.to_delete(selection);
+    let (first, last) = deleted.split_at(if selection.database.is_some() { deleted.len() } else { 0 });
+    for names in [&found.leftovers, first] {
         delete(&writer, names, group.placement.is_alone())?;
     }
     if !found.to_write.is_empty() {
@@ -47,6 +51,7 @@ pub(super) fn apply(
         });
         load::put_back(items(&earlier.files, found, room)?, target, selection.replaces)?;
     }
+    delete(&writer, last, group.placement.is_alone())?;
     for name in &found.created_indexes {
         send(&writer, database, &earlier.indexes[name].commands(name))?;
     }

@@ -9,15 +9,15 @@ use clap::CommandFactory as _;
 /// A sample value for each placeholder of a format string.
 fn sample(placeholder: &str) -> &'static str {
     match placeholder {
-        "id" | "group" | "groups" | "old" | "new" | "node" => "3",
+        "id" | "group" | "groups" | "old" | "new" | "node" | "into" => "3",
         "address" | "client" | "join" => "h3:7",
         "host" | "former" | "name" => "h3",
         "data" => "folder",
         "archive" | "place" => "archive",
-        "out" => "backup.snap",
+        "out" | "from" => "backup.snap",
         "source" => "redis://h1:6",
         "scan" => " --scan",
-        "servers" => " --servers h1:6",
+        "servers" | "flags" => " --servers h1:6",
         "config" => " --config quorate.toml",
         "key" => " --cluster-key cluster.key",
         other => panic!("a suggested command contains {{{other}}}: name it as the others do, or add it here"),

@@ -35,7 +35,7 @@ pub(super) fn restore(args: &RestoreArgs, count: u8) -> Result<(), Failed> {
             "--into names the restored database itself: name an empty one, or leave --into out",
         ));
     }
-    if is_archive && !has_point && selection.replaces_database() && args.into.is_none() {
+    if is_archive && !has_point && args.only.is_none() && args.into.is_none() {
         return Err(Failed::not_executed(format!(
             "{from} is a directory: name a point in time of the archive with --before or --at, or name a backup in it"
         )));
@@ -54,8 +54,7 @@ pub(super) fn restore(args: &RestoreArgs, count: u8) -> Result<(), Failed> {
         Some(recovery) => recovery.state_of(group.group()),
         None => load_backup(&groups::file_with(&args.from, |earlier| selection.is_covered(earlier, group))),
     };
-    let origin = format!("{from} {:?} {:?}", args.at, args.before);
-    let undo = Undo { directory: args.undo_dir.clone(), origin, flags: connection_flags() };
+    let undo = Undo { directory: args.undo_dir.clone(), flags: connection_flags() };
     RestoreKeys { selection, load: &load, undo, is_confirmed: args.yes }.run(&groups)?;
     args.target.confirm_coverage(&coverage.targets).map_err(|error| Failed::unknown(format!("{error:#}")))
 }

@@ -84,6 +84,7 @@ fn add_all_types(client: &mut Client) {
             "rpush list a b",
             "hset p:1 t a u b",
             "hexpire p:1 9000 fields 1 u",
+            "hexpire p:1 8000 fields 1 t",
             "expire large 9000",
         ],
     );
@@ -136,8 +137,8 @@ fn a_flushed_database_returns_with_its_indexes_and_can_be_undone() {
     assert_eq!(own.number("quorate_sessions"), 0);
     shop.ends_with(0, RESTORE, &["nothing is to be done"]);
 
-    run_all(&mut own, &["expire text 500"]);
-    shop.ends_with(0, &format!("{RESTORE} --yes"), &["changed since then: 1:text", "To undo only this run"]);
+    run_all(&mut own, &["expire text 500", "hexpire p:1 8500 fields 1 u"]);
+    shop.ends_with(0, &format!("{RESTORE} --yes"), &["2 keys changed since then", "To undo only this run"]);
     let undo = said.split('`').nth(1).unwrap().strip_prefix("quorate ").unwrap();
     assert_eq!(fs::metadata(undo.split(' ').nth(2).unwrap()).unwrap().permissions().mode() & 0o777, 0o600);
     shop.ends_with(0, undo, &["2 keys restored, 9 deleted"]);
@@ -205,4 +206,33 @@ fn a_temporary_key_expires_and_is_neither_found_nor_renamed_with_half_of_its_val
     answers(&mut own, &[("dbsize", ":0")]);
     shop.ends_with(0, &line, &["1 key restored"]);
     answers(&mut own, &[("hlen large", ":160"), ("ttl large", ":-1")]);
+}
+
+#[test]
+fn a_key_that_an_application_creates_meanwhile_is_no_longer_missing() {
+    let shop = Shop::open(1);
+    let mut own = shop.client(0, 1);
+    add_large_hash(&mut own, 40);
+    shop.ends_with(0, "backup --out backup.snap", &[]);
+    run_all(&mut own, &["flushdb"]);
+    let mut tool = Process::spawn(&mut shop.command(&format!("{RESTORE} --missing --yes")));
+    wait_closely("the first piece", || (number(&mut own, "dbsize") > 0).then_some(()));
+    run_all(&mut own, &["set large newer"]);
+    assert!(tool.child.wait().unwrap().success());
+    answers(&mut own, &[("get large", "$5 newer"), ("dbsize", ":1")]);
+}
+
+#[test]
+fn each_restore_has_its_own_undo_or_deletes_nothing_if_it_fails() {
+    let shop = Shop::open(1);
+    let mut own = shop.client(0, 1);
+    for night in ["set a 1", "set a 2"] {
+        run_all(&mut own, &[night]);
+        shop.ends_with(0, "backup --out backup.snap", &[]);
+        run_all(&mut own, &["del a"]);
+        shop.ends_with(0, &format!("{RESTORE} --missing --yes"), &["To undo this: `", "--database 1`"]);
+    }
+    run_all(&mut own, &["rename a newer", "acl setuser admin -restore"]);
+    shop.ends_with(1, "restore --from backup.snap --only * --delete --yes", &["NOPERM"]);
+    answers(&mut own, &[("exists newer", ":1")]);
 }
