@@ -13,7 +13,7 @@ use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_routing::{ClientIds, GroupSet, ParallelGroups, Router, SharedScripts, SubscriberCounts};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::info;
 
 use crate::connector::Connector;
@@ -344,12 +344,24 @@ impl Groups {
         self.news.send_modify(|news| news.is_stopping = true);
     }
 
-    /// Closes all spare sessions, and waits for the groups that serve.
-    pub(crate) async fn close_sessions(&self) {
+    /// Closes all spare sessions, and waits for the groups that serve. A group that stops serving is given up
+    /// after `grace`. Returns false in that case.
+    pub(crate) async fn close_sessions(&self, grace: Duration) -> bool {
+        let grace_end = Instant::now() + grace;
+        let mut are_closed = true;
         self.all().iter().for_each(|group| sessions::close_spares(group, Duration::ZERO));
         for group in self.all().iter().filter(|group| group.health.chosen().is_well) {
-            group.sessions.all_closed().await;
+            let outage = async {
+                sleep_until(grace_end).await;
+                // The sender is part of `group`.
+                let _ = group.health.choice().wait_for(|choice| !choice.is_well).await;
+            };
+            tokio::select! {
+                () = group.sessions.all_closed() => {}
+                () = outage => are_closed = false,
+            }
         }
+        are_closed
     }
 
     /// Whether clients can be served, and a line of text for each group. One serving group is enough:

@@ -199,7 +199,8 @@ const STOP_WAIT: Duration = Duration::from_secs(10);
 /// `STOP_WAIT` after a restore or a recovery. A retired cluster never answers, and new clients must wait
 /// until this process has ended.
 const OUTDATED_STOP_WAIT: Duration = Duration::from_secs(1);
-/// How long a stopping proxy then waits until its sessions are closed. The remaining sessions expire.
+/// How long a stopping proxy then waits until its sessions are closed. Groups that keep serving also get the
+/// rest of `STOP_WAIT`. The remaining sessions expire.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Serves until `stop` is ready, and then waits until each client has its answers. `renew` is called
@@ -304,10 +305,12 @@ async fn serve(
     let all = u32::try_from(settings.clients_max.with_sharing).unwrap_or(u32::MAX);
     let is_outdated = groups.discovery.is_outdated.load(Ordering::Relaxed);
     let wait = if is_outdated { OUTDATED_STOP_WAIT } else { STOP_WAIT };
+    let stopping_since = Instant::now();
     if timeout(wait, places.acquire_many(all)).await.is_err() {
         warn!("stopped while commands had no answer after {wait:?}");
     }
-    if !is_outdated && timeout(CLOSE_WAIT, groups.close_sessions()).await.is_err() {
+    let close_wait = wait.saturating_sub(stopping_since.elapsed()).max(CLOSE_WAIT);
+    if !is_outdated && timeout(close_wait, groups.close_sessions(CLOSE_WAIT)).await != Ok(true) {
         info!("stopped before all sessions were closed; they expire by themselves");
     }
     Ok(())

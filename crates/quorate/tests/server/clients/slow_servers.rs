@@ -77,6 +77,25 @@ fn a_proxy_waits_for_slow_servers() {
     assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(1));
 }
 
+/// Regression: the proxy gave its sessions up after two seconds, although the server answered.
+#[test]
+fn a_proxy_that_stops_closes_its_sessions_on_a_slow_server() {
+    let (server, delays) = (Server::alone(&[]), Arc::new(Delays::default()));
+    let http_port = free_port();
+    let flags = ["--no-discovery", "--http-listen", &format!("127.0.0.1:{http_port}")];
+    let proxy = Server::proxy(&delays.before(&server), &flags);
+    let mut clients = [proxy.client(), proxy.client()];
+    for client in &mut clients {
+        client.call_all(&["AUTH default any", "SET n 1"]);
+    }
+    assert_eq!(server.number("quorate_sessions"), 2);
+    delays.of_all_ms.store(SLOW_MS, SeqCst);
+    proxy.has_logged("no server answers");
+    eventually("a late answer to a health check", || ask(http_port, "/readyz").0 == 200);
+    assert!(proxy.stop().success());
+    assert_eq!(server.number("quorate_sessions"), 0);
+}
+
 #[test]
 fn replies_prove_that_a_server_serves_only_if_they_needed_a_majority() {
     let (mut cluster, delays) = (Cluster::start(3), Arc::new(Delays::default()));
