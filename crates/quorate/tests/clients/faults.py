@@ -237,7 +237,7 @@ def splits_in_a_row(cluster):
 
 
 def a_command_that_closes_connections(cluster):
-    """It is not repeated forever, because no server wants it."""
+    """It is not repeated forever, because no server wants it. Only connections that end within a second count."""
 
     async def run():
         db = quorate.asyncio.Redis(cluster.addresses)
@@ -382,7 +382,8 @@ def signals(cluster):
 
 
 # Only the first thread gets signals, and no other one should run during a fork.
-ALONE = [a_process_continues_after_fork, signals]
+# The last scenario counts attempts by the clock, and other threads would delay them.
+ALONE = [a_process_continues_after_fork, signals, a_command_that_closes_connections]
 SCENARIOS = [
     a_lost_answer,
     a_retry_of_the_library,
@@ -398,7 +399,6 @@ SCENARIOS = [
     with_tls,
     nobody_answers,
     splits_in_a_row,
-    a_command_that_closes_connections,
     a_command_that_ends_servers,
     a_session_ends_before_the_answer,
     a_killed_process_leaves_its_session_not_for_long,
