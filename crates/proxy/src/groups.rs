@@ -344,19 +344,20 @@ impl Groups {
         self.news.send_modify(|news| news.is_stopping = true);
     }
 
-    /// Closes all spare sessions, and waits for the groups that serve. A group that stops serving is given up
-    /// after `grace`. Returns false in that case.
+    /// Closes all spare sessions, and waits for that. A group that does not serve is given up after `grace`,
+    /// which is long enough for an election. Returns false in that case.
     pub(crate) async fn close_sessions(&self, grace: Duration) -> bool {
         let grace_end = Instant::now() + grace;
         let mut are_closed = true;
         self.all().iter().for_each(|group| sessions::close_spares(group, Duration::ZERO));
-        for group in self.all().iter().filter(|group| group.health.chosen().is_well) {
+        for group in self.all() {
             let outage = async {
                 sleep_until(grace_end).await;
                 // The sender is part of `group`.
                 let _ = group.health.choice().wait_for(|choice| !choice.is_well).await;
             };
             tokio::select! {
+                biased;
                 () = group.sessions.all_closed() => {}
                 () = outage => are_closed = false,
             }

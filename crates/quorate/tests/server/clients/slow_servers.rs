@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use quorate_client::blocking;
 use quorate_harness::{Cluster, Server, ask, eventually, free_port, pause, wait_closely, wait_until, words};
 use quorate_resp::Frame;
+use rustix::process::Signal;
 
 use super::javascript_library::{NEWEST, node};
 use super::python_library::VERSIONS;
@@ -94,6 +95,18 @@ fn a_proxy_that_stops_closes_its_sessions_on_a_slow_server() {
     eventually("a late answer to a health check", || ask(http_port, "/readyz").0 == 200);
     assert!(proxy.stop().success());
     assert_eq!(server.number("quorate_sessions"), 0);
+}
+
+/// Regression: the proxy gave such a group no time, so an election left its sessions behind unnoticed.
+#[test]
+fn a_proxy_that_stops_waits_for_a_group_without_a_leader() {
+    let server = Server::alone(&[]);
+    let proxy = Server::proxy(&server.address(), &[]);
+    assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(1));
+    server.signal(Signal::STOP);
+    proxy.has_logged("no server answers");
+    proxy.signal(Signal::TERM);
+    proxy.has_logged("stopped before all sessions were closed");
 }
 
 #[test]
