@@ -10,6 +10,7 @@ use quorate_raft::Position;
 use quorate_replica::Loader;
 use quorate_storage::{ClusterId, StreamCheck};
 
+use crate::old_backup;
 use crate::s3::Location;
 
 /// The most bytes that are read at once.
@@ -37,7 +38,7 @@ impl Head {
     }
 }
 
-/// `None` if the beginning is damaged, or of an early or a newer format.
+/// `None` if the beginning is damaged, or of a newer format.
 pub(crate) fn placement_in(mut file: impl Read) -> io::Result<Option<Placement>> {
     let mut read = || {
         let mut piece = Vec::new();
@@ -47,13 +48,19 @@ pub(crate) fn placement_in(mut file: impl Read) -> io::Result<Option<Placement>>
     let Some((cluster, position)) = StreamCheck::claims_of(&piece) else { return Ok(None) };
     let mut check = StreamCheck::new("the backup", cluster, position);
     let mut head = Head::new(cluster, position);
+    let mut is_early = None;
     while !piece.is_empty()
-        && check.push_to(&piece, &mut |block| head.take(block)).is_ok()
+        && check
+            .push_to(&piece, &mut |block| {
+                is_early.get_or_insert_with(|| old_backup::is_first_block(block));
+                head.take(block);
+            })
+            .is_ok()
         && head.loader.is_some()
     {
         piece = read()?;
     }
-    Ok(head.placement)
+    Ok(head.placement.or((is_early == Some(true)).then_some(Placement::ALONE)))
 }
 
 /// Like [`placement_in`], for a file on this machine or in a bucket. Fails if the file cannot be read.

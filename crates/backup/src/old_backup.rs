@@ -43,6 +43,18 @@ pub fn load_while(
     }
 }
 
+/// Whether this is the first block of such a backup. Both formats begin alike. But after the time, the older
+/// one has its fixed limit for keys, and the current one has a random seed.
+pub(crate) fn is_first_block(block: &[u8]) -> bool {
+    fn after_number(bytes: &[u8]) -> Option<&[u8]> {
+        bytes.get(bytes.iter().position(|byte| *byte < 0x80)? + 1..)
+    }
+    let [1 | 2, rest @ ..] = block else { return false };
+    let after_position = rest.get(size_of::<u128>()..).and_then(after_number).and_then(after_number);
+    let after_time = after_position.and_then(|rest| after_number(rest.get(size_of::<u64>()..)?));
+    after_time.is_some_and(|rest| rest.starts_with(&[1, 0x80, 0x80, 0x04]))
+}
+
 fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine> {
     let format = content.number()?;
     if !(1..=2).contains(&format) || content.take(16)? != file.cluster().get().to_le_bytes() {

@@ -26,6 +26,8 @@ struct NewBackup<'a> {
     args: &'a BackupArgs,
     coverage: Coverage,
     is_first_plain: bool,
+    /// A file of group 1 has corrected `is_first_plain`.
+    has_moved_first: bool,
     /// With `--to`: the name of all files, so that one path restores them.
     name: Option<String>,
     /// The cluster id of each file so far.
@@ -44,6 +46,7 @@ pub(super) fn back_up(args: &BackupArgs) -> Result<(), Failed> {
         args,
         is_first_plain: is_first_plain(args, &coverage),
         coverage,
+        has_moved_first: false,
         name: None,
         clusters: Vec::new(),
         placements: Vec::new(),
@@ -91,6 +94,11 @@ impl NewBackup<'_> {
         let is_misplaced = received.placement.is_some_and(|it| it.began_alone() != self.is_first_plain);
         if group == 1 && self.coverage.targets.len() > 1 && is_misplaced {
             output.abandon();
+            if std::mem::replace(&mut self.has_moved_first, true) {
+                return Err(Failed::not_executed(
+                    "the servers of group 1 belong to different clusters: give --servers the addresses of only one",
+                ));
+            }
             self.is_first_plain = !self.is_first_plain;
             return self.take(group);
         }

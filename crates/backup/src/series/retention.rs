@@ -26,7 +26,7 @@ pub(super) type Sets = BTreeMap<String, BTreeMap<Subdirectory, Content>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
     Group(Placement),
-    /// The file is damaged, or has an early or a newer format.
+    /// The file is damaged, or has a newer format.
     Unknown,
     /// The file may not be read, or the store has failed.
     Unreadable,

@@ -318,3 +318,46 @@ fn an_archive_of_format_1_opens() {
         check_newer_types(&mut server.client());
     }
 }
+
+#[test]
+fn keep_counts_the_complete_backups_of_all_versions() {
+    let series = TempDir::new().unwrap();
+    let versions =
+        ["766b211", "8ad3ecf", "186eaae", "bcc8f6d5", "4d840e8c", "4d840e8c-groups", "0c807959", "01815a7e"];
+    let store = |from: &Path, directory: &str, day: usize| {
+        let to = series.path().join(directory).join(format!("quorate-202601{day:02}T000000Z.snap"));
+        std::fs::create_dir_all(to.parent().unwrap()).unwrap();
+        std::fs::copy(from, &to).ok().map(|_| to)
+    };
+    let backups = Vec::from_iter((1..).zip(versions).map(|(day, version)| {
+        if version == "8ad3ecf" {
+            return vec![
+                store(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/8ad3ecf.snap"), "", day)
+                    .unwrap(),
+            ];
+        }
+        let (_directory, path) = unpacked(version);
+        // The newest backup lacks group 2, so it must not count.
+        store(&path.join("group-1/backup.snap"), "group-1", 20);
+        ["", "group-1", "group-2"]
+            .iter()
+            .filter_map(|it| store(&path.join(it).join("backup.snap"), it, day))
+            .collect()
+    }));
+    assert_eq!(backups.concat().len(), versions.len() + 1);
+    let server = Server::alone(&[]);
+    let keep = versions.len().to_string();
+    for runs in 1..=versions.len() {
+        succeeds(&[
+            "backup",
+            "--to",
+            series.path().to_str().unwrap(),
+            "--keep",
+            &keep,
+            "--servers",
+            &server.address(),
+        ]);
+        let kept = Vec::from_iter(backups.concat().into_iter().filter(|file| file.exists()));
+        assert_eq!(kept, backups[runs..].concat(), "after {runs} runs");
+    }
+}
