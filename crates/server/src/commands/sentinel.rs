@@ -127,8 +127,15 @@ fn master_address(server: &Server, id: NodeId) -> Option<Address> {
     let Address { host, port } = server.topology.address(id, PortKind::Plain)?;
     // With one group, the machines get their proxies one after the other.
     let is_like_here = id == server.config.id || server.config.placement().groups() > 1;
-    let is_sharded =
-        if is_like_here { server.config.is_sharded() } else { server.peers.reports.is_sharded(id) };
+    let (port, is_sharded) = match server.peers.reports.plain_port(id) {
+        _ if is_like_here => (port, server.config.is_sharded()),
+        // The machine has just got or lost its proxy, and its report is older than its greeting.
+        Some((reported, is_sharded)) if reported.abs_diff(port) == GROUP_PORT_STEP => (reported, is_sharded),
+        Some((_, is_sharded)) => (port, is_sharded),
+        // Only the first report says whether this distance comes from a proxy.
+        None if port.abs_diff(server.config.client_address().port) == GROUP_PORT_STEP => return None,
+        None => (port, server.config.is_sharded()),
+    };
     let step = if is_sharded { GROUP_PORT_STEP } else { 0 };
     Some(Address { host, port: port.checked_sub(step)? })
 }

@@ -212,8 +212,10 @@ impl Reports {
         !self.is_silent(id) && self.heard.borrow().get(&id).is_none_or(|heard| is_ready(&heard.report))
     }
 
-    pub(crate) fn is_sharded(&self, id: NodeId) -> bool {
-        self.heard.borrow().get(&id).is_some_and(|heard| heard.report.is_sharded)
+    /// The port of this server for clients, and whether its machine has a proxy. A restart changes both, so
+    /// they must come from the same report.
+    pub(crate) fn plain_port(&self, id: NodeId) -> Option<(u16, bool)> {
+        Some((self.address(id, PortKind::Plain)?.port, self.heard.borrow().get(&id)?.report.is_sharded))
     }
 
     /// Whether the proxy on the machine of this server does not answer.
