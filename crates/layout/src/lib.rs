@@ -12,6 +12,7 @@
 //! | [`plan`] | the changes of members that reach an operator's goal |
 //! | [`succession`] | which cluster is a group after a restore or a recovery, and when that cluster may start |
 //! | [`splitting`] | where the child of a split is founded, and whether its machines keep it |
+//! | [`takeover`] | when a parent gives up its child's keys, and which repairs a split allows |
 //! | [`holding`] | whether a machine takes a group, and when it gives a group up |
 //! | [`leaders`] | which leadership to transfer, so that all machines have about the same work |
 //! | [`health`] | whether the cluster is healthy |
@@ -43,6 +44,7 @@ mod sabotage;
 pub mod service;
 pub mod splitting;
 pub mod succession;
+pub mod takeover;
 
 /// The number of copies of each group, unless the operator asks for another number.
 pub const COPIES: usize = 3;

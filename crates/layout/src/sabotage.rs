@@ -9,6 +9,7 @@ use crate::holding::{Directory, Holdings, NotAdmitted, Room};
 use crate::map::{GroupMap, Map};
 use crate::plan::{Group, Health, Layout};
 use crate::service::{Delay, Progress, ServerCondition};
+use crate::splitting::SplitState;
 
 pub(crate) fn may_found_empty() -> Option<bool> {
     is_on("founded-twice").then_some(true)
@@ -163,4 +164,29 @@ pub(crate) fn was_never_committed() -> Option<bool> {
 
 pub(crate) fn may_release() -> Option<bool> {
     is_on("released-before-takeover").then_some(true)
+}
+
+pub(crate) fn outlives_parent() -> Option<bool> {
+    is_on("child-discarded-with-parent").then_some(false)
+}
+
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn owner_of_upper_half(parent: &SplitState) -> Option<Option<&str>> {
+    is_on("successor-releases-nothing").then_some(parent.chosen.as_deref())
+}
+
+pub(crate) fn allows_restore() -> Option<bool> {
+    is_on("parent-restored-in-takeover").then_some(true)
+}
+
+pub(crate) fn await_founders() -> Option<()> {
+    is_on("restored-beside-founders").then_some(())
+}
+
+pub(crate) fn has_lost_track_of() -> Option<bool> {
+    is_on("restored-beside-unknown-child").then_some(false)
+}
+
+pub(crate) fn await_dropped() -> Option<()> {
+    is_on("restored-beside-dropped-child").then_some(())
 }

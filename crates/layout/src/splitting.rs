@@ -59,7 +59,8 @@ pub enum Fate {
     Chosen,
     /// The child has never served, and never will, so its data can be deleted.
     Cancelled,
-    /// A restore or a recovery has replaced the parent. The child may be all that is left of its keys.
+    /// A restore or a recovery has given the child's keys to another cluster. The child may have newer
+    /// writes, so its data is set aside.
     Orphaned,
 }
 
@@ -71,16 +72,31 @@ impl Split {
         let is_retired = |cluster: &str| map.retired.contains_key(cluster);
         match map.cluster_of(self.child) {
             Some(known) if child == Some(known) => return Fate::Chosen,
-            _ if is_retired(&self.cluster) || child.is_some_and(is_retired) => return Fate::Orphaned,
+            _ if child.is_some_and(is_retired) => return Fate::Orphaned,
+            None if is_retired(&self.cluster) && child.is_some() && self.outlives_parent(map) => {
+                return Fate::Open;
+            }
+            _ if is_retired(&self.cluster) => return Fate::Orphaned,
             Some(_) | None => {}
         }
         let Some(parent) = parent.filter(|parent| self.is_known_to(parent)) else { return Fate::Open };
         match &parent.chosen {
             chosen if parent.split.as_ref() == Some(self) => chosen.as_deref().map_or(Fate::Open, by_name),
             _ if self.was_never_committed(parent) => Fate::Cancelled,
-            // The parent no longer knows which attempt has succeeded.
+            // The parent no longer knows which attempt has succeeded, and after a restore, nor does the map.
+            _ if self.is_child_replaced(map) => Fate::Orphaned,
             _ => map.cluster_of(self.child).map_or(Fate::Open, by_name),
         }
+    }
+
+    /// Whether the successor of the parent leaves the upper half to a child too.
+    fn outlives_parent(&self, map: &Map) -> bool {
+        sabotage!(outlives_parent());
+        map.groups.get(&self.parent).is_none_or(|successor| successor.groups >= Some(self.child))
+    }
+
+    fn is_child_replaced(&self, map: &Map) -> bool {
+        map.successions.get(&self.child).is_some_and(|it| it.successor.is_some())
     }
 
     fn is_known_to(&self, parent: &SplitState) -> bool {
@@ -93,7 +109,7 @@ impl Split {
         parent.groups < self.child
     }
 
-    /// Whether the parent may remove the child's keys, by this report of any server of the chosen child.
+    /// Whether the parent may remove the child's keys, by this report of a server of the child.
     pub fn may_release(&self, child: &SplitState) -> bool {
         sabotage!(may_release());
         child.followed.is_none() && child.groups >= self.child

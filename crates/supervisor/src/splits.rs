@@ -4,13 +4,14 @@
 //! 1. The first founder fetches a backup of the parent, and sends it to the other founders (`copying`).
 //! 2. It stores the members of the child. All founders learn them, and start their servers.
 //! 3. The machine that leads the child carries the parent's log to it, and commits the split (`carrying`).
-//! 4. The machines of the parent release the split when the child has taken over.
+//! 4. The machines of the parent release the split when the child, or its successor, serves.
 //!
 //! Each step can be repeated after a crash. [`quorate_layout::splitting`] decides what becomes of the child.
 
 mod carrying;
 mod copying;
 pub mod progress;
+pub mod repairs;
 pub mod sizes;
 
 use std::cell::RefCell;
@@ -21,6 +22,7 @@ use std::rc::Rc;
 use anyhow::{Context as _, bail, ensure};
 use quorate_layout::map::GroupMap;
 use quorate_layout::splitting::{Fate, Split};
+use quorate_layout::takeover::Phase;
 use quorate_resp::Frame;
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinHandle, spawn_local};
@@ -53,6 +55,8 @@ pub struct SplitReport {
     pub server: Option<GroupServer>,
     /// The bytes of the child's backup that have arrived here.
     pub copied_bytes: u64,
+    /// The host names of the founders. No map has them if those machines fail before the takeover.
+    pub founders: BTreeMap<u64, String>,
     /// The latest failure of a step on this machine, with its attempt.
     pub trouble: Option<(u64, String)>,
     /// For each full group that the machine leads: the lowest number of groups that would relieve it.
@@ -69,6 +73,7 @@ pub(crate) struct Splits {
     for_child: Task,
     for_parent: Task,
     measuring: Task,
+    founders: RefCell<BTreeMap<u64, String>>,
     trouble: RefCell<Option<(u64, String)>>,
     reliefs: RefCell<BTreeMap<u8, u8>>,
 }
@@ -96,6 +101,7 @@ pub(crate) fn report(supervisor: &Supervisor) -> SplitReport {
     SplitReport {
         server: split.and_then(|split| supervisor.slots.get(&split.child)?.borrow().describe()),
         copied_bytes: split.map_or(0, |split| crate::spares::bytes_in(&supervisor.store.for_child(split))),
+        founders: supervisor.splits.founders.borrow().clone(),
         trouble: supervisor.splits.trouble.borrow().clone(),
         reliefs: supervisor.splits.reliefs.borrow().clone(),
         child,
@@ -121,9 +127,13 @@ pub(crate) fn advance(supervisor: &Rc<Supervisor>) {
     supervisor.splits.measuring.start(sizes::find_reliefs(Rc::clone(supervisor)));
     if is_under_way(supervisor) {
         let view = supervisor.view();
+        let ids = view.known_splits().flat_map(|split| &split.founders);
+        supervisor.splits.founders.replace(ids.filter_map(|id| Some((*id, view.host_of(*id)?))).collect());
         settle(supervisor, &view);
-        if let Some((split, _)) = view.split() {
-            release(supervisor, &view, split);
+        for (split, phase) in view.phases() {
+            if phase == Phase::Served {
+                release(supervisor, &view, split);
+            }
             found(supervisor, &view, split).unwrap_or_else(|error| complain(supervisor, split, &error));
         }
     }
@@ -227,13 +237,12 @@ fn install(supervisor: &Supervisor, split: &Split, members: &GroupMap) -> anyhow
     supervisor.promise(|state| drop(state.installing.insert(group, path)))
 }
 
-/// Lets the parent remove the child's keys, if the child has taken over. Each machine of the parent may do
+/// Lets the parent remove the child's keys. Each machine of the parent may do
 /// that, so a supervisor that hangs delays nothing.
 fn release(supervisor: &Rc<Supervisor>, view: &View, split: &Split) {
-    let chosen = view.split_state(split.parent, &split.cluster).and_then(|parent| parent.chosen.as_ref());
-    let child = chosen.and_then(|cluster| view.split_state(split.child, cluster));
+    let is_committed = view.split_state(split.parent, &split.cluster).is_some_and(|it| it.chosen.is_some());
     let is_here = view.servers(split.parent).any(|(machine, _)| machine.id == supervisor.own.id);
-    if is_here && child.is_some_and(|child| split.may_release(child)) {
+    if is_here && is_committed {
         let (own, split) = (Rc::clone(supervisor), split.clone());
         supervisor.splits.for_parent.start(async move {
             let released = async {

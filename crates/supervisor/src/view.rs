@@ -72,13 +72,18 @@ impl View {
 
     /// The host name of a machine, also if it is down.
     pub fn name(&self, id: u64) -> String {
+        self.host_of(id).unwrap_or_else(|| format!("server {id}"))
+    }
+
+    /// Like [`Self::name`]. `None` if no machine knows the name.
+    pub fn host_of(&self, id: u64) -> Option<String> {
         let mut places = self.map.groups.values().filter_map(|members| members.members.get(&id));
         let in_map =
             || places.find_map(|place| place.peer.parse::<Address>().ok()).map(|address| address.host);
         self.machine(id)
             .map(|machine| machine.name.clone())
             .or_else(in_map)
-            .unwrap_or_else(|| format!("server {id}"))
+            .or_else(|| self.machines.iter().find_map(|machine| machine.splits.founders.get(&id).cloned()))
     }
 
     /// The servers of this group, each with its machine.

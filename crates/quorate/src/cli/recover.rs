@@ -2,10 +2,10 @@
 //! permanently lost.
 
 use std::io::{self, BufRead, IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use quorate::machine_start;
 use quorate_basis::file_disk::FileDisk;
@@ -13,9 +13,12 @@ use quorate_basis::groups::directory_of;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{servers, shell_word, utc};
 use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_replica::Machine;
 use quorate_replica::cluster::force_recover::{self, Found, Survivor};
+use quorate_replica::machine::splits::{Attempt, Following};
 use quorate_storage::force_recover::{RECOVERING_FILE, Recovered};
 use quorate_storage::{Disk, Incarnation, Outcome};
+use quorate_supervisor::splits::repairs::found_again;
 
 use super::{Failed, backup_file, complain, print};
 
@@ -45,6 +48,9 @@ pub(crate) struct RecoverArgs {
     /// Only shows what the data directory contains, and changes nothing
     #[arg(long)]
     show: bool,
+    /// Writes the data to a new backup file, and changes nothing in the directory
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["show", "yes_lose_data"])]
+    out: Option<PathBuf>,
     /// Prints JSON, one object on each line
     #[arg(long)]
     json: bool,
@@ -61,8 +67,9 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
     drop(progress);
     let survivor = match found.with_context(directory)? {
         Found::Survivor(survivor) => survivor,
-        Found::Unfinished(_) if args.show => {
-            let error = anyhow!("a recovery was confirmed but not finished: run this again without --show");
+        Found::Unfinished(_) if args.show || args.out.is_some() => {
+            let error =
+                anyhow!("a recovery was confirmed but not finished: run this again without --show or --out");
             return Err(error.context(directory()).into());
         }
         Found::Unfinished(unfinished) => {
@@ -70,6 +77,13 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
             return print_recovered(args, &unfinished.finish().with_context(directory)?);
         }
     };
+    if let Some(out) = &args.out {
+        return Ok(write_backup(args, *survivor, out).with_context(|| out.display().to_string())?);
+    }
+    if !args.show && !survivor.machine().is_recoverable() {
+        let why = describe_split(args, survivor.machine());
+        return Err(Failed::not_executed(format!("nothing was changed. {}", why.trim_end())));
+    }
     print(if args.json { in_json(&survivor) } else { in_words(args, &survivor) }).with_context(directory)?;
     if args.show {
         return Ok(());
@@ -83,6 +97,52 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
             Err(Failed::unknown(format!("{}: not finished, run this again: {error}", directory())))
         }
         Err(error) => Err(anyhow::Error::from(error).context(directory()).into()),
+    }
+}
+
+fn write_backup(args: &RecoverArgs, survivor: Survivor, out: &Path) -> anyhow::Result<()> {
+    ensure!(!out.exists(), "the file exists already: name another one");
+    let json = in_json(&survivor);
+    let mut machine = survivor.into_machine();
+    if !machine.is_recoverable() {
+        machine.narrow_to(machine.own_placement()).map_err(anyhow::Error::msg)?;
+    }
+    let file = backup_file::temporary(|directory| backup_file::write(&machine, directory))?;
+    backup_file::copy(&file, &std::path::absolute(out)?)?;
+    let text = format!(
+        "{}: {}\nIt lacks the writes that have not reached this server, and may have some that were never committed.\n",
+        out.display(),
+        backup_file::describe(&machine)
+    );
+    print(if args.json { json } else { text })?;
+    Ok(())
+}
+
+/// What a recovery means for a split that is under way; empty if there is none.
+fn describe_split(args: &RecoverArgs, machine: &Machine) -> String {
+    let parent = machine.keyspace().placement().group();
+    let data = shell_word(&args.data);
+    match (machine.following(), machine.split_attempt()) {
+        (Some(Following { child, .. }), _) => format!(
+            "This server of group {child} has not taken over its keys from group {parent}, so it cannot be recovered. Use \
+             the first of these ways that is possible:\n  \
+             1. Give the split up with `quorate machines split --cancel`.\n  \
+             2. Recover another server of group {child}, which has taken over.\n  \
+             3. Use the keys that group {parent} still keeps, with {}.\n  \
+             4. Use the older keys of this server, with `quorate recover --data {data} --out child.snap`, and then \
+             `quorate machines restore --from child.snap --group {child}`.\n",
+            found_again(parent, child)
+        ),
+        (None, Some(Attempt { child, commit: Some(_), .. })) => format!(
+            "This group keeps the keys of group {child} until that group serves, also after the recovery. If group {child} \
+             has not taken over yet, it must then be founded again: `quorate status` says how.\n"
+        ),
+        (None, Some(Attempt { child, .. })) => {
+            format!(
+                "The recovery cancels the split for group {child}, unless a running machine knows that it was committed.\n"
+            )
+        }
+        (None, None) => String::new(),
     }
 }
 
@@ -109,7 +169,7 @@ fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
         .collect();
     format!(
         "{}: server {} of cluster {}, founded by {}\nterm {}, last entry {}, {snapshot}, {} entries after it\n{}\n\
-         time of the last entry {}\n{torn}{left_out}\n{WARNING}\n\n",
+         time of the last entry {}\n{torn}{left_out}{}\n{WARNING}\n\n",
         args.data.display(),
         directory.identity.node.get(),
         machine.cluster(),
@@ -119,6 +179,7 @@ fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
         directory.entry_count(),
         backup_file::describe(machine),
         utc(machine.now_ms()),
+        describe_split(args, machine),
     )
 }
 

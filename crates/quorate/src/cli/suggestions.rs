@@ -9,7 +9,7 @@ use clap::CommandFactory as _;
 /// A sample value for each placeholder of a format string.
 fn sample(placeholder: &str) -> &'static str {
     match placeholder {
-        "id" | "group" | "groups" | "old" | "new" | "node" | "into" => "3",
+        "id" | "group" | "groups" | "old" | "new" | "node" | "into" | "parent" | "child" => "3",
         "address" | "client" | "join" => "h3:7",
         "host" | "former" | "name" => "h3",
         "data" => "folder",

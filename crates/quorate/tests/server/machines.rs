@@ -14,6 +14,7 @@ mod restarts;
 mod restoring;
 mod service;
 mod splitting;
+mod takeover;
 mod zones;
 
 use std::sync::Arc;

@@ -8,3 +8,4 @@ pub(crate) mod lossy_network;
 pub(crate) mod peer_tls;
 pub(crate) mod programs;
 pub(crate) mod scripted_source;
+pub(crate) mod splits;

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use quorate_raft::Position;
+use quorate_raft::{Entry, Payload, Position};
 use quorate_storage::force_recover::{self, ForceRecoverError, Recovered, Unfinished};
 use quorate_storage::{ClusterId, Disk, Incarnation, ReadError, SnapshotWriter};
 
 use super::recovery_marks::left_out;
-use crate::machine::entry::{amended, describe_write};
+use crate::machine::entry::{EntryPayload, amended, describe_write, parse};
 use crate::machine::{CannotApply, Machine};
 use crate::transfer::snapshot_worker;
 
@@ -71,12 +71,10 @@ pub fn open(
         force_recover::Found::Unfinished(unfinished) => return Ok(Found::Unfinished(unfinished)),
     };
     let cluster = directory.identity.cluster().expect("a survivor belongs to a cluster");
-    let mut machine = match loaded {
-        // A restored cluster begins with the snapshot of the original cluster, until it writes its own.
-        Some(machine) if machine.cluster() != cluster => machine.into_new_cluster(cluster),
-        Some(machine) => machine,
-        None => Machine::new(cluster),
-    };
+    // The loop below reports an entry that cannot be read.
+    let follows = || directory.entries().map_while(Result::ok).any(|entry| is_of_parent(&entry));
+    let mut machine =
+        loaded.map_or_else(|| Machine::new(cluster), |it| it.into_first_state_of(cluster, follows));
     let (skipped, mut marks) =
         left_out(&**disk, &directory.identity, machine_start).map_err(ForceRecoverError::from)?;
     let mut left_out = Vec::new();
@@ -90,6 +88,11 @@ pub fn open(
     }
     marks.finish(&**disk).map_err(ForceRecoverError::from)?;
     Ok(Found::Survivor(Box::new(Survivor { directory, machine, left_out })))
+}
+
+/// Whether this entry of a child carries an entry of its parent.
+pub fn is_of_parent(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Data(data) if matches!(parse(data), Ok(EntryPayload::Follow(_))))
 }
 
 impl Survivor {
@@ -108,6 +111,11 @@ impl Survivor {
         &self.machine
     }
 
+    /// Unlocks the directory, and returns the state after its last log entry.
+    pub fn into_machine(self) -> Machine {
+        self.machine
+    }
+
     /// Rewrites the data directory so that this server is the only member of a new cluster. The new cluster
     /// starts with this state, but all sessions have expired. `progress` is called with the bytes of the new
     /// snapshot. The result is durable.
@@ -115,14 +123,18 @@ impl Survivor {
     /// # Errors
     /// If the disk failed or is full. The directory is then completely the old one or the new one, and the
     /// call can be retried.
+    ///
+    /// # Panics
+    /// Unless the state [is recoverable](Machine::is_recoverable).
     pub fn found_again(
         self,
         incarnation: Incarnation,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Recovered, RecoverError> {
+        assert!(self.machine.is_recoverable(), "a child that follows would never serve");
         let mut machine = Some(self.machine);
         let mut write = |disk: &Arc<dyn Disk>, cluster: ClusterId, position: Position| {
-            let machine = machine.take().expect("one snapshot is written").into_new_cluster(cluster);
+            let machine = machine.take().expect("one snapshot is written").into_recovered(cluster);
             let snapshot = machine.snapshot();
             let digest = snapshot.digest();
             let mut writer = SnapshotWriter::create(Arc::clone(disk), cluster, position)?;

@@ -5,6 +5,9 @@
 //! replays its log after a start, or if the other server reaches a voter that the leader cannot reach. If
 //! nothing else speaks for or against the other server, it leads better if it is *preferred*, that is, in the
 //! zone of `--leader-zone`, and the leader is not.
+//!
+//! The child of a split gets its parent's log only from the supervisor beside its leader. That supervisor may
+//! hang, or may not reach the parent. So while no entries arrive, the servers of a child lead in turns.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +36,10 @@ const PREFERRED_AFTER_MS: u64 = 10_000;
 const PREFERRED_LASTS_MS: u64 = 600_000;
 /// Milliseconds until the leader tries another handover, if no server took over.
 const HAND_OVER_AGAIN_MS: u64 = 5_000;
+/// Milliseconds for which the leader of a child waits for the next entry of its parent.
+const PARENT_WAIT_MS: u64 = 3_000;
+/// That wait doubles with each turn, at most this many times, because a large entry may need longer.
+const PARENT_TURNS_MAX: u32 = 4;
 
 /// Milliseconds between two searches for a better leader.
 const LOOK_EVERY_MS: u64 = 100;
@@ -55,6 +62,9 @@ pub(super) struct Succession {
     /// How many handovers to a preferred server have not lasted, and when the latest one began. The wait
     /// before the next handover doubles each time, because that server may keep failing.
     to_preferred: (u32, u64),
+    /// In a child: how often this server has handed over while it waited for the parent's entry after this
+    /// index.
+    turns: (u32, Index),
 }
 
 impl Succession {
@@ -67,6 +77,12 @@ impl Succession {
         match advantage {
             Advantage::Disk | Advantage::Replay => HAND_OVER_AFTER_MS,
             Advantage::Reach => UNREACHED_MS << self.returns.min(RETURNS_MAX),
+            Advantage::Parent(followed) => {
+                if self.turns.1 != followed {
+                    self.turns = (0, followed);
+                }
+                PARENT_WAIT_MS << self.turns.0.min(PARENT_TURNS_MAX)
+            }
             Advantage::Zone => {
                 let (failures, since_ms) = &mut self.to_preferred;
                 if now_ms - *since_ms >= PREFERRED_LASTS_MS {
@@ -85,6 +101,8 @@ pub(crate) enum Advantage {
     Replay,
     Reach,
     Zone,
+    /// The server may get the parent's entries after this index.
+    Parent(Index),
 }
 
 /// How well a server could lead. The fields are compared in order, and the first difference decides.
@@ -205,6 +223,9 @@ impl Member {
             {
                 Some((id, Advantage::Replay))
             }
+            _ if let Some(following) = self.group.machine.following() => {
+                self.next_carrier().map(|id| (id, Advantage::Parent(following.position.index)))
+            }
             Some((id, best))
                 if best.has_room >= own_fitness.has_room && best.reached > own_fitness.reached =>
             {
@@ -213,6 +234,20 @@ impl Member {
             Some((id, best)) if best.has_better_zone(own_fitness) => Some((id, Advantage::Zone)),
             Some(_) | None => None,
         }
+    }
+
+    /// The next voter of a child in the order of the node ids, if this leader has nothing left to apply.
+    fn next_carrier(&self) -> Option<NodeId> {
+        sabotage!(next_carrier());
+        let node = self.group.node();
+        let is_fit = |id: &NodeId| {
+            *id != node.id()
+                && self.can_take_over(*id)
+                && !self.is_disk_short(*id)
+                && !self.succession.asked.contains(id)
+        };
+        let next = node.voters().iter().copied().filter(is_fit).min_by_key(|id| (*id < node.id(), *id));
+        next.filter(|_| self.group.machine.applied() == node.last().index)
     }
 
     /// Hands over if another server has been a better leader for a while.
@@ -251,6 +286,13 @@ impl Member {
                 let (failures, _) = self.succession.to_preferred;
                 self.succession.to_preferred = (failures.saturating_add(1), self.group.uptime_ms);
                 return out.inform(format!("server {} takes over, because it is in --leader-zone", to.get()));
+            }
+            Advantage::Parent(_) => {
+                self.succession.turns.0 = self.succession.turns.0.saturating_add(1);
+                return out.inform(format!(
+                    "server {} takes over, because this machine gets no entries from the group that is split",
+                    to.get()
+                ));
             }
             Advantage::Replay => {
                 return out.inform(format!("server {} takes over, because it has applied its log", to.get()));

@@ -1,8 +1,8 @@
 //! Deliberate bugs in the split of a group.
 
 use quorate_keyspace::Placement;
-use quorate_raft::Index;
 use quorate_raft::sabotage::{correctly, is_on};
+use quorate_raft::{Index, NodeId};
 use quorate_storage::ClusterId;
 
 use crate::command::{Reply, ReplyError};
@@ -99,4 +99,26 @@ pub(crate) fn hide_foreign_keys(machine: &mut Machine, own: Placement) -> Option
         machine.keyspace.set_placement(own);
         Reply::OK
     })
+}
+
+/// A recovered parent removes its child's keys at once.
+pub(crate) fn into_recovered(machine: &Machine, cluster: ClusterId) -> Option<Machine> {
+    is_on("recovery-releases-parent").then(|| machine.clone().into_new_cluster(cluster))
+}
+
+/// A child is recovered although it still follows.
+pub(crate) fn is_recoverable() -> Option<bool> {
+    is_on("following-child-recovered").then_some(true)
+}
+
+/// A recovery takes a child without a snapshot of its own for a restored parent.
+pub(crate) fn into_first_state_of(machine: &Machine, cluster: ClusterId) -> Option<Machine> {
+    (is_on("child-recovered-as-parent") && machine.cluster() != cluster)
+        .then(|| machine.clone().into_new_cluster(cluster))
+}
+
+/// The leader of a child stays, although its supervisor brings no entries of the parent.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn next_carrier() -> Option<Option<NodeId>> {
+    is_on("one-machine-holds-up-takeover").then_some(None)
 }

@@ -10,6 +10,7 @@
 //! | `server`, `dispatch` | a real replica with the real `Clients` |
 //! | `disk` | a server's log and snapshots |
 //! | `split_states` | checks what machines and restores conclude from old states of the groups |
+//! | `split_repairs` | checks what each repair would make of the data in each stage of a split |
 //! | `splitter` | the operator who splits groups, and the invariants of a split |
 //! | `courier` | the promise that a blocked client misses nothing in a split |
 //! | `scout` | how a proxy hears of a split |
@@ -36,6 +37,7 @@ mod proxy;
 mod scout;
 mod server;
 mod sharing;
+mod split_repairs;
 mod split_states;
 mod splitter;
 mod uplink;
@@ -78,6 +80,8 @@ struct Settings {
     is_calm: bool,
     /// The applications send nothing during the only split, so they may leave before a proxy has heard of it.
     ends_quietly: bool,
+    /// At the commit of the last split, the supervisor beside the child's leader hangs for ever.
+    has_hung_supervisor: bool,
     /// `--whole-database-0` of the servers.
     is_whole: bool,
     /// A proxy knows the sharding only after a group has served, as a real proxy does.
@@ -194,6 +198,7 @@ impl Scenario {
             splits,
             is_calm,
             ends_quietly,
+            has_hung_supervisor: !is_calm && seed % 7 == 5,
             is_whole,
             learns_sharding: matches!(setup, Setup::WholeDatabase0 | Setup::Splits),
             wait: prng.between(4, 12) * SECOND,
@@ -335,6 +340,7 @@ impl Scenario {
                 else {
                     return Ok(());
                 };
+                splitter.repairs.watch(machine, &self.servers[place].disk)?;
                 splitter.watch(place, machine, &mut self.record, network.now())
             }
             Process::Proxy(place) => {

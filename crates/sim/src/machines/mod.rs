@@ -14,6 +14,7 @@
 //! | `health` | a separate scenario: the verdict on a cluster with faults |
 //! | `restores` | a separate scenario: operators restore and recover a group, and undo that |
 //! | `rollout` | a separate scenario: an orchestrator restarts the machines one after the other |
+//! | `splits` | a separate scenario: an operator repairs the groups in every phase of a split |
 
 mod cluster;
 mod commands;
@@ -21,6 +22,7 @@ mod health;
 mod proxies;
 mod restores;
 mod rollout;
+mod splits;
 mod world;
 
 use crate::migrations::Violation;
@@ -34,6 +36,7 @@ pub fn run(seed: u64) -> Result<u64, Violation> {
         .and_then(|()| health::run(seed))
         .map_err(|what| Violation { what, trace: Vec::new() })?;
     restore(seed)?;
+    splits::run(seed)?;
     world::World::new(seed).run()
 }
 

@@ -87,7 +87,7 @@ fn host(id: u64) -> String {
     format!("host{id}")
 }
 
-fn members(cluster: &str, directories: impl IntoIterator<Item = (u64, u64)>) -> GroupMap {
+pub(super) fn members(cluster: &str, directories: impl IntoIterator<Item = (u64, u64)>) -> GroupMap {
     let place = |(id, incarnation): (u64, u64)| {
         (id, Place { incarnation, is_voter: true, peer: format!("{}:1", host(id)), client: String::new() })
     };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_basis::wording::list;
 use quorate_layout::splitting::Split;
+use quorate_layout::takeover::Phase;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -17,6 +18,8 @@ use crate::view::View;
 const SPLIT_STALL_MAX: Duration = Duration::from_secs(30);
 /// A slow speed of writing or loading a snapshot, during which no report changes.
 const SNAPSHOT_BYTES_PER_S: u64 = 10 << 20;
+/// The reports of two machines differ in age by less than this.
+const REPORTS_APART_MAX: Duration = Duration::from_secs(6);
 /// A proxy needs at most this long to find a group that has a leader.
 const PROXY_STALL_MAX: Duration = Duration::from_secs(10);
 
@@ -26,6 +29,8 @@ const PROXY_STALL_MAX: Duration = Duration::from_secs(10);
 pub struct Stalls {
     /// The attempt of a split that makes no progress.
     split: Option<u64>,
+    /// Parent and child disagree on whether their split has happened.
+    is_split_broken: bool,
     /// The machine's proxy runs, but reaches none of the groups that have a leader.
     is_proxy_cut_off: bool,
 }
@@ -34,6 +39,7 @@ pub struct Stalls {
 #[derive(Default)]
 pub(super) struct StallTimers {
     split: Option<SplitTimer>,
+    broken_split: Option<Instant>,
     proxy: Option<Instant>,
 }
 
@@ -62,7 +68,9 @@ impl StallTimers {
             .is_some_and(|it| it.is_sharded && !it.is_proxy_down && it.proxy_serves.is_empty());
         let is_cut_off = reaches_none && (1..=view.groups).any(|group| view.leader(group).is_some());
         self.proxy = is_cut_off.then(|| self.proxy.unwrap_or(now));
+        self.broken_split = view.broken_split().map(|_| self.broken_split.unwrap_or(now));
         Stalls {
+            is_split_broken: self.broken_split.is_some_and(|since| now - since >= REPORTS_APART_MAX),
             split: self.split.as_ref().filter(is_stuck).map(|timer| timer.split.attempt),
             is_proxy_cut_off: self.proxy.is_some_and(|since| now - since >= PROXY_STALL_MAX),
         }
@@ -80,23 +88,47 @@ impl View {
                 machine.client
             ))
         });
-        of_proxies.chain(self.stuck_split())
+        let is_lasting = self.machines.iter().any(|machine| machine.stalls.is_split_broken);
+        of_proxies.chain(self.stuck_split()).chain(self.broken_split().filter(|_| is_lasting))
     }
 
     fn stuck_split(&self) -> Option<Finding> {
-        let (Split { parent, child, attempt, founders, .. }, is_committed) = self.split()?;
-        self.machines.iter().find(|machine| machine.stalls.split == Some(*attempt))?;
-        let hosts = list(founders.iter().map(|id| self.name(*id)));
-        Some(match is_committed {
-            false => MachineProblem::SplitStuck.says(&format!(
-                "The split of group {parent} makes no progress: see the logs of {hosts}, or give it up with `quorate \
-                 machines split --cancel`"
-            )),
-            true => MachineProblem::SplitUnreleased.says(&format!(
-                "Group {parent} still keeps the keys and the log for group {child}, so its disks fill: start or restart {hosts}. \
-                 Do not recover or restore group {parent} before group {child} serves"
-            )),
-        })
+        let (split @ Split { parent, child, .. }, phase) =
+            self.phases().min_by_key(|(split, _)| split.child)?;
+        self.machines.iter().find(|machine| machine.stalls.split == Some(split.attempt))?;
+        let advice = match phase {
+            Phase::Copying | Phase::InDoubt => {
+                return Some(MachineProblem::SplitStuck.says(&format!(
+                    "The split of group {parent} makes no progress: see the logs of {}, or give it up with `quorate \
+                     machines split --cancel`",
+                    list(split.founders.iter().map(|id| self.name(*id)))
+                )));
+            }
+            Phase::Takeover => self.advice_for_takeover(split),
+            Phase::Served => format!("it deletes them when it has a leader, because group {child} serves"),
+        };
+        Some(MachineProblem::SplitUnreleased.says(&format!(
+            "Group {parent} still keeps the keys and the log for group {child}, so its disks fill: {advice}"
+        )))
+    }
+
+    /// A child that is left over from a split which has ended in its parent.
+    fn broken_split(&self) -> Option<Finding> {
+        let stranded = (self.founding + 1..=self.groups).find(|group| self.is_stranded(*group)).map(|group| {
+            format!(
+                "Group {group} has not taken over, and its parent no longer has its keys: start its machines. If that does \
+                 not help, run `quorate machines restore --from backup.snap --group {group}`, with a backup or with the \
+                 file of `quorate recover --data DIR --out backup.snap` from one of those machines"
+            )
+        });
+        let surplus = self.surplus_group().and_then(|(parent, child)| {
+            let host = &self.leader(parent)?.machine.name;
+            Some(format!(
+                "No client uses group {child}, because a restore or a recovery has given its keys back to group {parent}: \
+                 to set its data aside, run `quorate machines accept {host} --group {parent}`"
+            ))
+        });
+        stranded.or(surplus).map(|text| MachineProblem::SplitStuck.says(&text))
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{adopt, complain, connect, item, tell};
 use crate::neighbours;
-use crate::servers::{Owner, STEP_WAIT};
+use crate::servers::{self, Owner, STEP_WAIT};
 use crate::supervisor::Supervisor;
 
 /// The clients of the child wait while it applies its last entries. So the split is committed only after a
@@ -56,9 +56,11 @@ struct Carrier {
 pub(super) async fn carry(supervisor: Rc<Supervisor>, split: Split, members: GroupMap) {
     let mut carrier = Carrier { supervisor, split, members, turn: 0, lacking: 0, matched: None };
     while carrier.leads() {
-        match carrier.run().await {
-            Ok(()) => return,
-            Err(error) => complain(&carrier.supervisor, &carrier.split, &error),
+        let Err(error) = carrier.run().await else { return };
+        // The servers of a child lead in turns while their parent is idle, and that is no failure.
+        servers::ask(&carrier.supervisor).await;
+        if carrier.leads() {
+            complain(&carrier.supervisor, &carrier.split, &error);
         }
         carrier.turn += 1;
         sleep(PAUSE * carrier.turn.min(10) as u32).await;

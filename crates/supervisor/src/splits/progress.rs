@@ -51,11 +51,17 @@ impl View {
 
     /// The split that is under way, and whether it is committed.
     pub fn split(&self) -> Option<(&Split, bool)> {
+        self.attempts()
+            .map(|(split, parent)| (split, parent.chosen.is_some()))
+            .min_by_key(|(split, _)| split.child)
+    }
+
+    /// The attempts with the latest states of their parents. There are several only while a recovered parent
+    /// repeats a split that it has lost.
+    pub(super) fn attempts(&self) -> impl Iterator<Item = (&Split, &SplitState)> {
         let states =
             self.map.groups.iter().filter_map(|(group, known)| self.split_state(*group, &known.cluster));
-        states
-            .filter_map(|state| Some((state.split.as_ref()?, state.chosen.is_some())))
-            .min_by_key(|(split, _)| split.child)
+        states.filter_map(|state| Some((state.split.as_ref()?, state)))
     }
 
     /// The machines whose servers of the parent answer, and know this attempt.

@@ -17,6 +17,7 @@ use super::cluster::{Cluster, Setback};
 use super::founding::describe_zones;
 use super::inspection::{Holders, inspect, lacking_disk, lacking_proxy, refusal};
 use super::patience::{Patience, unseen_work};
+use super::split::repairs::{check_move, check_rebuild};
 use crate::cli::{Failed, print};
 
 /// A machine may be down for this long, for example for a restart, before the command stops counting on it.
@@ -56,6 +57,7 @@ pub(super) async fn replace(
 
 pub(super) async fn rebuild(cluster: &mut Cluster, args: &MachinesArgs, host: &String) -> Result<(), Failed> {
     let (view, ids) = cluster.wait_for(std::slice::from_ref(host), &mut Patience::new(args.timeout)).await?;
+    check_rebuild(&view).map_err(Failed::not_executed)?;
     Move::new(cluster, args, Goal::Rebuild(ids[0]), ids).run(&view).await
 }
 
@@ -145,7 +147,7 @@ impl<'a> Move<'a> {
         layout.machines.iter_mut().for_each(|(id, host)| host.is_leaving &= !self.named.contains(id));
         let steps = self.wish.steps(&layout).map_err(|why| Failed::not_executed(no_machine(view, why)))?;
         if !steps.is_empty() {
-            super::split::refuse_during_split(view).map_err(Failed::not_executed)?;
+            check_move(view).map_err(Failed::not_executed)?;
             self.test(view, &layout, &steps).await?;
             let size = |step: &Step| Bytes(layout.groups[&step.group].bytes);
             let lines: String =

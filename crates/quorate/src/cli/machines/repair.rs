@@ -11,7 +11,8 @@ use quorate_supervisor::view::View;
 use super::cluster::Cluster;
 use super::moves::Move;
 use super::patience::Patience;
-use super::restore::plan_succession;
+use super::restore::{drop_groups_above, plan_succession};
+use super::split::repairs::repeat_lost;
 use super::{MachinesArgs, OneServer};
 use crate::cli::{Failed, print};
 
@@ -79,6 +80,12 @@ pub(super) async fn accept(
              server first: `quorate machines start {host} --group {group}`"
         )));
     };
+    if report.splitting.followed.is_some() {
+        return Err(Failed::not_executed(format!(
+            "group {group} on {host} has not taken over its keys in the split, so it cannot serve. `quorate status` \
+             says how to found it again"
+        )));
+    }
     let others =
         || view.servers(group).filter(|(_, it)| it.report.cluster.as_deref().is_some_and(|it| it != new));
     if let Some((machine, _)) = others().find(|(_, server)| server.members.is_some()) {
@@ -97,7 +104,7 @@ pub(super) async fn accept(
              those that are down, when they return. Then the group gets its copies again.\n"
         ))?;
         args.confirm()?;
-        super::split::repeat_lost(cluster, &view, (group, id), args).await?;
+        repeat_lost(cluster, &view, (group, id), args).await?;
         let peer = machine.peer.parse().ok().and_then(|peer| in_group(&peer, group, view.founding));
         let peer = peer.map(|peer| peer.to_string()).unwrap_or_default();
         let place = Place { incarnation: report.incarnation, is_voter: true, peer, ..Place::default() };
@@ -105,16 +112,31 @@ pub(super) async fn accept(
             cluster: new.to_owned(),
             index: 0,
             members: [(id, place)].into(),
-            groups: (view.groups > view.founding).then_some(view.groups),
+            // The recovery may have applied a split that no machine has heard of.
+            groups: Some(view.groups.max(report.splitting.groups)).filter(|groups| *groups > view.founding),
         };
         let time_ms = view.map.next_time_ms(now_ms());
         let planned = plan_succession(cluster, &view, (group, Some(successor)), [id].into_iter(), time_ms);
         // The recovered server runs already: `quorate recover` has asked whether the old majority is gone.
         let command = format!("quorate machines accept {host} --group {group}");
         cluster.map.succeed(group, Succession { command, may_start: true, ..planned });
+    } else if let Some((_, child)) = view.surplus_group().filter(|(parent, _)| *parent == group) {
+        drop_surplus(cluster, args, &view, child)?;
     }
     earlier.for_each(|earlier| cluster.map.retire(group, earlier));
     Move::new(cluster, args, Goal::Refill(group), Vec::new())
         .carry_out(args.copies.unwrap_or(quorate_layout::COPIES))
         .await
+}
+
+/// Ends a child whose parent serves its keys again. No client uses that child, so nothing waits for its end.
+fn drop_surplus(cluster: &mut Cluster, args: &MachinesArgs, view: &View, child: u8) -> Result<(), Failed> {
+    print(format!(
+        "Group {child} ends, and its machines set their data aside, with all its writes since the split.\n"
+    ))?;
+    args.confirm()?;
+    for (group, dropped) in drop_groups_above(view.groups, cluster, view, view.map.next_time_ms(now_ms())) {
+        cluster.map.succeed(group, Succession { may_start: true, ..dropped });
+    }
+    Ok(())
 }

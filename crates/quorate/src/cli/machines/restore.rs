@@ -28,12 +28,12 @@ use super::MachinesArgs;
 use super::cluster::Cluster;
 use super::founding::describe;
 use super::patience::{Patience, unseen_work};
-use super::split::refuse_during_split;
+use super::split::repairs::{check_restore, describe_parents_copy};
 use crate::cli::init::parse_host;
 use crate::cli::{Failed, groups, print};
 use backup::Backup;
-pub(super) use switch::plan_succession;
 use switch::{Successions, Switch};
+pub(super) use switch::{drop_groups_above, plan_succession};
 
 /// How long a failed restore tries to free its files. A machine may just be restarting for another restore.
 const RELEASE_WAIT: Duration = Duration::from_secs(10);
@@ -99,7 +99,9 @@ pub(super) async fn restore(
     let Some(from) = &own.from else { return undo::undo(cluster, args, own).await };
     let sharding = present.unwrap_or_else(|| later_sharding_in(founding, from));
     let groups = own.group.map_or(1..=sharding.groups(), |group| group..=group);
-    let backups = groups.map(|group| Ok((group, Backup::verify(from, group, sharding, args.ignore_size)?)));
+    let backups = groups.map(|group| {
+        Ok((group, Backup::verify(from, group, sharding, own.group.is_some(), args.ignore_size)?))
+    });
     let backups: BTreeMap<u8, Backup> = backups.collect::<anyhow::Result<_>>()?;
     let view = placement::look(cluster, args, own).await?;
     let switch = Switch { args, are_off: own.old_machines_are_off, command: command_line(args, own, from) };
@@ -129,7 +131,8 @@ async fn prepare(
     backups: &BTreeMap<u8, Backup>,
 ) -> Result<Successions, Failed> {
     let args = switch.args;
-    refuse_during_split(view).map_err(Failed::not_executed)?;
+    let replaced = own.group.map_or(1..=view.groups, |group| group..=group);
+    check_restore(view, &replaced.collect()).map_err(Failed::not_executed)?;
     let count = if own.group.is_some() { view.groups } else { backups.len() as u8 };
     let founders = placement::place_groups(cluster, args, own, view, backups)?;
     // Nothing is known about the successors yet, but these records say which servers must stop.
@@ -218,7 +221,7 @@ impl Draft<'_> {
             let deleting = ids.filter(|_| self.own.delete_old_data).collect();
             (*group, Succession { command: self.command.to_owned(), backup, deleting, ..planned })
         };
-        let mut all = switch::drop_groups_above(self.count, cluster, view, time_ms);
+        let mut all = drop_groups_above(self.count, cluster, view, time_ms);
         all.values_mut().for_each(|dropped| self.command.clone_into(&mut dropped.command));
         all.extend(self.founders.iter().map(of_group));
         all
@@ -240,9 +243,15 @@ fn show(
 ) -> Result<(), Failed> {
     for (group, backup) in backups {
         print(format!("group {group}: {}\n", backup.summary))?;
+        if own.group.is_some() {
+            print(describe_parents_copy(view, *group, backup.origin, backup.is_after_split))?;
+        }
     }
     print(describe(view, founders))?;
     Ok(print(match (backups.keys().any(|group| view.map.groups.contains_key(group)), own.delete_old_data) {
+        (false, _) if backups.keys().all(|group| view.map.has_lost_track_of(*group, view.founding)) => {
+            "No machine that answers has this group. Its machines set their data aside when they return, and this cannot be undone.\n"
+        }
         (false, _) => {
             "These machines know no present data. A cluster on other machines keeps running, unless its \
              settings or its groups name one of these machines.\n"

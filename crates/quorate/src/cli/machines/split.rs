@@ -2,16 +2,15 @@
 
 mod database_0;
 mod plan;
+pub(super) mod repairs;
 
 use std::collections::BTreeSet;
 
 use clap::Args;
 
 use quorate_basis::wording::plural;
-use quorate_keyspace::Sharding;
 use quorate_layout::splitting::Split;
 use quorate_resp::Frame;
-use quorate_supervisor::Owner;
 use quorate_supervisor::view::View;
 use quorate_tool::groups;
 
@@ -19,7 +18,6 @@ use self::database_0::Database0;
 use self::plan::Step;
 use super::cluster::{Cluster, Setback};
 use super::founding::wait_until_serving;
-use super::inspection::refusal;
 use super::patience::{Patience, unseen_work};
 use super::{MachinesArgs, parse_host};
 use crate::cli::{Failed, print};
@@ -212,77 +210,4 @@ async fn cancel(cluster: &mut Cluster, patience: &mut Patience) -> Result<(), Fa
             Err(Setback::NotYet(why) | Setback::Refused(why)) => patience.wait(&why).await?,
         }
     }
-}
-
-/// Fails while a split is under way that can be cancelled, for a command that must not run beside it.
-pub(super) fn refuse_during_split(view: &View) -> Result<(), String> {
-    match view.split().filter(|(split, is_committed)| !is_committed && view.leader(split.parent).is_some()) {
-        Some((split, _)) => Err(format!(
-            "group {} is being split: wait for that, or run `quorate machines split --cancel`",
-            split.parent
-        )),
-        None => Ok(()),
-    }
-}
-
-/// Repeats the splits that a recovered group has lost, on its only server. Otherwise it would answer for the
-/// keys of its children. This must happen before the proxies accept the group.
-pub(super) async fn repeat_lost(
-    cluster: &mut Cluster,
-    view: &View,
-    (group, id): (u8, u64),
-    args: &MachinesArgs,
-) -> Result<(), Failed> {
-    let mut patience = Patience::new(args.timeout);
-    if view.groups == view.founding {
-        return Ok(());
-    }
-    loop {
-        let now = cluster.look().await?;
-        let report = now
-            .machine(id)
-            .and_then(|it| it.servers.get(&group))
-            .map(|it| &it.report)
-            .filter(|it| it.has_caught_up);
-        let Some((report, address)) = report.zip(cluster.address_of(id)) else {
-            patience
-                .wait(&format!("the server of group {group} on {} does not answer", view.name(id)))
-                .await?;
-            continue;
-        };
-        let own = Sharding::of_code(report.sharding.into()).filter(|own| own.groups() > 1);
-        let sharding = own
-            .or(view.sharding())
-            .ok_or_else(|| refusal(["a running server of another group".to_owned()]))?
-            .at_founding();
-        let state = &report.splitting;
-        let lost = (state.groups + 1..=view.groups).find(|child| sharding.parent_of(*child) == Some(group));
-        let step = match (&state.split, lost.and_then(|child| sharding.grown_to(child))) {
-            (Some(split), _) if state.chosen.is_some() => format!("RELEASE {}", split.attempt),
-            (Some(split), _) => format!(
-                "COMMIT {} {} {}",
-                split.attempt,
-                view.map.cluster_of(split.child).unwrap_or(&split.cluster),
-                state.applied
-            ),
-            (None, Some(_)) if state.groups == 1 && report.sharding != sharding.code() => {
-                format!("CHOOSE {}", sharding.code())
-            }
-            (None, Some(after)) => format!("PREPARE {}", after.code()),
-            (None, None) => break,
-        };
-        let server = Owner::through(
-            cluster.tls.clone(),
-            address,
-            group,
-            report.cluster.as_deref().unwrap_or_default(),
-        );
-        match async { server.await?.run(&format!("GROUP SPLIT {step}")).await }.await {
-            Ok(_) => patience.allow(unseen_work(report.memory_bytes)),
-            Err(error) => {
-                patience.wait(&format!("group {group} repeats a split that it has lost: {error}")).await?;
-            }
-        }
-    }
-    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Exit code 0 means all of the data: each tool at each port, before, during and after a split.
 
 use std::fs;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use quorate_harness::{
@@ -12,6 +12,7 @@ use super::archive::{Keeper, position};
 use super::one_database::run_all;
 use super::series::Store;
 use crate::support::lines::{answers, call};
+use crate::support::splits::HeldSplit;
 
 const KEYS: usize = 40;
 
@@ -61,8 +62,9 @@ impl Trial {
     }
 
     /// Runs each tool that ends by itself. Only the restore of a database may refuse, and only during a
-    /// split.
-    fn run_tools(&self, port: u16, groups: u16, is_splitting: bool) {
+    /// split. Returns the paths of the backups.
+    fn run_tools(&self, port: u16, groups: u16, is_splitting: bool) -> Vec<String> {
+        let mut backups = vec!["all.snap".to_owned()];
         let run = |line: &str| self.run(&format!("{line} --servers {}", address(&self.fleet, port)));
         let mut writers =
             vec!["import all.rdb".to_owned(), "restore --from all.snap --only * --yes".to_owned()];
@@ -73,6 +75,7 @@ impl Trial {
             let said = run(&format!("backup --to {place} --keep 1")).unwrap();
             let path = said.lines().next().unwrap();
             self.has_all_keys(path);
+            backups.push(path.to_owned());
             let verified = run(&format!("verify {place} --latest --record")).unwrap();
             assert_eq!(verified.matches(": intact").count(), usize::from(groups));
             writers.push(format!("restore --from {path} --database 0 --missing --yes"));
@@ -94,6 +97,32 @@ impl Trial {
             let mut server = Client::of(TcpStream::connect(address(&self.fleet, group)).unwrap());
             assert_eq!(server.info("maxmemory"), limit);
             assert_says(&server.info("database0"), &[&limit]);
+        }
+        backups
+    }
+
+    /// No tool succeeds while the child's keys are unavailable, and none replaces a complete backup.
+    fn fail_in_takeover(&self, port: u16, backups: &[String]) {
+        let series = self.places("series", port).map(|place| format!("backup --to {place} --keep 1"));
+        let others = [
+            "backup --out all.snap",
+            "export --out all.rdb",
+            "import all.rdb",
+            "restore --from all.snap --only * --yes",
+            "restore --from all.snap --database 0 --yes",
+            "config set maxmemory 1gb",
+            "databases set 0 --memory-max 1gb",
+        ];
+        for line in series.iter().map(String::as_str).chain(others) {
+            let line = format!("{line} --timeout 1s --servers {}", address(&self.fleet, port));
+            assert_says(&self.run(&line).unwrap_err(), &["quorate: "]);
+        }
+        backups.iter().for_each(|path| self.has_all_keys(path));
+        for place in self.places("archive", port) {
+            // The archiver may not have stored the commit yet.
+            if self.run(&format!("restore --from {place} --out point.snap")).is_ok() {
+                self.has_all_keys("point.snap");
+            }
         }
     }
 
@@ -125,16 +154,19 @@ fn each_tool_covers_all_groups_at_each_port_or_fails() {
             address(fleet, port)
         )))
     }));
-    (0..=1).for_each(|port| trial.run_tools(port, 1, false));
+    (0..=1).for_each(|port| drop(trial.run_tools(port, 1, false)));
 
-    // This link is in the way of the child's directory, so the split waits.
-    let obstacle = fleet.data(1).join("group-2");
-    std::os::unix::fs::symlink("nowhere", &obstacle).unwrap();
-    fleet.says(1, "machines split --to 2 --database-0 spread --yes --timeout 1s", "The machines continue");
-    (0..=1).for_each(|port| trial.run_tools(port, 1, true));
-    fs::remove_file(obstacle).unwrap();
+    let split = HeldSplit::begin(fleet, &[1]);
+    let backups = [0, 1].map(|port| trial.run_tools(port, 1, true));
+    // The child's server cannot start while its port is taken.
+    let taken = TcpListener::bind((host(1), fleet.ports[1] + 20)).unwrap();
+    split.remove_obstacle();
+    eventually("the child's directory", || fleet.data(1).join("group-2").exists());
+    split.commit(fleet);
+    (0..).zip(backups).for_each(|(port, backups)| trial.fail_in_takeover(port, &backups));
+    drop(taken);
     fleet.says(1, "machines split --to 2", "done: the cluster has 2 groups");
-    (0..=1).for_each(|port| trial.run_tools(port, 2, false));
+    (0..=1).for_each(|port| drop(trial.run_tools(port, 2, false)));
     (0..KEYS).for_each(|key| drop(client.call(&["SETRANGE", &format!("key{key}"), "0", "w"])));
     (0..=1).for_each(|port| trial.check_archives(port));
     drop(archivers);

@@ -61,10 +61,8 @@ const BY_HANGS_AND_LIMITS: Caused = Caused {
         "disk-full",
     ],
 };
-/// `backup::coverage` causes the first of these problems in a cluster. The other two are caused only in the
-/// view of a supervisor, by the unit test of `diagnosis::stalls`.
-const IN_OTHER_TESTS: Caused =
-    Caused { repaired: &[], undone: &["export-stopped", "proxy-cut-off", "split-unreleased"] };
+/// `backup::coverage` causes this problem.
+const IN_OTHER_TESTS: Caused = Caused { repaired: &[], undone: &["export-stopped"] };
 
 /// An operator on machine 1, who remembers the problems that `status` has reported.
 struct Operator {
@@ -407,7 +405,8 @@ fn each_kind_of_problem_is_caused_by_a_test_and_the_manual_has_the_same_lists() 
         BY_HANGS_AND_LIMITS,
         disks::CAUSED,
         network::CAUSED,
-        splits::CAUSED,
+        splits::BEFORE_COMMIT,
+        splits::AFTER_COMMIT,
         state::CAUSED,
         IN_OTHER_TESTS,
     ];

@@ -1,10 +1,11 @@
 //! `quorate machines split`, and the backups and recoveries of a cluster that was split. `scripts/split` has
 //! the tests with much data and many faults.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 
-use quorate_harness::{Client, Fleet, assert_says, eventually, host, ok, wait_closely};
+use quorate_harness::{Client, Fleet, assert_says, eventually, free_port, host, ok, pause, wait_closely};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -13,14 +14,14 @@ use crate::support::lines::{answers, call};
 
 const KEYS: usize = 200;
 
-fn fill(client: &mut Client, value: &str) {
+pub(super) fn fill(client: &mut Client, value: &str) {
     (0..KEYS)
         .for_each(|key| assert_eq!(client.call(&["SET", &format!("key{key}"), value, "EX", "9000"]), ok()));
 }
 
 /// Each key is found, and is counted in only one group.
 #[track_caller]
-fn has_all_keys(fleet: &Fleet, value: &str) {
+pub(super) fn has_all_keys(fleet: &Fleet, value: &str) {
     let mut client = fleet.client(1);
     (0..KEYS).for_each(|key| {
         assert_eq!(quorate_harness::text(&call(&mut client, &format!("get key{key}"))), value);
@@ -29,7 +30,7 @@ fn has_all_keys(fleet: &Fleet, value: &str) {
 }
 
 #[track_caller]
-fn refuses(fleet: &Fleet, line: &str, reasons: &[&str]) {
+pub(super) fn refuses(fleet: &Fleet, line: &str, reasons: &[&str]) {
     let (code, said) = fleet.run(1, line);
     assert_eq!(code, 1, "{said}");
     assert_says(&said, reasons);
@@ -254,6 +255,61 @@ fn a_lower_number_of_groups_in_the_settings_is_not_taken_for_a_split() {
         "serve --groups 2 --exit-on-stdin-close",
         &["the cluster has a group 3, but --groups is 2"],
     );
+}
+
+#[test]
+fn the_plan_warns_if_a_database_would_not_fit_its_share() {
+    let mut fleet = Fleet::plan_for_splits(2, 3);
+    fleet.apart = vec![1];
+    fleet.start([1]);
+    fleet.succeeds(1, "machines bootstrap");
+    let mut client = fleet.client(1);
+    // Group 3 gets this key, and all of database 2.
+    for database in ["0", "2"] {
+        assert_eq!(client.call(&["SELECT", database]), ok());
+        assert_eq!(client.call(&["SET", "c", &"v".repeat(700_000)]), ok());
+    }
+    fleet.succeeds(1, "databases set 0 --memory-max 2MiB");
+    let plan = fleet.says(1, "machines split --to 3", "of its limit, so it will REFUSE WRITES");
+    assert_says(&plan, &["Group 3 then has 6", "but only 512", "above 2.6"]);
+    fleet.succeeds(1, "databases set 0 --memory-max 3MiB");
+    eventually("a plan without a warning", || {
+        let (_, plan) = fleet.run(1, "machines split --to 3");
+        plan.contains("The plan has") && !plan.contains("of its limit")
+    });
+}
+
+#[test]
+fn sentinel_names_no_server_behind_a_proxy_while_the_machines_get_their_proxies() {
+    let mut fleet = Fleet::plan_for_splits(1, 2);
+    let sentinel = free_port();
+    fleet.settings = format!("sentinel-listen = \"{{host}}:{sentinel}\"\n");
+    let mut fleet = fleet.founded();
+    fleet.settings += "sharded = true\n";
+    let expected = fleet.ports[0].to_string();
+    let named_port = |number: usize| {
+        let mut client = Client::of(TcpStream::connect((host(number), sentinel)).ok()?);
+        let Frame::Array(address) = client.try_call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"])?
+        else {
+            return None;
+        };
+        Some(quorate_harness::text(&address[1]))
+    };
+    let mut named = BTreeSet::new();
+    for machine in [1, 2, 3, 1, 2, 3] {
+        std::thread::scope(|scope| {
+            let restart = scope.spawn(|| {
+                fleet.kill(machine);
+                fleet.start([machine]);
+                fleet.says(machine, "status", "Healthy");
+            });
+            while !restart.is_finished() {
+                named.extend((1..=3).filter_map(named_port));
+                pause();
+            }
+        });
+    }
+    assert_eq!(named, [expected].into());
 }
 
 /// A time after all earlier writes and before all later ones, by the clocks of all groups.

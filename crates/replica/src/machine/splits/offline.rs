@@ -1,5 +1,5 @@
-//! Splits outside a server, for restores. The backups and archives of the groups end at different instants,
-//! so one state can lack a split that another state has.
+//! Splits outside a server, for restores and recoveries. The backups and archives of the groups end at
+//! different instants, so one state can lack a split that another state has.
 
 use quorate_keyspace::Placement;
 use quorate_raft::Position;
@@ -41,6 +41,38 @@ impl Machine {
             drop(self.take_discarded());
         }
         Ok(())
+    }
+
+    /// The first state of the new cluster that a recovery founds. Unlike a restored parent, a recovered
+    /// parent keeps its child's keys until `Release`, because there may be no other copy.
+    #[must_use]
+    pub fn into_recovered(mut self, cluster: ClusterId) -> Self {
+        sabotage!(into_recovered(&self, cluster));
+        let committed = self.lineage.attempt.take_if(|attempt| attempt.commit.is_some());
+        let mut new = self.into_new_cluster(cluster);
+        new.lineage.attempt = committed;
+        new
+    }
+
+    /// Whether a recovery of this state gives a group that serves. A child that follows cannot know whether
+    /// its parent has chosen it.
+    pub fn is_recoverable(&self) -> bool {
+        sabotage!(is_recoverable());
+        self.following().is_none()
+    }
+
+    /// The state from which the cluster with this id has begun, if this is its first snapshot. That is still
+    /// the backup from which a group was restored, or from which a child was founded. `follows` says whether
+    /// the log has entries of a parent.
+    #[must_use]
+    pub fn into_first_state_of(self, cluster: ClusterId, follows: impl FnOnce() -> bool) -> Self {
+        sabotage!(into_first_state_of(&self, cluster));
+        let halves = self.split_attempt().and_then(|attempt| self.keyspace.placement().split(attempt.child));
+        match halves {
+            _ if self.cluster == cluster => self,
+            Some([_, child]) if follows() => self.into_cluster_of(cluster, child),
+            Some(_) | None => self.into_new_cluster(cluster),
+        }
     }
 
     /// The state that the child with this cluster id had at `position` of its own log, when it had followed

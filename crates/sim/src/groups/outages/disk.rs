@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use quorate_raft::{HardState, Index, Position, Restored};
 use quorate_replica::Machine;
+use quorate_replica::cluster::force_recover::is_of_parent;
+use quorate_replica::machine::NoObserver;
 use quorate_replica::machine::snapshot::{Loader, MachineSnapshot};
 use quorate_replica::replica::DiskWrite;
 use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
@@ -23,7 +25,7 @@ impl Snapshot {
         Self { cluster, position, bytes: state.blocks().flatten().collect() }
     }
 
-    fn load(&self) -> Result<Box<Machine>, String> {
+    pub(super) fn load(&self) -> Result<Box<Machine>, String> {
         let mut loader = Loader::new(self.cluster, self.position);
         let loaded = loader.block(&self.bytes).and_then(|()| loader.finish());
         loaded.map(Box::new).map_err(|error| format!("a snapshot cannot be loaded: {error}"))
@@ -34,6 +36,8 @@ impl Snapshot {
 pub(super) struct Disk {
     log: Restored,
     snapshot: Option<Snapshot>,
+    /// The backup from which a child was founded. A real server needs some time to replace it.
+    origin: Option<Snapshot>,
     /// The log is deleted up to this index, when the server next starts.
     pub(super) compacted: Index,
     /// The cluster of the snapshot that is being received.
@@ -43,7 +47,7 @@ pub(super) struct Disk {
 impl Disk {
     /// The disk of a server that is restored from this backup.
     pub(super) fn restored(backup: Snapshot) -> Self {
-        Self { snapshot: Some(backup), ..Self::default() }
+        Self { snapshot: Some(backup.clone()), origin: Some(backup), ..Self::default() }
     }
 
     /// The log and the state with which the server starts.
@@ -60,6 +64,30 @@ impl Disk {
             log.hard_state = HardState { term: last.term, ..HardState::default() };
         }
         Ok((Restored { snapshot: last, ..log.clone() }, Some(snapshot.load()?)))
+    }
+
+    /// The states that `quorate recover` would build: from the newest snapshot, and from the backup of a
+    /// child if the log still reaches back to it. They include entries that are not committed.
+    pub(super) fn survivors(&self, cluster: ClusterId) -> Result<Vec<Machine>, String> {
+        let entries = &self.log.entries;
+        let follows = entries.iter().any(is_of_parent);
+        let origin = self.origin.iter().filter(|it| it.position == self.log.base && follows);
+        let mut states = Vec::from_iter(self.snapshot.is_none().then(|| Machine::new(cluster)));
+        for snapshot in self.snapshot.iter().chain(origin) {
+            states.push(snapshot.load()?.into_first_state_of(cluster, || follows));
+        }
+        // An installed snapshot can be ahead of the log.
+        let is_in_log =
+            |last: Position| last == self.log.base || entries.iter().any(|it| it.position == last);
+        states.retain(|machine| is_in_log(machine.applied_position()));
+        for machine in &mut states {
+            for entry in &entries[entries.partition_point(|it| it.position.index <= machine.applied())..] {
+                machine
+                    .apply(entry, &mut NoObserver)
+                    .map_err(|error| format!("a recovery fails: {}", error.why))?;
+            }
+        }
+        Ok(states)
     }
 
     /// Stores a write to the log.

@@ -54,7 +54,7 @@ pub(super) struct Server {
     // These three fields stand for the disk, and survive a crash.
     identity: Identity,
     boots: KnownBoots,
-    disk: Disk,
+    pub(super) disk: Disk,
     running: Option<Running>,
     /// The answers to the operator, with their tags.
     pub(super) answers: Vec<(u64, Reply)>,

@@ -22,6 +22,7 @@ use super::disk::Snapshot;
 use super::faults::Record;
 use super::network::{Happening, Network};
 use super::server::{EPOCH_MS, GROUP_SIZE, Server};
+use super::split_repairs::SplitRepairs;
 use super::split_states::SplitStates;
 use crate::groups::text;
 use crate::world::schedule::{MS, Micros, SECOND};
@@ -71,6 +72,8 @@ struct Feed {
     leader: usize,
     /// The parent has confirmed `Commit`.
     is_committed: bool,
+    /// The child's server whose supervisor hangs, so that it gets no entries of the parent.
+    unfed: Option<usize>,
 }
 
 /// The request whose answer the operator awaits.
@@ -89,6 +92,7 @@ pub(super) struct Splitter {
     child: u8,
     stage: Stage,
     pub(super) states: SplitStates,
+    pub(super) repairs: SplitRepairs,
     /// The tag of the latest request, which awaits its answer if `asked` is set.
     tag: u64,
     asked: Option<Question>,
@@ -121,6 +125,7 @@ impl Splitter {
             child: settings.groups - settings.splits + 1,
             stage: if settings.groups - settings.splits == 1 { Stage::Choose } else { Stage::Prepare },
             states: SplitStates::default(),
+            repairs: SplitRepairs::default(),
             tag: 0,
             asked: None,
             next_at: network.prng.between(9, if settings.is_calm { 14 } else { 30 }) * SECOND,
@@ -227,8 +232,15 @@ impl Splitter {
             server.replace_directory(Incarnation(network.prng.draw()), Some((backup.clone(), digest)));
         }
         let followed = proposed.index;
-        self.stage =
-            Stage::Follow(Feed { attempt, parent, proposed, followed, leader: 0, is_committed: false });
+        self.stage = Stage::Follow(Feed {
+            attempt,
+            parent,
+            proposed,
+            followed,
+            leader: 0,
+            is_committed: false,
+            unfed: None,
+        });
         self.next_at = network.now() + network.prng.below(4 * SECOND);
         Some(Order::Found(self.child))
     }
@@ -270,6 +282,8 @@ impl Splitter {
             }
             (Question::Step(SplitStep::Commit { .. }), Stage::Follow(feed), Reply::OK) => {
                 feed.is_committed = true;
+                let hangs = self.settings.has_hung_supervisor && self.child == self.settings.groups;
+                feed.unfed = hangs.then_some(feed.leader);
                 // The keys of the child are unavailable until it has its last entries.
                 if !self.settings.is_calm && network.prng.chance(0.3) {
                     self.next_at = network.now() + network.prng.below(5 * SECOND);
@@ -284,6 +298,7 @@ impl Splitter {
                 self.next_at = network.now() + network.prng.below(5 * SECOND);
             }
             (Question::Log, Stage::Follow(feed), Reply::Data(Data::Array(piece))) => {
+                feed.leader = (feed.leader + usize::from(feed.unfed == Some(feed.leader))) % GROUP_SIZE;
                 let (place, entries) =
                     (first_place(self.child) + feed.leader, entries_in(feed.parent, &piece)?);
                 self.send(place, Question::Follow, Operation::Follow(Box::new(entries)), network);

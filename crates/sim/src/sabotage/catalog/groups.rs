@@ -109,6 +109,14 @@ bugs! {
     "ended-split-taken-for-cancelled": Groups(outages::run_splits), seed 1;
     /// the parent removes keys and entries that its child still needs
     "released-before-takeover": Groups(outages::run_splits), seed 6;
+    /// a recovery of the parent removes the only copy of its child's keys
+    "recovery-releases-parent": Groups(outages::run_splits), seed 1;
+    /// a recovered child never serves
+    "following-child-recovered": Groups(outages::run_splits), seed 1;
+    /// a recovered child lacks the writes that it has followed, and claims to be its parent
+    "child-recovered-as-parent": Groups(outages::run_splits), seed 1;
+    /// a child never takes over, because the supervisor beside its leader hangs
+    "one-machine-holds-up-takeover": Groups(outages::run_splits), seed 5;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it

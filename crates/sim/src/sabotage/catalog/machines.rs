@@ -15,6 +15,18 @@ bugs! {
     "restored-without-witnesses": Machines, seed 1_341_002_239;
     /// old machines that return after a restore on empty machines keep their cluster
     "unknown-cluster-goes-on": Machines, seed 4;
+    /// a parent keeps its log for ever after its child was restored or recovered
+    "successor-releases-nothing": Machines, seed 1;
+    /// a restore replaces a parent that has the only copy of its child's keys
+    "parent-restored-in-takeover": Machines, seed 24;
+    /// the machines of a child set the only copy of its keys aside, because the parent was restored
+    "child-discarded-with-parent": Machines, seed 54;
+    /// a child is founded again while it serves behind a partition
+    "restored-beside-founders": Machines, seed 29;
+    /// a child is restored while it serves on machines that no report names
+    "restored-beside-unknown-child": Machines, seed 47;
+    /// a parent that is restored from before its split serves the same keys as its child
+    "restored-beside-dropped-child": Machines, seed 200;
     /// a trial restore stops the cluster beside it
     "trial-restore-obeyed": Machines, seed 2;
     /// a machine that has missed the undoing of a restore retires the cluster again

@@ -25,6 +25,8 @@ pub(super) struct Backup {
     pub(super) origin: Origin,
     pub(super) memory_bytes: u64,
     pub(super) summary: String,
+    /// The group already existed when the backup was taken.
+    pub(super) is_after_split: bool,
 }
 
 impl Backup {
@@ -34,6 +36,7 @@ impl Backup {
         from: &Path,
         group: u8,
         sharding: Sharding,
+        is_only_group: bool,
         ignore_size: bool,
     ) -> anyhow::Result<Self> {
         anyhow::ensure!(
@@ -54,7 +57,16 @@ impl Backup {
             own.display(),
             of_holder.display()
         );
-        let path = if of_holder.exists() { of_holder } else { own };
+        // `quorate backup --group` writes the named file itself, and a parent's file can have its child's
+        // keys.
+        let is_named = is_only_group && !own.exists() && from.exists();
+        let path = if of_holder.exists() {
+            of_holder
+        } else if is_named {
+            from.to_owned()
+        } else {
+            own
+        };
         let name = || path.display().to_string();
         let mut progress = Progress::new(format!("verifying {}", name()), &complain);
         let (file, mut next_look) = (backup_file::open(&path).with_context(name)?, 0);
@@ -92,7 +104,14 @@ impl Backup {
         let summary = format!("{} at {}", plural(machine.keyspace().keys(), "key"), utc(machine.now_ms()));
         let digest = file.verify(&mut |_, _| {}).with_context(name)?;
         let origin = Origin { cluster: file.cluster(), position: file.position(), digest };
-        Ok(Self { group, file: Rc::new(file), origin, memory_bytes: machine.memory().total(), summary })
+        Ok(Self {
+            group,
+            file: Rc::new(file),
+            origin,
+            memory_bytes: machine.memory().total(),
+            summary,
+            is_after_split: found.groups() >= group,
+        })
     }
 
     /// The size of the file.

@@ -7,6 +7,7 @@ use quorate_basis::address::Address;
 use quorate_basis::wording::list;
 use quorate_layout::map::GroupMap;
 use quorate_layout::succession::Succession;
+use quorate_layout::takeover::await_dropped;
 use quorate_supervisor::own::in_group;
 use quorate_supervisor::protocol::Connection;
 use quorate_supervisor::view::View;
@@ -16,7 +17,7 @@ use super::super::MachinesArgs;
 use super::super::cluster::Cluster;
 use super::super::founding::wait_until_serving;
 use super::super::patience::Patience;
-use super::super::split::refuse_during_split;
+use super::super::split::repairs::check_restore;
 use crate::cli::{Failed, print};
 
 /// One record for each group that a command replaces.
@@ -49,7 +50,12 @@ pub(in super::super) fn plan_succession(
 }
 
 /// The records that end all further groups, because the data is from before their splits.
-pub(super) fn drop_groups_above(count: u8, cluster: &Cluster, view: &View, time_ms: u64) -> Successions {
+pub(in super::super) fn drop_groups_above(
+    count: u8,
+    cluster: &Cluster,
+    view: &View,
+    time_ms: u64,
+) -> Successions {
     // An unfinished restore may have left such a group without a cluster.
     let earlier = view
         .map
@@ -88,6 +94,15 @@ impl Switch<'_> {
         successions: &mut Successions,
     ) -> Result<BTreeSet<u64>, Failed> {
         let (mut hosts, mut declared, mut servers) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        view.known_splits().for_each(|split| split.await_founders(&view.map, successions));
+        // Without the founders, not even the machines of such a child are known.
+        let is_lost = |group: &u8| {
+            // Only a restore that includes group 1 can end further groups.
+            (successions.contains_key(group) || successions.contains_key(&1))
+                && view.map.has_lost_track_of(*group, view.founding)
+                && view.known_splits().all(|split| split.child != *group || split.founders.is_empty())
+        };
+        hosts.extend((1..=view.groups).filter(is_lost).map(|group| format!("the machines of group {group}")));
         for (group, succession) in &*successions {
             let has_data = |id: u64, cluster: &str| {
                 view.servers(*group)
@@ -98,17 +113,19 @@ impl Switch<'_> {
             let members = succession.predecessors.iter().flat_map(|predecessor| &predecessor.members);
             let peers = members.filter(|(id, _)| awaited.contains(id)).map(|(_, place)| place.peer.parse());
             servers.extend(peers.filter_map(Result::<Address, _>::ok));
+            let server = |host: &String| {
+                in_group(
+                    &Address { host: host.clone(), port: cluster.own.settings.peer_port },
+                    *group,
+                    view.founding,
+                )
+            };
+            let founders = succession.witnesses.intersection(&awaited).filter_map(|id| view.host_of(*id));
+            servers.extend(founders.filter_map(|host| server(&host)));
             declared.extend(awaited);
             // If no machine knows the group, then any machine of the settings may hold it, or lead to it.
             let is_new = *group > view.groups && view.map.groups.len() == usize::from(view.groups);
             if succession.predecessors.is_empty() && !view.map.successions.contains_key(group) && !is_new {
-                let server = |host: &String| {
-                    in_group(
-                        &Address { host: host.clone(), port: cluster.own.settings.peer_port },
-                        *group,
-                        view.founding,
-                    )
-                };
                 servers.extend(succession.silent.iter().filter_map(server));
                 hosts.extend(succession.silent.iter().cloned());
             }
@@ -144,11 +161,13 @@ impl Switch<'_> {
         successions: &mut Successions,
         declared: &BTreeSet<u64>,
     ) -> Result<(), String> {
-        refuse_during_split(view)?;
+        check_restore(view, &successions.keys().copied().collect())?;
+        view.known_splits().for_each(|split| split.await_founders(&view.map, successions));
         if view.groups != before.groups {
             return Err("another command has changed the number of groups meanwhile".to_owned());
         }
         let answering = answering(view);
+        await_dropped(successions, &answering);
         for (group, succession) in successions {
             let [was, is] = [before, view].map(|view| view.map.successions.get(group).map(Succession::rank));
             if was < is || before.map.cluster_of(*group) != view.map.cluster_of(*group) {

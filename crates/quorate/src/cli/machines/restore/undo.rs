@@ -14,6 +14,7 @@ use super::super::MachinesArgs;
 use super::super::cluster::Cluster;
 use super::super::inspection::{Holders, inspect_with_clocks, refusal};
 use super::super::patience::unseen_work;
+use super::super::split::repairs::check_restore;
 use super::RestoreArgs;
 use super::switch::{
     Successions, Switch, describe_dropped, describe_silent, drop_groups_above, plan_succession,
@@ -65,6 +66,7 @@ pub(super) async fn undo(
             .collect::<Successions>()
     };
     let mut drafts = plan(cluster, &view);
+    check_restore(&view, &drafts.keys().copied().collect()).map_err(Failed::not_executed)?;
     let declared = switch.check_silent(cluster, &view, &mut drafts).await?;
     let absent = find_data(cluster, &view, &wanted).await?;
     for (group, earlier) in &wanted {

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use quorate::Kind;
+use quorate_basis::database_figures::DatabaseFigures;
 use quorate_basis::wording::{Bytes, list, plural};
-use quorate_keyspace::Sharding;
 use quorate_keyspace::levels::LEVEL_OF_GROUP_SPLITS;
+use quorate_keyspace::slots::SLOTS;
+use quorate_keyspace::{Placement, Sharding};
 use quorate_layout::holding::Room;
 use quorate_layout::plan::{Group, Health, Layout, Member, Vote};
 use quorate_layout::splitting::place_child;
@@ -29,6 +31,8 @@ pub(super) struct Step {
     /// The memory of the parent, all of which is copied, and the part that the child keeps.
     bytes: u64,
     moved_bytes: u64,
+    /// Lines about a database 0 that exceeds its share in the parent or in the child.
+    warnings: String,
 }
 
 /// Waits until all groups have leaders and settled members. Fails if the operator must do something first.
@@ -91,6 +95,7 @@ fn faults(view: &View) -> Vec<String> {
     }
     if view.map.successions.values().any(|it| !it.may_start || it.awaits_data())
         || view.map.groups.keys().any(|it| *it > view.groups + 1)
+        || view.surplus_group().is_some()
     {
         faults.push("a restore has not ended. See `quorate status`".to_owned());
     }
@@ -178,10 +183,32 @@ pub(super) async fn make(
             founders.iter().map(|id| (*id, Member { vote: Vote::Voter, health: Health::Up })).collect();
         layout.groups.insert(child, Group { index: None, bytes: moved_bytes, members });
         layout.groups.entry(parent).and_modify(|group| group.bytes = bytes.saturating_sub(moved_bytes));
-        steps.push(Step { parent, after, founders, bytes, moved_bytes });
+        let databases = view.leader(holder).map_or(&[][..], |leader| &leader.report.databases);
+        let halves = [parent, child].into_iter().filter_map(|group| after.placement(group));
+        let warnings = halves.filter_map(|half| warn_of_share(half, &sizes[&holder], databases)).collect();
+        steps.push(Step { parent, after, founders, bytes, moved_bytes, warnings });
     }
     test(cluster, args, view, &steps).await?;
     Ok(steps)
+}
+
+/// A line of the plan if this group gets more of a spread database 0 than its share of the database's limit.
+fn warn_of_share(half: Placement, sizes: &Sizes, databases: &[DatabaseFigures]) -> Option<String> {
+    let is_limited = |it: &&DatabaseFigures| half.sharding().spreads(it.number) && it.memory_bytes_max > 0;
+    let spread = databases.iter().find(is_limited)?;
+    let whole = databases.iter().filter(|it| it.number != 0 && half.has_database(it.number));
+    let bytes = sizes.of(half.group(), half.sharding()).saturating_sub(whole.map(|it| it.memory_bytes).sum());
+    let slots = half.slots().len() as u64;
+    let share = (u128::from(spread.memory_bytes_max) * u128::from(slots) / u128::from(SLOTS)) as u64;
+    let needed = bytes.saturating_mul(SLOTS.into()).div_ceil(slots);
+    let effect = if spread.policy == "noeviction" { "REFUSE WRITES" } else { "EVICT KEYS" };
+    (bytes > share).then(|| {
+        format!(
+            "    Group {} then has {} of database 0, but only {} of its limit, so it will {effect}. To avoid that, first \
+             raise the limit of database 0 above {}.\n",
+            half.group(), Bytes(bytes), Bytes(share), Bytes(needed)
+        )
+    })
 }
 
 async fn measure(
@@ -230,7 +257,7 @@ async fn test(cluster: &mut Cluster, args: &MachinesArgs, view: &View, steps: &[
 }
 
 pub(super) fn describe(view: &View, steps: &[Step]) -> String {
-    let line = |Step { parent, after, founders, bytes, moved_bytes }: &Step| {
+    let line = |Step { parent, after, founders, bytes, moved_bytes, warnings }: &Step| {
         let child = after.placement(after.groups()).expect("the last group exists");
         let (slots, databases) = (child.slots(), list(child.whole_databases()));
         let slots = after.spreads(0).then(|| format!("the slots {} to {}", slots.start(), slots.end()));
@@ -238,7 +265,7 @@ pub(super) fn describe(view: &View, steps: &[Step]) -> String {
             if databases.is_empty() { "no database".to_owned() } else { format!("database {databases}") };
         let hosts = list(view.machines.iter().filter(|it| founders.contains(&it.id)).map(|it| &it.name));
         format!(
-            "  group {} on {hosts} gets {} of the {} of group {parent}: {}\n",
+            "  group {} on {hosts} gets {} of the {} of group {parent}: {}\n{warnings}",
             child.group(),
             Bytes(*moved_bytes),
             Bytes(*bytes),

@@ -1,0 +1,95 @@
+//! Whenever a group reaches another stage of a split, each repair is tried on a copy of one server's disk. No
+//! repair may lose keys that the server has, and each must give a state that can serve.
+
+use std::collections::BTreeMap;
+
+use quorate_keyspace::Placement;
+use quorate_replica::Machine;
+use quorate_replica::machine::splits::Attempt;
+use quorate_storage::ClusterId;
+
+use super::disk::{Disk, Snapshot};
+
+#[derive(PartialEq, Eq)]
+struct Stage {
+    cluster: ClusterId,
+    placement: Placement,
+    attempt: Option<Attempt>,
+    follows: bool,
+    is_splitting: bool,
+}
+
+/// The stages in which the repairs were tried.
+#[derive(Default)]
+pub(super) struct SplitRepairs(Vec<Stage>);
+
+impl SplitRepairs {
+    pub(super) fn watch(&mut self, machine: &Machine, disk: &Disk) -> Result<(), String> {
+        let stage = Stage {
+            cluster: machine.cluster(),
+            placement: machine.keyspace().placement(),
+            attempt: machine.split_attempt(),
+            follows: machine.following().is_some(),
+            is_splitting: machine.is_splitting(),
+        };
+        if machine.limits().is_none() || self.0.iter().rev().any(|known| *known == stage) {
+            return Ok(());
+        }
+        self.0.push(stage);
+        let rebuilt = through_snapshot(machine)?;
+        if rebuilt.digest() != machine.digest() || rebuilt.split_state() != machine.split_state() {
+            return Err(format!(
+                "a server that is rebuilt at {:?} differs from its leader",
+                machine.split_state()
+            ));
+        }
+        match &disk.survivors(machine.cluster())?[..] {
+            [one, other] if one.digest() != other.digest() => {
+                Err("the recovery of a child depends on whether it has written a snapshot".to_owned())
+            }
+            [survivor, ..] => check_recovery(survivor),
+            [] => Ok(()),
+        }
+    }
+}
+
+fn through_snapshot(machine: &Machine) -> Result<Machine, String> {
+    Snapshot::of(machine.snapshot()).load().map(|machine| *machine)
+}
+
+/// A child that follows is only written to a backup. Every other server is recovered, and its own group and
+/// its child can then be restored from it.
+fn check_recovery(survivor: &Machine) -> Result<(), String> {
+    let own = survivor.own_placement();
+    if !survivor.is_recoverable() {
+        return check_restore(survivor, survivor.clone(), own);
+    }
+    let recovered = through_snapshot(&survivor.clone().into_recovered(ClusterId::new(1).expect("not zero")))?;
+    if recovered.following().is_some() || recovered.own_placement() != own {
+        return Err(format!("a recovered server of {own} never serves that group"));
+    }
+    let committed = survivor.split_attempt().filter(|attempt| attempt.commit.is_some());
+    let child = committed.and_then(|attempt| own.sharding().placement(attempt.child));
+    [own].into_iter().chain(child).try_for_each(|group| check_restore(survivor, recovered.clone(), group))
+}
+
+fn check_restore(survivor: &Machine, mut backup: Machine, group: Placement) -> Result<(), String> {
+    backup.narrow_to(group).map_err(|why| format!("after a recovery, {group} cannot be restored: {why}"))?;
+    let restored = through_snapshot(&backup)?;
+    let mut expected = values_of(survivor);
+    expected.retain(|(database, key), _| group.has_key(*database, key));
+    match values_of(&restored) == expected && restored.following().is_none() && !restored.is_splitting() {
+        true => Ok(()),
+        false => Err(format!("{group} is restored from {:?} with other data", survivor.split_state())),
+    }
+}
+
+fn values_of(machine: &Machine) -> BTreeMap<(u8, &[u8]), Vec<u8>> {
+    let of_database = |database| {
+        machine
+            .keyspace()
+            .iter(database)
+            .map(move |(key, record)| ((database, key), record.to_bytes().into_owned()))
+    };
+    [0, 1].into_iter().flat_map(of_database).collect()
+}
