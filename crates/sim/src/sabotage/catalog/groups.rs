@@ -96,7 +96,7 @@ bugs! {
     /// a transaction runs after a split although a watched key has changed
     "watch-forgotten-in-split": Groups(outages::run_splits), seed 6;
     /// a transaction runs although its key has changed since a WATCH that was retried
-    "retried-watch-counts": Groups(outages::run_splits), seed 19;
+    "retried-watch-counts": Groups(outages::run_splits), seed 46;
     /// a group is split by another rule than its keys were counted by
     "choice-during-split": Groups(outages::run_splits), seed 30;
     /// KEYS returns the keys that have moved twice
@@ -116,7 +116,7 @@ bugs! {
     /// a recovered child lacks the writes that it has followed, and claims to be its parent
     "child-recovered-as-parent": Groups(outages::run_splits), seed 1;
     /// a child never takes over, because the supervisor beside its leader hangs
-    "one-machine-holds-up-takeover": Groups(outages::run_splits), seed 5;
+    "one-machine-holds-up-takeover": Groups(outages::run_splits), seed 12;
     /// a restored group answers for the wrong keys
     "group-of-settings": Groups(restores::run), seed 2;
     /// a script writes a key in a group in which no client reads it
