@@ -14,7 +14,7 @@ pub mod progress;
 pub mod repairs;
 pub mod sizes;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
@@ -26,6 +26,7 @@ use quorate_layout::takeover::Phase;
 use quorate_resp::Frame;
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::protocol::{GroupServer, MachineReport};
@@ -73,6 +74,9 @@ pub(crate) struct Splits {
     for_child: Task,
     for_parent: Task,
     measuring: Task,
+    /// The attempt whose digests have last matched here, and when they first did. This outlasts a turn as the
+    /// child's leader, because distant machines may have to wait longer for the commit.
+    first_match: Cell<Option<(u64, Instant)>>,
     founders: RefCell<BTreeMap<u64, String>>,
     trouble: RefCell<Option<(u64, String)>>,
     reliefs: RefCell<BTreeMap<u8, u8>>,

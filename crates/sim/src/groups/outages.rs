@@ -80,7 +80,7 @@ struct Settings {
     is_calm: bool,
     /// The applications send nothing during the only split, so they may leave before a proxy has heard of it.
     ends_quietly: bool,
-    /// At the commit of the last split, the supervisor beside the child's leader hangs for ever.
+    /// At the commit of the last split, the supervisor beside the child's leader hangs forever.
     has_hung_supervisor: bool,
     /// `--whole-database-0` of the servers.
     is_whole: bool,

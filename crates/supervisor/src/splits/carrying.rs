@@ -48,8 +48,8 @@ struct Carrier {
     turn: usize,
     /// How many servers of the parent in a row have lacked the next entry.
     lacking: usize,
-    /// When the digests have first matched, and at which index.
-    matched: Option<(Instant, u64)>,
+    /// The index at which the digests have first matched.
+    matched: Option<u64>,
 }
 
 /// Runs until the child has taken over, or this machine no longer leads it.
@@ -160,7 +160,11 @@ impl Carrier {
 
     /// Whether the child may take over, after its digest has matched at this index.
     fn may_commit(&mut self, index: u64, lag: Duration) -> bool {
-        let (since, first) = *self.matched.get_or_insert((Instant::now(), index));
+        let first = *self.matched.get_or_insert(index);
+        let known =
+            self.supervisor.splits.first_match.get().filter(|(attempt, _)| *attempt == self.split.attempt);
+        let since = known.map_or_else(Instant::now, |(_, since)| since);
+        self.supervisor.splits.first_match.set(Some((self.split.attempt, since)));
         let near = self.supervisor.neighbours.each(|machine| {
             let report = &machine.splits.server.as_ref()?.report;
             let is_near = report.cluster.as_ref() == Some(&self.members.cluster)

@@ -15,7 +15,7 @@ bugs! {
     "restored-without-witnesses": Machines, seed 1_341_002_239;
     /// old machines that return after a restore on empty machines keep their cluster
     "unknown-cluster-goes-on": Machines, seed 4;
-    /// a parent keeps its log for ever after its child was restored or recovered
+    /// a parent keeps its log forever after its child was restored or recovered
     "successor-releases-nothing": Machines, seed 1;
     /// a restore replaces a parent that has the only copy of its child's keys
     "parent-restored-in-takeover": Machines, seed 24;
