@@ -46,7 +46,8 @@ pub fn free_ports(distances: impl IntoIterator<Item = u16>) -> u16 {
 fn lock(port: u16) -> Option<UnixDatagram> {
     let name = SocketAddr::from_abstract_name(format!("quorate-test-port-{port}")).unwrap();
     match UnixDatagram::bind_addr(&name) {
-        Ok(lock) => TcpListener::bind(("127.0.0.1", port)).is_ok().then_some(lock),
+        // The servers of an earlier test may still be stopping, on any address of the loopback network.
+        Ok(lock) => TcpListener::bind(("0.0.0.0", port)).is_ok().then_some(lock),
         Err(error) if error.kind() == ErrorKind::AddrInUse => None,
         Err(error) => panic!("port {port} cannot be locked: {error}"),
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::TcpStream;
 
 use quorate_harness::{Client, Fleet, assert_says, eventually, host, text, wait_for};
+use quorate_resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::splitting::{fill, has_all_keys, refuses};
@@ -72,7 +73,16 @@ fn committed() -> Fleet {
 #[track_caller]
 pub(super) fn ends_with(fleet: &Fleet, value: &str) {
     fleet.says(1, "machines split --to 2 --timeout 5s", "done: the cluster has 2 groups");
+    await_proxy(fleet);
     has_all_keys(fleet, value);
+}
+
+/// A proxy restarts when another cluster becomes one of its groups.
+fn await_proxy(fleet: &Fleet) {
+    eventually("the proxy", || {
+        let stream = TcpStream::connect((host(1), fleet.ports[0]));
+        stream.is_ok_and(|it| matches!(Client::of(it).try_call(&["DBSIZE"]), Some(Frame::Integer(_))))
+    });
 }
 
 fn recover_parent(fleet: &Fleet) -> String {
@@ -89,6 +99,7 @@ fn a_restored_child_releases_its_parent_and_the_old_child_can_be_rescued() {
     let plan = fleet.succeeds(1, "machines restore --from early.snap --group 2 --yes");
     fleet.says(1, "machines split --to 2 --timeout 5s", "done: the cluster has 2 groups");
     assert_says(&plan, &["Group 1 has a NEWER copy of these keys, and DELETES it"]);
+    await_proxy(&fleet);
     answers(&mut fleet.client(1), &[("get key0", "$5 early"), ("get key2", "$4 late")]);
 
     fleet.run(1, "machines restore --undo --yes --timeout 5s");
