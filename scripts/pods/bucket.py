@@ -1,13 +1,17 @@
 """A release with an existing secret, and an archive in a bucket of SeaweedFS."""
 
+import re
+
 from harness.others import start_s3
 from harness.processes import Scope
-from harness.steps import require, run
+from harness.steps import require, run, wait_until
 
 from pods.clients import Writer
 from pods.cluster import INSTALL, Cluster
 from pods.life import check_placement, restore
 from pods.network import IPV4
+
+YEARLY = "--set=verification.schedule=@yearly"
 
 
 def test(cluster: Cluster) -> None:
@@ -38,11 +42,16 @@ def use_bucket(cluster: Cluster, scope: Scope) -> None:
         files = cluster.folder / "files"
         run(cluster.image.files / "usr/bin/quorate", "init", "unused", "--out", files)
         cluster.create_secret("keys", {name: (files / name).read_text() for name in ("cluster.key", "ca.crt", "admin-password")})
-        cluster.follow_guide(INSTALL, "--set=groups=2,existingSecret=keys,archive.to=s3://backups/first,archive.existingSecret=bucket")
+        cluster.follow_guide(INSTALL, "--set=groups=2,existingSecret=keys,archive.to=s3://backups/first,archive.existingSecret=bucket", YEARLY)
         cluster.use_secret("keys")
         check_placement(cluster, 3, 2)
         cluster.follow_guide("helm test quorate")
         cluster.writers = [writer := Writer("service", cluster.connect)]
+    with cluster.step("the scheduled verification reads the bucket, and the cluster records it"):
+        cluster.archived_point()
+        run("kubectl", "create", "job", "verify", "--from=cronjob/quorate-verify")
+        wait_until("the verification succeeds", lambda: cluster.get("job/verify")["status"].get("succeeded"), every=1)
+        wait_until("status shows it", lambda: re.search(r"Last verified data: \d", cluster.status()), every=1)
     with cluster.step("a restore from the bucket, and a new archive, with a service account and a file of credentials"):
         times = restore(cluster, "s3://backups/first", "s3://backups/second", use_files(cluster, access))
         cluster.archived_point()
