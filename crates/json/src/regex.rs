@@ -11,6 +11,10 @@ use crate::meter::Meter;
 use crate::node::Node;
 use crate::{NESTING_MAX, REGEX_INSTRUCTIONS_MAX};
 
+/// The memory that is charged for a class and for an instruction. Both numbers are part of the log format.
+const CLASS_BYTES: usize = 32;
+const INSTRUCTION_BYTES: usize = 16;
+
 /// The costs of compiling a byte, and of visiting an instruction or a range of characters.
 const BYTE_NS: u64 = 100;
 const VISIT_NS: u64 = 8;
@@ -70,7 +74,7 @@ impl Regex {
     pub(crate) fn of(value: Node<'_>, meter: Meter) -> Result<Option<Self>, JsonError> {
         let Some(text) = value.string(meter)? else { return Ok(None) };
         meter.charge((text.len() as u64 + 1) * BYTE_NS)?;
-        meter.allocate(text.len() * 2 * size_of::<Class>())?;
+        meter.allocate(text.len() * 2 * CLASS_BYTES)?;
         let rest = std::str::from_utf8(&text).map_err(|_| JsonError::Damaged)?;
         let mut compiler = Compiler { rest, classes: Vec::new(), flags: [false; 3], meter };
         let program = compiler.alternatives(0)?;
@@ -169,7 +173,7 @@ impl Compiler<'_> {
             if program.len() + part.len() > REGEX_INSTRUCTIONS_MAX {
                 return Err(JsonError::RegexTooLarge);
             }
-            self.meter.allocate((1 + part.len()) * 2 * size_of::<Instruction>())?;
+            self.meter.allocate((1 + part.len()) * 2 * INSTRUCTION_BYTES)?;
             program.extend_from_slice(part);
         }
         Ok(())

@@ -92,7 +92,7 @@ pub struct Edit<'a> {
 pub(crate) const CHANGE_WORK: u64 = 25;
 
 /// The memory charged for an emptied database besides its keys, and for an undo record.
-const EMPTIED_BYTES: usize = KEY_TABLES * size_of::<usize>();
+const EMPTIED_BYTES: usize = KEY_TABLES * 8;
 const UNDO_BYTES: usize = 64;
 /// The list of the chunks of a long string is smaller than the string by this factor.
 const CHUNK_LIST_PART: usize = 1_024;

@@ -9,7 +9,7 @@
 use crate::data_budget::Charged;
 use crate::edition::Edition;
 use crate::strings::Strings;
-use crate::value::Value;
+use crate::value::{VALUE_BYTES, Value};
 
 /// Whole numbers from this limit on are never in the array.
 const ARRAY_MAX: u32 = 1 << 26;
@@ -34,6 +34,8 @@ struct Node {
     next: u32,
 }
 
+/// The memory that a script is charged for a node. This number is part of the log format.
+const NODE_BYTES: usize = 40;
 const EMPTY: Node = Node { key: Value::Nil, value: Value::Nil, next: NONE };
 
 /// A table: an array for the keys from 1 on, and a hash table of nodes for all other keys.
@@ -101,7 +103,7 @@ impl Table {
 
     /// The bytes that this table takes.
     pub(crate) fn bytes(&self) -> u64 {
-        (self.array.len() * size_of::<Value>() + self.nodes.len() * size_of::<Node>()) as u64
+        (self.array.len() * VALUE_BYTES + self.nodes.len() * NODE_BYTES) as u64
     }
 
     fn set_nodes(&mut self, count: usize) {

@@ -1,6 +1,9 @@
 //! The values of a script. A value is small, and is copied freely. The data to which it refers is in the
 //! vectors of the machine.
 
+/// The memory that a script is charged for a value. This number is part of the log format.
+pub(crate) const VALUE_BYTES: usize = 16;
+
 /// A value. Strings, tables, functions and coroutines are indexes into the machine's vectors.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Value {

@@ -114,7 +114,7 @@ impl Collection {
             let elements = self.elements(part.clone()).zip(part);
             let mut found: Vec<_> =
                 elements.filter(|(other, _)| *other == element).map(|(_, at)| at).collect();
-            charge_bytes(size_of_val(&found[..]));
+            charge_bytes(found.len() * size_of::<u64>());
             if is_reversed {
                 found.reverse();
             }

@@ -17,6 +17,11 @@ use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
 use crate::view::View;
 
+/// The memory that is charged for a sorted element and for an item of the reply. Both numbers are part of the
+/// log format.
+const SORTED_BYTES: usize = 48;
+const REPLY_BYTES: usize = 32;
+
 const fn sorts(spec: Spec) -> Spec {
     spec.level(LEVEL_OF_RELEASE)
         .also(Categories::SET.and(Categories::SORTED_SET).and(Categories::LIST).and(Categories::DANGEROUS))
@@ -221,7 +226,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
     view.context.compute(comparisons * COMPARED_NS, length * SORTED_WORK)?;
     view.context.charge_bytes(collection.bytes())?;
     if view.context.has_level(LEVEL_OF_REAL_WORK) {
-        charged(charge_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
+        charged(charge_bytes(collection.len() * SORTED_BYTES))?;
     }
     let mut elements = elements(&collection);
     // A set has no order of its own. A command that goes through the log therefore sorts a set even if `BY`
@@ -240,7 +245,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
         }
         for pattern in &gets {
             // Charges for the item here, because nothing else charges for a missing value.
-            charged(charge_ns(ITEM_NS) && charge_bytes(size_of::<Reply>()))?;
+            charged(charge_ns(ITEM_NS) && charge_bytes(REPLY_BYTES))?;
             found.push(resolve(view, *pattern, element)?.map_or(Reply::Nil, |value| Reply::bytes(&value)));
         }
     }

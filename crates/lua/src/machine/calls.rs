@@ -2,7 +2,7 @@
 
 use super::{Closure, Fail, Frame, Host, Machine, Result, Thread, ThreadState};
 use crate::opcode::{ALL, Capture};
-use crate::value::Value;
+use crate::value::{VALUE_BYTES, Value};
 
 /// The deepest nesting of calls of Lua functions.
 const CALLS_MAX: usize = 19_998;
@@ -27,7 +27,7 @@ impl Machine {
         self.used = self.used.max(length);
         if length > self.stack.len() {
             let longer = length.next_power_of_two();
-            self.charge(0, ((longer - self.stack.len()) * size_of::<Value>()) as u64)?;
+            self.charge(0, ((longer - self.stack.len()) * VALUE_BYTES) as u64)?;
             self.stack.resize(longer, Value::Nil);
         }
         Ok(())
@@ -183,7 +183,7 @@ impl Machine {
     // --- coroutines ---
 
     pub(crate) fn new_thread(&mut self, function: Value) -> Result<u32> {
-        self.charge(4, 64 * size_of::<Value>() as u64)?;
+        self.charge(4, 64 * VALUE_BYTES as u64)?;
         let stack = [&[function][..], &[Value::Nil; 63]].concat();
         self.threads.push(Thread { stack, ..Thread::default() });
         Ok(self.threads.len() as u32 - 1)
