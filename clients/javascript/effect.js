@@ -35,7 +35,7 @@ const NAMES = {
     "zrandmember zrange zrangebylex zrangebyscore zrank zrevrange zrevrangebylex zrevrangebyscore " +
     "zrevrank zscan zscore zunion",
   UNSTORABLE_READ:
-    "dbsize eval_ro evalsha_ro fcall_ro ft._list ft.info ft.search json.debug keys memory object randomkey scan xinfo xread",
+    "dbsize eval_ro evalsha_ro fcall_ro ft._list ft.aggregate ft.info ft.search ft.tagvals json.debug keys memory object randomkey scan xinfo xread",
   BLOCKING_WRITE: "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin xreadgroup",
   NEITHER: "acl bgsave client command config echo group info lastsave latency lolwut module ping pubsub role slowlog time",
 };

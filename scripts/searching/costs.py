@@ -18,6 +18,7 @@ from searching import data
 
 ROUNDS = 5
 STATE_BYTES = 900
+SHOPS = 100
 
 
 def compare(name: str, servers: list[Server], commands: list[bytes], depth: int) -> None:
@@ -32,6 +33,17 @@ def check_recall(server: Server, vectors: list[list[int]]) -> None:
         by_cosine = sorted((-sum(map(operator.mul, probe, it)) / math.hypot(*it), f"v:{at}") for at, it in enumerate(vectors))
         require(set(server.call(*data.nearest(probe))[1:]) == {key for _, key in by_cosine[: data.NEAREST]}, "KNN has missed a vector")
     print(f"{ROUNDS} queries have found exactly their {data.NEAREST} nearest vectors")
+
+
+def compare_grouping(servers: list[Server], count: int) -> None:
+    """Redis groups much faster if the fields are SORTABLE, because it then reads no keys."""
+    create = "FT.CREATE sales PREFIX 1 s: SCHEMA shop TAG SORTABLE price NUMERIC SORTABLE"
+    group = "FT.AGGREGATE sales * TIMEOUT 0 GROUPBY 1 @shop REDUCE COUNT 0 REDUCE AVG 1 @price"
+    for server in servers:
+        server.send_all([encode("FLUSHALL"), encode(*create.split())])
+        server.send_all(encode("HSET", f"s:{at}", "shop", f"t{at % SHOPS}", "price", at % 997) for at in range(count))
+        require(sum(int(it[3]) for it in server.call(*group.split())[1:]) == count, "an aggregation has missed documents")
+    compare(f"GROUPBY of {count:,} hashes into {SHOPS} groups", servers, [encode(*group.split())] * 50, 1)
 
 
 def run(options: argparse.Namespace) -> None:
@@ -51,3 +63,4 @@ def run(options: argparse.Namespace) -> None:
             compare(f"KNN among the {data.OF_TAG} vectors of a {field}", servers, [encode(*data.nearest(data.vector(), it)) for it in conditions], 10)
         compare(f"KNN among {len(vectors):,} vectors", servers, [encode(*data.nearest(data.vector())) for _ in range(200)], 1)
         check_recall(servers[0], vectors)
+        compare_grouping(servers, options.documents // 10)

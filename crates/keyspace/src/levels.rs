@@ -119,3 +119,5 @@ pub const LEVEL_OF_IMPLIED_SESSIONS: u16 = 14;
 pub const LEVEL_OF_SETTINGS_VERSIONS: u16 = 14;
 /// The cluster records the times of its latest complete backup and of its latest verification.
 pub const LEVEL_OF_BACKUP_RECORDS: u16 = 14;
+/// A transaction in the log can contain `FT.AGGREGATE` and `FT.TAGVALS`.
+pub const LEVEL_OF_AGGREGATIONS: u16 = 14;

@@ -1,6 +1,7 @@
 //! Collects the hits of a search, scores them and sorts them. The result does not depend on the order in
 //! which the documents arrive.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use quorate_json::Meter;
@@ -8,9 +9,10 @@ use quorate_json::Meter;
 use crate::condition::{Candidate, distance_of};
 use crate::document::Document;
 use crate::error::{SearchError, allocate, charge};
-use crate::field::{FieldFlag, FieldType};
+use crate::field::FieldType;
+use crate::hit::{Hit, SortValue};
 use crate::search::{Order, Search};
-use crate::text::{Frequencies, folded, reading_ns};
+use crate::text::{Frequencies, reading_ns};
 use crate::vector::Probe;
 
 /// The usual constants of BM25: how soon repeating a word stops counting, and how much a text's length
@@ -23,27 +25,6 @@ const COMPARISON_NS: usize = 25;
 const SPARE_HITS_MIN: usize = 8;
 /// The default page has 10 hits, and as many spare ones are collected.
 const USUAL_HITS: usize = 20;
-
-/// A document that matches.
-#[derive(Debug)]
-pub struct Hit<'a> {
-    /// The key of the document.
-    pub key: &'a [u8],
-    /// The BM25 of the query's words; 1 if the query has none. Includes the `SCORE` of the index.
-    pub score: f64,
-    /// The distance that the query has named, if the document has such a vector.
-    pub distance: Option<f64>,
-    version: u64,
-    sorted_by: Option<SortValue>,
-    frequencies: Frequencies,
-}
-
-#[derive(Debug, PartialEq, PartialOrd)]
-enum SortValue {
-    /// Never NaN.
-    Number(f64),
-    Text(Vec<u8>),
-}
 
 /// The state of a running search.
 #[derive(Debug)]
@@ -92,32 +73,46 @@ impl<'a, 'b> Collector<'a, 'b> {
     #[inline(always)]
     pub fn add(
         &mut self,
-        document: Document<'_>,
+        document: Document<'a>,
         upcoming: &[u8],
         key: &'a [u8],
         version: u64,
     ) -> Result<(), SearchError> {
         let Some((probe, farthest)) = self.cutoff else {
-            return self.test(document, upcoming, key, version, None);
+            return self.test(document.0.into(), upcoming, key, version, None);
         };
         match distance_of((document, upcoming), (probe, farthest), self.meter)? {
             Some(distance) if distance <= farthest => {
-                self.test(document, upcoming, key, version, Some(distance))
+                self.test(document.0.into(), upcoming, key, version, Some(distance))
             }
             // The total needs no change, because it has already reached the count of `KNN`.
             Some(_) | None => Ok(()),
         }
     }
 
+    /// Like [`Self::add`], for a document that the caller has just extracted.
+    ///
+    /// # Errors
+    /// If the budget is exhausted.
+    pub fn add_extracted(
+        &mut self,
+        document: Vec<u8>,
+        key: &'a [u8],
+        version: u64,
+    ) -> Result<(), SearchError> {
+        self.test(document.into(), &[], key, version, None)
+    }
+
     fn test(
         &mut self,
-        document: Document<'_>,
+        bytes: Cow<'a, [u8]>,
         upcoming: &[u8],
         key: &'a [u8],
         version: u64,
         known_distance: Option<f64>,
     ) -> Result<(), SearchError> {
         let Search { definition, query, keys, .. } = self.search;
+        let document = Document(&bytes);
         let mut candidate = Candidate::new(definition, document, upcoming, self.meter);
         if !candidate.matches(&query.filter)? || keys.as_ref().is_some_and(|keys| !keys.contains(key)) {
             self.rejected += 1;
@@ -132,7 +127,7 @@ impl<'a, 'b> Collector<'a, 'b> {
         }
         let farthest = query.nearest.and(self.worst).and_then(|worst| self.hits[worst].distance);
         let wanted_max = farthest.unwrap_or(f64::INFINITY);
-        let distance = match (&query.distance, known_distance) {
+        let distance = match (query.distances.first(), known_distance) {
             (Some((probe, _)), None) => distance_of((document, upcoming), (probe, wanted_max), self.meter)?,
             _ => known_distance,
         };
@@ -143,9 +138,12 @@ impl<'a, 'b> Collector<'a, 'b> {
         if distance > Some(wanted_max) {
             return Ok(());
         }
+        let further_distances =
+            if query.distances.len() > 1 { self.further_distances(document)? } else { Box::default() };
         let sorted_by = match self.search.order {
             Order::Version | Order::Score => None,
-            Order::Distance => distance.map(SortValue::Number),
+            Order::Distance(0) => distance.map(SortValue::Number),
+            Order::Distance(at) => further_distances[at - 1].map(SortValue::Number),
             Order::Field(number) => self.sort_value(number, document)?,
         };
         self.keep(Hit {
@@ -155,7 +153,14 @@ impl<'a, 'b> Collector<'a, 'b> {
             version,
             sorted_by,
             frequencies: candidate.frequencies,
+            further_distances,
+            document: if self.search.keeps_documents { bytes } else { Cow::Borrowed(&[]) },
         })
+    }
+
+    fn further_distances(&self, document: Document<'_>) -> Result<Box<[Option<f64>]>, SearchError> {
+        let further = self.search.query.distances[1..].iter();
+        further.map(|(probe, _)| distance_of((document, &[]), (probe, f64::INFINITY), self.meter)).collect()
     }
 
     fn count(&mut self, frequencies: &Frequencies) {
@@ -173,8 +178,7 @@ impl<'a, 'b> Collector<'a, 'b> {
         }
         let Some(text) = document.values(number).next() else { return Ok(None) };
         charge(self.meter, COMPARISON_NS + reading_ns(text))?;
-        let is_folded = field.has(FieldFlag::Sortable) && !field.has(FieldFlag::Unf);
-        Ok(Some(SortValue::Text(if is_folded { folded(text).into() } else { text.into() })))
+        Ok(Some(SortValue::Text(field.sortable(text).into())))
     }
 
     /// Stores a hit, unless it cannot be on the page.
@@ -185,10 +189,9 @@ impl<'a, 'b> Collector<'a, 'b> {
             return Ok(());
         }
         let text_bytes = if let Some(SortValue::Text(text)) = &hit.sorted_by { text.len() } else { 0 };
-        allocate(
-            self.meter,
-            2 * size_of::<Hit<'_>>() + text_bytes + size_of_val(&*hit.frequencies.of_phrases),
-        )?;
+        let document_bytes = if let Cow::Owned(document) = &hit.document { document.capacity() } else { 0 };
+        let number_bytes = size_of_val(&*hit.frequencies.of_phrases) + size_of_val(&*hit.further_distances);
+        allocate(self.meter, size_of::<Hit<'_>>() * 3 / 2 + text_bytes + document_bytes + number_bytes)?;
         self.hits.push(hit);
         if self.hits.len().saturating_sub(wanted) >= wanted.max(SPARE_HITS_MIN) {
             self.keep_best(wanted);
@@ -215,7 +218,7 @@ impl<'a, 'b> Collector<'a, 'b> {
             // BM25 must count the words of far documents, too.
             if query.nearest.is_some() && query.phrases.is_empty() && self.rejected <= self.total / 4 {
                 self.cutoff =
-                    query.distance.as_ref().map(|(probe, _)| probe).zip(self.hits[count - 1].distance);
+                    query.distances.first().map(|(probe, _)| probe).zip(self.hits[count - 1].distance);
             }
         }
     }
@@ -231,7 +234,12 @@ impl<'a, 'b> Collector<'a, 'b> {
         }
         self.keep_best(query.nearest.unwrap_or(page.end));
         charge(self.meter, self.hits.len() * (self.hits.len() + 1).ilog2() as usize * COMPARISON_NS)?;
-        self.hits.sort_unstable_by(|one, other| sorting(self.search, one, other));
+        if self.search.keeps_documents && self.search.order == Order::Version {
+            // This moves each hit only once.
+            self.hits.sort_by_cached_key(|hit| (hit.version, hit.key));
+        } else {
+            self.hits.sort_unstable_by(|one, other| sorting(self.search, one, other));
+        }
         self.hits.truncate(page.end);
         self.hits.drain(..page.start.min(self.hits.len()));
         Ok((self.total.min(query.nearest.unwrap_or(usize::MAX)), self.hits))
@@ -266,7 +274,7 @@ fn choosing(search: &Search<'_>, one: &Hit<'_>, other: &Hit<'_>) -> Ordering {
 fn sorting(search: &Search<'_>, one: &Hit<'_>, other: &Hit<'_>) -> Ordering {
     let by_value = match search.order {
         Order::Score => other.score.total_cmp(&one.score),
-        Order::Version | Order::Distance | Order::Field(_) => {
+        Order::Version | Order::Distance(_) | Order::Field(_) => {
             one.sorted_by.partial_cmp(&other.sorted_by).unwrap_or(Ordering::Equal)
         }
     };

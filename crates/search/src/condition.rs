@@ -8,7 +8,9 @@ use quorate_json::Meter;
 use crate::definition::Definition;
 use crate::document::Document;
 use crate::error::{SearchError, charge};
-use crate::text::{COMPARISON_NS, Frequencies, Pattern, reading_ns};
+use crate::geo::{Circle, POINT_NS};
+use crate::pattern::Pattern;
+use crate::text::{COMPARISON_NS, Frequencies, reading_ns};
 use crate::vector::Probe;
 
 /// The costs of a condition, of each value that it skips or reads, and of looking a tag up.
@@ -33,6 +35,10 @@ pub enum Condition<'a> {
     Range(u8, RangeInclusive<f64>),
     /// The key does not have this field.
     Missing(u8),
+    /// The field has a value other than null.
+    Present(u8),
+    /// The field has coordinates in this circle.
+    Within(u8, Circle),
     /// The phrase with this number among those of the query occurs.
     Phrase(usize),
     /// A vector is within this distance.
@@ -57,7 +63,12 @@ impl Condition<'_> {
             Self::And(all) | Self::Or(all) => all.iter().any(Self::has_phrase),
             Self::Not(inner) => inner.has_phrase(),
             Self::Phrase(_) => true,
-            Self::Tags(..) | Self::Range(..) | Self::Missing(_) | Self::Near(..) => false,
+            Self::Tags(..)
+            | Self::Range(..)
+            | Self::Missing(_)
+            | Self::Present(_)
+            | Self::Within(..)
+            | Self::Near(..) => false,
         }
     }
 }
@@ -94,6 +105,10 @@ impl<'a> Candidate<'a> {
             Condition::Tags(field, tags, patterns) => self.has_tag(*field, tags, patterns)?,
             Condition::Range(field, range) => self.document.numbers(*field).any(|it| range.contains(&it)),
             Condition::Missing(field) => self.document.entries().all(|(number, _)| number != *field),
+            Condition::Present(field) => self.document.values(*field).next().is_some(),
+            Condition::Within(field, circle) => any(self.document.values(*field), |it| {
+                charge(self.meter, POINT_NS).map(|()| circle.contains(it))
+            })?,
             Condition::Phrase(number) => self.frequencies.of_phrases[*number].is_some(),
             Condition::Near(probe, radius) => {
                 distance_of((self.document, self.upcoming), (probe, *radius), self.meter)?

@@ -42,7 +42,7 @@ pub enum FieldType {
     Text(f64),
     /// Vectors.
     Vector(VectorType),
-    /// Coordinates. Such a field can be returned, but not searched.
+    /// Coordinates.
     Geo,
 }
 
@@ -71,6 +71,19 @@ const FLAGS: [(FieldFlag, &str); 8] = [
     (FieldFlag::IndexEmpty, "INDEXEMPTY"),
     (FieldFlag::IndexMissing, "INDEXMISSING"),
 ];
+
+impl FieldType {
+    /// The word for this type in a definition.
+    pub fn keyword(&self) -> &'static str {
+        match self {
+            Self::Tag(_) => "TAG",
+            Self::Numeric => "NUMERIC",
+            Self::Text(_) => "TEXT",
+            Self::Vector(_) => "VECTOR",
+            Self::Geo => "GEO",
+        }
+    }
+}
 
 impl Source {
     pub(crate) fn parse(identifier: &[u8], key_type: KeyType, meter: Meter) -> Result<Self, SearchError> {
@@ -167,6 +180,11 @@ impl Field {
         let parts = value.split(move |byte| Some(*byte) == separator);
         let tags = parts.map(move |tag| if separator.is_some() { tag.trim_ascii() } else { tag });
         tags.filter(|tag| !tag.is_empty() || self.has(FieldFlag::IndexEmpty))
+    }
+
+    /// The form in which a text of this field is sorted and grouped.
+    pub(crate) fn sortable<'a>(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
+        if self.has(FieldFlag::Sortable) && !self.has(FieldFlag::Unf) { folded(text) } else { text.into() }
     }
 
     /// The form in which the tags of this field are compared.

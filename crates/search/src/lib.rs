@@ -1,4 +1,4 @@
-//! The definitions of secondary indexes, and the query language of Redis's `FT.SEARCH`.
+//! The definitions of secondary indexes, and the query language of Redis's `FT.SEARCH` and `FT.AGGREGATE`.
 //!
 //! A [`Definition`] extracts a [`Document`] from a hash or a JSON text. A [`Search`] says which documents it
 //! wants, and a [`Collector`] tests each document that it gets, and sorts the hits. The crate stores
@@ -20,30 +20,40 @@
 //! | `search` | The arguments of `FT.SEARCH` |
 //! | `query`, `condition` | The parser of queries, and whether a document matches |
 //! | `text` | Words, stems and phrases |
+//! | `pattern` | Parts of words, wildcards and fuzzy words |
+//! | `geo` | Coordinates, and distances on the earth |
 //! | `vector` | The types of vectors, and distances |
-//! | `collector` | Scores, sorting and paging |
+//! | `collector`, `hit` | Scores, sorting and paging |
+//! | `aggregation` | The steps of `FT.AGGREGATE`, which turn the hits into rows |
 //! | `words`, `error` | Reading arguments, and the errors |
 
+mod aggregation;
 mod collector;
 mod condition;
 mod definition;
 mod document;
 mod error;
 mod field;
+mod geo;
+mod hit;
+mod pattern;
 mod query;
 mod search;
 mod text;
 mod vector;
 mod words;
 
-pub use collector::{Collector, Hit};
+pub use aggregation::{Aggregation, Datum, Keys, Row, number_text};
+pub use collector::Collector;
 pub use condition::Condition;
 pub use definition::{Definition, KeyType};
 pub use document::{Document, Term, Unindexed};
 pub use error::SearchError;
 pub use field::{Field, FieldFlag, FieldType, Source};
-pub use search::{Returned, Search};
-pub use text::Pattern;
+pub use geo::Circle;
+pub use hit::Hit;
+pub use pattern::Pattern;
+pub use search::{Extras, Returned, Search};
 pub use vector::{VectorType, prefetch};
 
 /// The most fields of an index. A field's number is one byte, and the higher numbers are free for the caller.
@@ -58,5 +68,7 @@ pub const DIMENSIONS_MAX: usize = 32_768;
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The most levels of parentheses and operators in a query.
 pub const QUERY_NESTING_MAX: usize = 128;
+/// The most distances that a query can name.
+pub const DISTANCES_MAX: usize = 256;
 /// The highest sum of the offset and the count of `LIMIT`.
 pub const RESULTS_MAX: usize = 1_000_000;

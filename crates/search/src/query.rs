@@ -8,7 +8,9 @@
 //! | `-a b` | `-(a b)` | `(-a) b` |
 //! | `@f:a b \| c` | `@f:((a b) \| c)` | `((@f:a) b) \| c` |
 
+mod fields;
 mod phrases;
+mod quotes;
 mod values;
 mod vectors;
 
@@ -19,11 +21,11 @@ use quorate_json::Meter;
 use crate::condition::Condition;
 use crate::definition::Definition;
 use crate::error::{SearchError, allocate, charge, lack, refuse, shown};
-use crate::field::{Field, FieldFlag, FieldType};
-use crate::text::{COMPARISON_NS, Phrase, is_in_word, reading_ns, take_while, unescaped};
+use crate::text::{COMPARISON_NS, Phrase, is_in_word, reading_ns, take_while};
 use crate::vector::Probe;
 use crate::words::{amount, upper};
 use crate::{QUERY_BYTES_MAX, QUERY_NESTING_MAX};
+use fields::Scope;
 
 /// The memory of a condition besides its texts.
 const CONDITION_BYTES: usize = 512;
@@ -34,6 +36,16 @@ pub(crate) struct QueryOptions<'a> {
     pub(crate) is_dialect_2: bool,
     pub(crate) is_verbatim: bool,
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
+    /// The arguments of each option `FILTER` and `GEOFILTER`.
+    pub(crate) ranges: Vec<[&'a [u8]; 3]>,
+    pub(crate) circles: Vec<[&'a [u8]; 5]>,
+}
+
+impl<'a> QueryOptions<'a> {
+    pub(crate) fn parameter(&self, name: &[u8]) -> Result<&'a [u8], SearchError> {
+        let unknown = || refuse(format_args!("No such parameter `{}`: pass it with PARAMS", shown(name)));
+        self.parameters.get(name).copied().map_or_else(unknown, Ok)
+    }
 }
 
 /// A parsed query.
@@ -44,25 +56,28 @@ pub(crate) struct Query<'a> {
     /// The other parts.
     pub(crate) text: Condition<'a>,
     pub(crate) phrases: Vec<Phrase>,
-    /// The distance that each hit gets, and its name.
-    pub(crate) distance: Option<(Probe<'a>, Vec<u8>)>,
+    /// The distances that each hit gets, with their names. That of `KNN` is the first.
+    pub(crate) distances: Vec<(Probe<'a>, Vec<u8>)>,
     /// With `KNN`: how many of the nearest documents are hits.
     pub(crate) nearest: Option<usize>,
 }
 
-/// `None` for a part that has only stop words, and counts as if it were not there.
+/// `None` for a part that has only bare stop words, and counts as if it were not there.
 type Parsed<'a> = Result<Option<Condition<'a>>, SearchError>;
 
 struct Parser<'a, 'b> {
     rest: &'a [u8],
-    length: usize,
+    whole: &'a [u8],
+    /// The offset of the last `'` that can close a quotation; 0 if there is none.
+    last_quote: usize,
     definition: &'a Definition,
     options: &'b QueryOptions<'a>,
-    /// The fields in which words are searched at this place.
-    text_fields: Vec<u8>,
+    scope: Scope,
+    /// The number of bare stop words that were left out.
+    dropped_words: usize,
     nesting: usize,
     phrases: Vec<Phrase>,
-    distance: Option<(Probe<'a>, Vec<u8>)>,
+    distances: Vec<(Probe<'a>, Vec<u8>)>,
     meter: Meter,
 }
 
@@ -78,18 +93,17 @@ impl<'a> Query<'a> {
             return refuse(format_args!("the query has {length} bytes, the limit is {QUERY_BYTES_MAX}"));
         }
         charge(meter, 2 * reading_ns(text))?;
-        let is_text = |it: &Field| matches!(it.field_type, FieldType::Text(_)) && !it.has(FieldFlag::NoIndex);
-        let text_fields = definition.numbered().filter(|(_, it)| is_text(it)).map(|(at, _)| at).collect();
-        let (phrases, distance) = Default::default();
         let mut parser = Parser {
             rest: text,
-            length,
+            whole: text,
+            last_quote: quotes::last_closing(text),
             definition,
             options,
-            text_fields,
+            scope: Scope::of_query(definition),
+            dropped_words: 0,
             nesting: 0,
-            phrases,
-            distance,
+            phrases: Vec::new(),
+            distances: Vec::new(),
             meter,
         };
         let condition = if parser.peek().is_some() { parser.expression()? } else { None };
@@ -97,13 +111,14 @@ impl<'a> Query<'a> {
         if parser.peek().is_some() {
             return parser.fail("the end of the query");
         }
-        let (mut filter, mut text) = (Vec::new(), Vec::new());
+        let mut filter = parser.filters_of_options()?;
+        let mut text = Vec::new();
         let condition = condition.unwrap_or(Condition::NONE);
         condition.each_part(&mut |part| if part.has_phrase() { text.push(part) } else { filter.push(part) });
         // A distance costs more than any other condition.
         filter.sort_by_key(|part| matches!(part, Condition::Near(..)));
-        let Parser { phrases, distance, .. } = parser;
-        Ok(Self { filter: Condition::And(filter), text: Condition::And(text), phrases, distance, nearest })
+        let Parser { phrases, distances, .. } = parser;
+        Ok(Self { filter: Condition::And(filter), text: Condition::And(text), phrases, distances, nearest })
     }
 }
 
@@ -120,11 +135,16 @@ impl<'a> Parser<'a, '_> {
         loop {
             match *self.rest {
                 [b'=', b'>', ..] => return Some(b'='),
+                [b'\'', ..] if self.opens_single_quote() => return Some(b'\''),
                 [byte, ..] if is_in_word(byte) || b"\"$%()*-:;@[]{|}~".contains(&byte) => return Some(byte),
                 [_, ref rest @ ..] => self.rest = rest,
                 [] => return None,
             }
         }
+    }
+
+    fn offset(&self) -> usize {
+        self.whole.len() - self.rest.len()
     }
 
     /// Skips white space and this text, if it follows.
@@ -144,7 +164,7 @@ impl<'a> Parser<'a, '_> {
     }
 
     fn fail<T>(&self, expected: &str) -> Result<T, SearchError> {
-        let (offset, near) = (self.length - self.rest.len(), shown(&self.rest[..self.rest.len().min(20)]));
+        let (offset, near) = (self.offset(), shown(&self.rest[..self.rest.len().min(20)]));
         refuse(format_args!("Syntax error at offset {offset} near `{near}`: expected {expected}"))
     }
 
@@ -158,10 +178,12 @@ impl<'a> Parser<'a, '_> {
     /// The value of the parameter whose name follows.
     fn parameter(&mut self) -> Result<&'a [u8], SearchError> {
         let name = self.name()?;
-        let Some(value) = self.options.parameters.get(name) else {
-            return refuse(format_args!("No such parameter `{}`: pass it with PARAMS", shown(name)));
-        };
-        allocate(self.meter, value.len()).map(|()| *value)
+        self.parameter_named(name)
+    }
+
+    fn parameter_named(&self, name: &[u8]) -> Result<&'a [u8], SearchError> {
+        let value = self.options.parameter(name)?;
+        allocate(self.meter, value.len()).map(|()| value)
     }
 
     /// A number, a word, or the value of a parameter.
@@ -173,13 +195,6 @@ impl<'a> Parser<'a, '_> {
             [] => self.fail("a value"),
             argument => Ok(argument),
         }
-    }
-
-    /// The field whose name follows. `None` if the index cannot search such a field.
-    fn field(&mut self) -> Result<Option<(u8, &'a Field)>, SearchError> {
-        let name = unescaped(self.name()?);
-        charge(self.meter, self.definition.fields.len() * COMPARISON_NS)?;
-        Ok(self.definition.field(&name).filter(|(_, field)| !field.has(FieldFlag::NoIndex)))
     }
 
     fn expression(&mut self) -> Parsed<'a> {
@@ -246,7 +261,7 @@ impl<'a> Parser<'a, '_> {
         if self.takes("(") {
             let inner = self.expression()?;
             self.expect(")").map(|()| inner)
-        } else if !matches!(self.rest, [b'-', b'0'..=b'9', ..]) && self.takes("-") {
+        } else if self.takes("-") {
             let inner = self.reach(b"-~\"")?;
             self.weigh(first_phrase, 0.0).map(|()| inner.map(|it| Condition::Not(Box::new(it))))
         } else if self.takes("~") {
@@ -259,26 +274,6 @@ impl<'a> Parser<'a, '_> {
         } else {
             self.text()
         }
-    }
-
-    /// The condition after `@`.
-    fn of_field(&mut self) -> Parsed<'a> {
-        let mut fields = vec![self.field()?];
-        while self.takes("|") {
-            fields.push(self.field()?);
-        }
-        match (self.takes(":"), &fields[..]) {
-            (false, [field]) => return self.comparison(*field).map(Some),
-            (false, _) => return self.fail("`:`"),
-            (true, [field]) if self.takes("{") => return self.tags(*field).map(Some),
-            (true, [field]) if self.takes("[") => return self.range(*field).map(Some),
-            (true, _) => {}
-        }
-        let outer = self.text_fields.clone();
-        self.text_fields.retain(|number| fields.iter().flatten().any(|(named, _)| named == number));
-        let inner = if self.options.is_dialect_2 { self.operand() } else { self.union(Self::operand) };
-        self.text_fields = outer;
-        inner
     }
 
     /// Reads `=> { $name: value; … }`, if that follows. The names are in upper case.
@@ -297,11 +292,5 @@ impl<'a> Parser<'a, '_> {
             self.takes(";");
         }
         Ok(attributes)
-    }
-
-    /// The text up to the closing quotation mark, with its backslashes.
-    fn quoted(&mut self) -> Result<&'a [u8], SearchError> {
-        let text = take_while(&mut self.rest, |byte| byte != b'"');
-        self.expect("\"").map(|()| text)
     }
 }

@@ -15,10 +15,12 @@ use crate::text::COMPARISON_NS;
 use crate::words::{Words, upper};
 
 /// The memory of an argument in the sets and lists of a search.
-const ARGUMENT_BYTES: usize = 256;
+pub(crate) const ARGUMENT_BYTES: usize = 256;
 /// An estimate of the work for one document, and of the further work for its texts.
 const DOCUMENT_NS: usize = 100;
 const TEXT_NS: usize = 1_000;
+/// An estimate of the further work for a document that becomes a row.
+const ROW_NS: usize = 400;
 
 /// A query with its options.
 #[derive(Debug)]
@@ -31,10 +33,20 @@ pub struct Search<'a> {
     pub(crate) page: Range<usize>,
     /// With `INKEYS`: the only keys that can match.
     pub(crate) keys: Option<BTreeSet<&'a [u8]>>,
-    /// The reply has the score of each hit.
-    pub has_scores: bool,
+    /// Each hit keeps its document.
+    pub(crate) keeps_documents: bool,
+    /// What the reply has between the key and the content of each hit.
+    pub extras: Extras,
     /// What the reply has for each hit. `None` if it has only the keys.
     pub content: Option<Vec<Returned<'a>>>,
+}
+
+/// The options `WITHSCORES` and `WITHSORTKEYS`.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(missing_docs, reason = "the names are those of Redis")]
+pub struct Extras {
+    pub has_scores: bool,
+    pub has_sort_keys: bool,
 }
 
 /// What the hits are sorted by.
@@ -43,7 +55,8 @@ pub(crate) enum Order {
     /// The time of the last write.
     Version,
     Score,
-    Distance,
+    /// The distance at this place among those of the query.
+    Distance(usize),
     Field(u8),
 }
 
@@ -52,8 +65,10 @@ pub(crate) enum Order {
 pub enum Returned<'a> {
     /// All fields of a hash, or a whole JSON document.
     All,
-    /// The distance of the vector.
-    Distance(Vec<u8>),
+    /// The distance at this place among those of the query.
+    Distance(Vec<u8>, usize),
+    /// The key.
+    Key(&'a [u8]),
     /// A field of the index.
     Field(&'a [u8], &'a Source),
     /// A value outside of the index.
@@ -69,7 +84,7 @@ struct Options<'a> {
     page: Option<Range<usize>>,
     keys: Option<&'a [&'a [u8]]>,
     returned: Option<Vec<&'a [u8]>>,
-    has_scores: bool,
+    extras: Extras,
     has_no_content: bool,
 }
 
@@ -77,8 +92,8 @@ impl<'a> Options<'a> {
     fn read(&mut self, option: &str, words: &mut Words<'a, 'a>) -> Result<(), SearchError> {
         match option {
             "NOCONTENT" => self.has_no_content = true,
-            "VERBATIM" => self.query.is_verbatim = true,
-            "WITHSCORES" => self.has_scores = true,
+            "WITHSORTKEYS" => self.extras.has_sort_keys = true,
+            "WITHSCORES" => self.extras.has_scores = true,
             "RETURN" => self.returned.get_or_insert_default().extend(words.list(option)?),
             "INKEYS" => self.keys = Some(words.list(option)?),
             "SORTBY" if self.sort_by.is_some() => return lack("SORTBY with several fields"),
@@ -96,27 +111,50 @@ impl<'a> Options<'a> {
                 }
                 self.page = Some(offset..end);
             }
+            "SCORER" => check_scorer(words.value(option)?)?,
+            "FILTER" => self.query.ranges.push(words.values(option)?),
+            "GEOFILTER" => self.query.circles.push(words.values(option)?),
+            _ => self.query.read(option, words)?,
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn check_scorer(name: &[u8]) -> Result<(), SearchError> {
+    match &*upper(name) {
+        "BM25" | "BM25STD" => Ok(()),
+        other => lack(format_args!("the SCORER {other}, only BM25")),
+    }
+}
+
+impl<'a> QueryOptions<'a> {
+    /// Reads an option that `FT.SEARCH` and `FT.AGGREGATE` share.
+    pub(crate) fn read(&mut self, option: &str, words: &mut Words<'a, 'a>) -> Result<(), SearchError> {
+        match option {
+            "VERBATIM" => self.is_verbatim = true,
             "PARAMS" => match words.list(option)?.as_chunks() {
                 (pairs, []) => {
-                    self.query.parameters.extend(pairs.iter().map(|[name, value]| (*name, *value)));
+                    for [name, value] in pairs {
+                        if self.parameters.insert(name, value).is_some_and(|earlier| earlier != *value) {
+                            return refuse(format_args!(
+                                "Duplicate parameter `{}`: give each value its own name",
+                                shown(name)
+                            ));
+                        }
+                    }
                 }
                 _ => return refuse("PARAMS needs a value for each name"),
             },
             "DIALECT" => match words.count(option)? {
-                dialect @ (1 | 2) => self.query.is_dialect_2 = dialect == 2,
+                dialect @ (1 | 2) => self.is_dialect_2 = dialect == 2,
                 other => return lack(format_args!("DIALECT {other}, only 1 and 2")),
-            },
-            "SCORER" => match &*upper(words.value(option)?) {
-                "BM25" | "BM25STD" => {}
-                other => return lack(format_args!("the SCORER {other}, only BM25")),
             },
             "LANGUAGE" => words.language()?,
             // A result is always complete and counted, and the budget limits its time.
             "TIMEOUT" => drop(words.count(option)?),
             "WITHCOUNT" => {}
-            "EXPANDER" | "EXPLAINSCORE" | "FILTER" | "FORMAT" | "GEOFILTER" | "HIGHLIGHT" | "INFIELDS"
-            | "INORDER" | "NOSTOPWORDS" | "PAYLOAD" | "SLOP" | "SUMMARIZE" | "WITHOUTCOUNT"
-            | "WITHPAYLOADS" | "WITHSORTKEYS" => {
+            "EXPANDER" | "EXPLAINSCORE" | "FORMAT" | "HIGHLIGHT" | "INFIELDS" | "INORDER" | "NOSTOPWORDS"
+            | "PAYLOAD" | "SLOP" | "SUMMARIZE" | "WITHOUTCOUNT" | "WITHPAYLOADS" | "WITHRAWIDS" => {
                 return lack(format_args!("the option {option}"));
             }
             _ => return refuse(format_args!("Unknown argument `{option}` after the query")),
@@ -148,7 +186,8 @@ impl<'a> Search<'a> {
             is_descending: options.is_descending,
             page: options.page.unwrap_or(0..10),
             keys: options.keys.map(|keys| keys.iter().copied().collect()),
-            has_scores: options.has_scores,
+            keeps_documents: false,
+            extras: options.extras,
             content: None,
         };
         search.order = search.order_by(options.sort_by)?;
@@ -161,16 +200,39 @@ impl<'a> Search<'a> {
         Ok(search)
     }
 
-    fn is_distance(&self, name: &[u8]) -> bool {
-        self.query.distance.as_ref().is_some_and(|(_, own)| own == name)
+    /// A search for all hits with their documents, in an order that is equal on all servers.
+    pub(crate) fn for_all_hits(definition: &'a Definition, query: Query<'a>) -> Self {
+        Self {
+            definition,
+            order: if query.nearest.is_some() { Order::Distance(0) } else { Order::Version },
+            query,
+            is_descending: false,
+            page: 0..usize::MAX,
+            keys: None,
+            keeps_documents: true,
+            extras: Extras::default(),
+            content: None,
+        }
+    }
+
+    /// A search whose hits are all documents, for [`Hit::tags`](crate::Hit::tags).
+    ///
+    /// # Errors
+    /// If the budget is exhausted.
+    pub fn for_tags(definition: &'a Definition, meter: Meter) -> Result<Self, SearchError> {
+        Ok(Self::for_all_hits(definition, Query::parse(b"*", definition, &QueryOptions::default(), meter)?))
+    }
+
+    fn distance_named(&self, name: &[u8]) -> Option<usize> {
+        self.query.distances.iter().position(|(_, own)| own == name)
     }
 
     fn order_by(&self, name: Option<&[u8]>) -> Result<Order, SearchError> {
         Ok(match name.map(|name| name.strip_prefix(b"@").unwrap_or(name)) {
-            None if self.query.nearest.is_some() => Order::Distance,
+            None if self.query.nearest.is_some() => Order::Distance(0),
             None if self.query.phrases.is_empty() => Order::Version,
             None => Order::Score,
-            Some(name) if self.is_distance(name) => Order::Distance,
+            Some(name) if let Some(at) = self.distance_named(name) => Order::Distance(at),
             Some(name) => match self.definition.field(name) {
                 Some((number, _)) => Order::Field(number),
                 None => {
@@ -184,8 +246,13 @@ impl<'a> Search<'a> {
     }
 
     fn whole_content(&self) -> Vec<Returned<'a>> {
-        let mut content =
-            Vec::from_iter(self.query.distance.iter().map(|(_, name)| Returned::Distance(name.clone())));
+        let mut content = Vec::from_iter(
+            self.query
+                .distances
+                .iter()
+                .enumerate()
+                .map(|(at, (_, name))| Returned::Distance(name.clone(), at)),
+        );
         // Redis also returns the field by which it has sorted.
         if let Order::Field(number) = self.order
             && let field = self.definition.at(number)
@@ -208,14 +275,15 @@ impl<'a> Search<'a> {
             charge(meter, self.definition.fields.len() * COMPARISON_NS + identifier.len() + name.len())?;
             content.push(match self.definition.field(identifier) {
                 _ if !names.insert(name) => continue,
-                _ if self.is_distance(identifier) => Returned::Distance(name.into()),
+                _ if let Some(at) = self.distance_named(identifier) => Returned::Distance(name.into(), at),
                 Some((_, field)) => Returned::Field(name, &field.source),
+                None if identifier == b"__key" => Returned::Key(name),
                 // As in Redis, such a name is a field that no document has.
                 None if key_type == KeyType::Json && !identifier.starts_with(b"$") => continue,
                 None => Returned::Other(name, Source::parse(identifier, key_type, meter)?),
             });
         }
-        content.sort_by_key(|part| !matches!(part, Returned::Distance(_)));
+        content.sort_by_key(|part| !matches!(part, Returned::Distance(..)));
         Ok(content)
     }
 
@@ -226,7 +294,8 @@ impl<'a> Search<'a> {
 
     /// An estimate of the work for each document, in nanoseconds.
     pub fn document_ns(&self) -> usize {
-        let distance_ns = self.query.distance.as_ref().map_or(0, |(probe, _)| probe.distance_ns);
-        DOCUMENT_NS + distance_ns + if self.query.phrases.is_empty() { 0 } else { TEXT_NS }
+        let distance_ns: usize = self.query.distances.iter().map(|(probe, _)| probe.distance_ns).sum();
+        let row_ns = if self.keeps_documents { ROW_NS } else { 0 };
+        DOCUMENT_NS + row_ns + distance_ns + if self.query.phrases.is_empty() { 0 } else { TEXT_NS }
     }
 }

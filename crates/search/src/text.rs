@@ -1,6 +1,7 @@
 //! Finds words, stems and phrases in the texts of a document.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use frostem::{Algorithm, Stemmer};
 use quorate_json::Meter;
@@ -9,6 +10,7 @@ use crate::definition::Definition;
 use crate::document::Document;
 use crate::error::{SearchError, allocate, charge};
 use crate::field::{FieldFlag, FieldType};
+use crate::pattern::Pattern;
 
 /// The lengths of the words in a text that are compared by their stems.
 const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=64;
@@ -86,35 +88,6 @@ pub(crate) fn stem_of(word: &[u8]) -> Option<Vec<u8>> {
     Some(Stemmer::new(Algorithm::English).stem(word).into_owned().into_bytes())
 }
 
-/// A word or a tag in a query.
-#[derive(Debug)]
-pub struct Pattern {
-    pub(crate) text: Vec<u8>,
-    /// Whether there is a `*` before and after the text.
-    pub(crate) stars: [bool; 2],
-}
-
-impl Pattern {
-    #[inline]
-    pub(crate) fn matches(&self, word: &[u8], meter: Meter) -> Result<bool, SearchError> {
-        let Some(spare) = word.len().checked_sub(self.text.len()) else { return Ok(false) };
-        Ok(match self.stars {
-            [false, false] => word == self.text,
-            [false, true] => word.starts_with(&self.text),
-            [true, false] => word.ends_with(&self.text),
-            [true, true] => {
-                charge(meter, (spare + 1) * self.cost_ns())?;
-                (0..=spare).any(|at| word[at..].starts_with(&self.text))
-            }
-        })
-    }
-
-    /// The cost of [`Pattern::matches`] that the caller must charge.
-    pub(crate) fn cost_ns(&self) -> usize {
-        COMPARISON_NS + self.text.len() / 16
-    }
-}
-
 /// A set of the numbers of fields. It needs no allocation, because a query can have 50,000 phrases, and
 /// reading a list for each of them would take several times as long as is charged.
 #[derive(Debug)]
@@ -143,6 +116,8 @@ pub(crate) struct Phrase {
     pub(crate) words: Vec<Pattern>,
     /// A single word also finds the words with this stem.
     pub(crate) stem: Option<Vec<u8>>,
+    /// The phrase is compared with all words of a text. Other phrases skip the stop words.
+    pub(crate) has_stop_words: bool,
     /// The factor of its score.
     pub(crate) weight: f64,
 }
@@ -196,11 +171,17 @@ impl Frequencies {
             if !phrases.iter().any(is_here) {
                 continue;
             }
-            let words = searched_words(text, definition, meter)?;
+            let words = words_without(&definition.stop_words, text, meter)?;
+            let mut all_words = None;
             found.words += words.len();
             for (phrase, sum) in phrases.iter().zip(&mut found.of_phrases).filter(|(it, _)| is_here(it)) {
                 let count = match phrase.words.is_empty() {
                     true => usize::from(text.is_empty() && field.has(FieldFlag::IndexEmpty)),
+                    false if phrase.has_stop_words => {
+                        let all =
+                            all_words.get_or_insert_with(|| words_without(&BTreeSet::new(), text, meter));
+                        phrase.count_in(all.as_ref().map_err(SearchError::clone)?, false, meter)?
+                    }
                     false => phrase.count_in(&words, !field.has(FieldFlag::NoStem), meter)?,
                 };
                 if count > 0 {
@@ -212,24 +193,23 @@ impl Frequencies {
     }
 }
 
-/// The words of a text without the stop words.
-pub(crate) fn searched_words<'a>(
+/// The words of a text without these stop words.
+pub(crate) fn words_without<'a>(
+    stop_words: &BTreeSet<Box<[u8]>>,
     text: &'a [u8],
-    definition: &Definition,
     meter: Meter,
 ) -> Result<Vec<Cow<'a, [u8]>>, SearchError> {
     /// The memory for fewer words is not charged, because the next text uses it again.
     const FEW_WORDS: usize = 1 << 20;
     charge(meter, reading_ns(text))?;
-    let word_ns =
-        WORD_NS + STOP_WORDS_NS * (definition.stop_words.len() / FEW_STOP_WORDS + 1).ilog2() as usize;
+    let word_ns = WORD_NS + STOP_WORDS_NS * (stop_words.len() / FEW_STOP_WORDS + 1).ilog2() as usize;
     let mut words = Vec::new();
     for word in words_of(text) {
         charge(meter, word_ns)?;
         if words.len() > FEW_WORDS {
             allocate(meter, 4 * size_of_val(&word))?;
         }
-        if !definition.stop_words.contains(&*word) {
+        if !stop_words.contains(&*word) {
             words.push(word);
         }
     }

@@ -19,6 +19,15 @@ impl<'a, 'b> Words<'a, 'b> {
             .map_or_else(|| refuse(format_args!("{option} lacks an argument")), Ok)
     }
 
+    /// The next arguments, which belong to this option.
+    pub(crate) fn values<const COUNT: usize>(
+        &mut self,
+        option: &str,
+    ) -> Result<[&'a [u8]; COUNT], SearchError> {
+        let values = self.0.split_off(..COUNT).and_then(<[_]>::as_array).copied();
+        values.map_or_else(|| refuse(format_args!("{option} needs {COUNT} arguments")), Ok)
+    }
+
     /// The next argument in upper case.
     pub(crate) fn keyword(&mut self) -> Option<String> {
         self.0.split_off_first().map(|word| upper(word))

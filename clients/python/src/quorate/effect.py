@@ -41,7 +41,7 @@ _NAMES = {
         "zrevrangebyscore zrevrank zscan zscore zunion"
     ),
     Effect.UNSTORABLE_READ: (
-        "dbsize eval_ro evalsha_ro fcall_ro ft._list ft.info ft.search json.debug keys memory "
+        "dbsize eval_ro evalsha_ro fcall_ro ft._list ft.aggregate ft.info ft.search ft.tagvals json.debug keys memory "
         "object randomkey scan xinfo xread"
     ),
     Effect.BLOCKING_WRITE: (

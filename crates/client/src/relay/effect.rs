@@ -25,9 +25,9 @@ impl Effect {
     pub(super) fn of(name: &[u8], first: &[u8]) -> Self {
         match name {
             _ if is_storable_read(name) => Self::Read,
-            b"dbsize" | b"eval_ro" | b"evalsha_ro" | b"fcall_ro" | b"ft._list" | b"ft.info"
-            | b"ft.search" | b"json.debug" | b"keys" | b"memory" | b"object" | b"randomkey" | b"scan"
-            | b"xinfo" | b"xread" => Self::UnstorableRead,
+            b"dbsize" | b"eval_ro" | b"evalsha_ro" | b"fcall_ro" | b"ft._list" | b"ft.aggregate"
+            | b"ft.info" | b"ft.search" | b"ft.tagvals" | b"json.debug" | b"keys" | b"memory" | b"object"
+            | b"randomkey" | b"scan" | b"xinfo" | b"xread" => Self::UnstorableRead,
             b"function" | b"script"
                 if matches!(first, b"dump" | b"exists" | b"list" | b"show" | b"stats") =>
             {

@@ -4,9 +4,11 @@
 //! Each command asks for the data before it parses anything, because the check of the arguments
 //! ([`Keyspace::check`](crate::Keyspace::check)) runs without a budget.
 
+mod aggregations;
 mod definitions;
 mod info;
 mod queries;
+mod stored;
 
 use std::sync::Arc;
 
@@ -18,7 +20,7 @@ use crate::costs::{charge_for, charged};
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::indexes::index::Index;
-use crate::levels::LEVEL_OF_SEARCH;
+use crate::levels::{LEVEL_OF_AGGREGATIONS, LEVEL_OF_SEARCH};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
 use crate::view::View;
@@ -58,11 +60,18 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("alias index", "Adds an alias, or moves it from another index."),
     row!(write 385 "ft.aliasdel" 2, definitions::delete_alias).with(DEFINES).about("alias", "Deletes an alias."),
     row!(read 386 "ft.search" -3, queries::search).about(
-        "index query [NOCONTENT] [VERBATIM] [WITHSCORES] [RETURN count field [field ...]] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]",
+        "index query [NOCONTENT] [VERBATIM] [WITHSCORES] [WITHSORTKEYS] [FILTER field min max] [RETURN count field [field ...]] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]",
         "Returns the documents that match a query.",
     ),
     row!(read 387 "ft.info" 2, info::info).about("index", "Returns the definition, the size and the progress of an index."),
     row!(read 388 "ft._list" 1, info::list).about("", "Returns the names of the indexes in the current database."),
+    row!(read 389 "ft.aggregate" -3, aggregations::aggregate).level(LEVEL_OF_AGGREGATIONS).about(
+        "index query [ADDSCORES] [LOAD count field [field ...]] [GROUPBY count property [property ...] [REDUCE function count argument [argument ...] [AS name]]] [APPLY expression AS name] [FILTER expression] [SORTBY count property [ASC | DESC] [MAX count]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]",
+        "Groups, computes and sorts rows from the documents that match a query.",
+    ),
+    row!(read 390 "ft.tagvals" 3, aggregations::tag_values)
+        .level(LEVEL_OF_AGGREGATIONS)
+        .about("index field", "Returns the distinct tags of a field."),
 ];
 
 /// Clients compare the whole text of this error, so it has no class.

@@ -5,7 +5,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use quorate_search::{Collector, Condition, Document, Hit, Search, SearchError, Unindexed};
+use quorate_search::{Collector, Condition, Hit, Search, SearchError, Unindexed};
 
 use super::Source;
 use super::entry::{Entry, METER, OF_FAILURES, OF_OUTDATED, posting_head, sortable};
@@ -100,6 +100,8 @@ impl Index {
             Condition::Tags(..)
             | Condition::Not(_)
             | Condition::Missing(_)
+            | Condition::Present(_)
+            | Condition::Within(..)
             | Condition::Phrase(_)
             | Condition::Near(..) => None,
         }
@@ -182,7 +184,7 @@ impl<'a> Run<'a, '_> {
             Err(_) => Err(Unindexed::OverBudget),
         });
         match extracted {
-            Some(Ok(true)) => self.collector.add(Document(&document), &[], record.key, record.meta.version),
+            Some(Ok(true)) => self.collector.add_extracted(document, record.key, record.meta.version),
             Some(Ok(false) | Err(Unindexed::WrongType(_))) => Ok(()),
             Some(Err(Unindexed::OverBudget)) | None => Err(SearchError::OverBudget),
         }

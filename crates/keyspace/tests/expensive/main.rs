@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 #![allow(clippy::print_stdout, reason = "the figures are for people")]
 
+mod aggregations;
 mod backlogs;
 mod bloom_filters;
 mod commands;
@@ -54,6 +55,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         .chain(bloom_filters::CASES)
         .chain(search::CASES)
         .chain(queries::CASES)
+        .chain(aggregations::CASES)
         .chain(json::CASES)
         .chain(largest::CASES)
         .chain(extensions::CASES)
@@ -61,7 +63,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
 }
 
 fn is_query(name: &str) -> bool {
-    queries::CASES.iter().any(|case| case.0 == name)
+    queries::CASES.iter().chain(aggregations::CASES).any(|case| case.0 == name)
 }
 
 /// Why the cost of a case is not acceptable.

@@ -9,7 +9,7 @@ use crate::search::create;
 use crate::store::{Case, Store, command, transaction, words};
 
 /// An index, and this many hashes whose field `f` has the value for their number.
-fn fill(store: &mut Store, definition: &str, count: usize, value: impl Fn(&str) -> String) {
+pub(crate) fn fill(store: &mut Store, definition: &str, count: usize, value: impl Fn(&str) -> String) {
     create(store, 1, definition);
     numbers(count).for_each(|it| drop(store.run(&["hset", &it, "f", &value(&it)])));
 }
@@ -71,6 +71,18 @@ pub(crate) const CASES: &[Case] = &[
         );
         numbers(1_000).for_each(|it| drop(store.run(&["hset", &it, "f", ""])));
         search(&one_of(50_000, |it| it), "nocontent")
+    }),
+    Case("FT.SEARCH with many fuzzy words", |store| {
+        fill(store, "schema f text", 10_000, |it| format!("{it:Ä>12} ").repeat(10));
+        search(&one_of(1_000, |it| format!("%%%{it:ö>12}%%%")), "nocontent")
+    }),
+    Case("FT.SEARCH with a long wildcard pattern", |store| {
+        fill(store, "schema f text", 10, |_| "a".repeat(1_000_000));
+        search(&format!("w'*{}b'", "?".repeat(500_000)), "nocontent")
+    }),
+    Case("FT.SEARCH with many circles", |store| {
+        fill(store, "schema f geo", 10_000, |it| format!("13.{it:3>50},52.{it:7>50}"));
+        search(&one_of(10_000, |it| format!("@f:[-170.{it} -60 1 m]")), "nocontent")
     }),
     Case("FT.SEARCH with a long phrase", |store| {
         fill(store, "schema f text", 100, |_| "b ".repeat(500_000));

@@ -26,5 +26,7 @@ mod scans;
 mod script_limits;
 mod scripts;
 mod search;
+mod search_aggregations;
+mod search_conditions;
 mod search_model;
 mod streams;

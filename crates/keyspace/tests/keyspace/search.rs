@@ -35,7 +35,7 @@ impl Store {
     }
 
     /// The reply in RESP2, without quotes.
-    fn shown(&mut self, command: &Command) -> String {
+    pub(crate) fn shown(&mut self, command: &Command) -> String {
         let reply = self.reply(command);
         text(if let Reply::ByProtocol(both) = &reply { &both[0] } else { &reply }).replace(['"', '\\'], "")
     }
@@ -51,7 +51,7 @@ impl Store {
     }
 
     #[track_caller]
-    fn finds(&mut self, options: &str, cases: &[(&str, &str)]) {
+    pub(crate) fn finds(&mut self, options: &str, cases: &[(&str, &str)]) {
         for (query, expected) in cases {
             let found = self.search(query, options);
             assert!(found.contains(expected), "{query}: {found}");
@@ -59,7 +59,7 @@ impl Store {
     }
 
     #[track_caller]
-    fn answers(&mut self, cases: &[(&str, &str)]) {
+    pub(crate) fn answers(&mut self, cases: &[(&str, &str)]) {
         for (line, expected) in cases {
             let reply = self.run(line);
             assert!(reply.contains(expected), "{line}: {reply}");
@@ -98,7 +98,7 @@ fn tags_and_numbers_are_found() {
             ("@n:[-inf +inf]", "[2 a b]"),
             ("@n:[(-2.5 $low]", "[1 a]"),
             ("@n:[-2.5]|@n>1", "[1 b]"),
-            ("@n:[5 1]|@n:[(inf inf]|@other:{red}|@g:[1 2]", "[0]"),
+            ("@n:[(5 5]|@n:[(inf inf]", "[0]"),
             ("@n!=1", "[2 b c]"),
             ("ismissing(@n)", "[1 c]"),
         ],
@@ -241,9 +241,7 @@ fn what_is_missing_or_too_large_is_refused_by_name() {
     store.finds(
         "",
         &[
-            ("%dog%", "fuzzy search"),
-            ("@p:[1 2 3 km]", "geo filters"),
-            ("w'd?g'", "wildcard patterns"),
+            ("@p:[WITHIN $shape]", "GEOSHAPE"),
             ("(dog)=>{$slop: 1}", "$SLOP"),
             ("@g:{red", "Syntax error at offset 7"),
             ("@c:{\"\"}", "INDEXEMPTY"),

@@ -17,7 +17,7 @@ const CREATE: &str = "ft.create i prefix 1 d schema g tag n numeric indexmissing
 /// Makes its transaction fail, and undoes it.
 const FAILS: &str = "eval return(('x'):rep(1e9)) 0";
 
-struct Dice(u64);
+pub(crate) struct Dice(pub(crate) u64);
 
 struct Document {
     version: u64,
@@ -30,7 +30,7 @@ struct Document {
 type Test = Box<dyn Fn(&Document) -> bool>;
 
 impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 += 1;
         mix(self.0) % bound
     }

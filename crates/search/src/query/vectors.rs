@@ -1,7 +1,8 @@
 //! Parses `KNN` and `VECTOR_RANGE`.
 
 use super::Parser;
-use super::values::Named;
+use super::fields::Named;
+use crate::DISTANCES_MAX;
 use crate::condition::Condition;
 use crate::error::{SearchError, charge, lack, refuse, shown};
 use crate::field::{Field, FieldType};
@@ -18,7 +19,7 @@ impl<'a> Parser<'a, '_> {
         self.expect("@")?;
         let field = self.field()?;
         let probe = self.probe(field)?;
-        self.check_no_distance()?;
+        let earlier = self.distances.len();
         while !self.takes("]") {
             let (name, value) = (upper(self.name()?), self.argument()?);
             self.vector_attribute(probe, &name, value)?;
@@ -27,7 +28,10 @@ impl<'a> Parser<'a, '_> {
             self.vector_attribute(probe, &name, value)?;
         }
         let field = &*self.definition.at(probe.field).name;
-        self.distance.get_or_insert_with(|| (probe, [b"__", field, b"_score"].concat()));
+        if self.distances.len() == earlier {
+            self.name_distance(probe, [b"__", field, b"_score"].concat())?;
+        }
+        self.distances.rotate_left(earlier);
         Ok(count)
     }
 
@@ -39,7 +43,9 @@ impl<'a> Parser<'a, '_> {
     }
 
     fn probe(&mut self, field: Named<'a>) -> Result<Probe<'a>, SearchError> {
-        let Some((number, Field { field_type: FieldType::Vector(vector_type), .. })) = field else {
+        let Some((number, Field { field_type: FieldType::Vector(vector_type), .. })) =
+            self.of_type(field, "VECTOR")?
+        else {
             return self.fail("the name of a VECTOR field before this place");
         };
         self.expect("$")?;
@@ -55,7 +61,6 @@ impl<'a> Parser<'a, '_> {
     ) -> Result<(), SearchError> {
         match name {
             "AS" | "YIELD_DISTANCE_AS" => {
-                self.check_no_distance()?;
                 let name = unescaped(value).into_owned();
                 if self.definition.field(&name).is_some() {
                     return refuse(format_args!(
@@ -63,8 +68,7 @@ impl<'a> Parser<'a, '_> {
                         shown(&name)
                     ));
                 }
-                self.distance = Some((probe, name));
-                Ok(())
+                self.name_distance(probe, name)
             }
             // These trade accuracy for speed in Redis, and cannot improve an exact result.
             "EF_RUNTIME" | "EPSILON" | "BATCH_SIZE" => amount(value, name).map(drop),
@@ -73,7 +77,18 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
-    fn check_no_distance(&self) -> Result<(), SearchError> {
-        if self.distance.is_some() { lack("queries that return several distances") } else { Ok(()) }
+    fn name_distance(&mut self, probe: Probe<'a>, name: Vec<u8>) -> Result<(), SearchError> {
+        charge(self.meter, self.distances.len() * name.len() / 16)?;
+        if self.distances.iter().any(|(_, known)| *known == name) {
+            return refuse(format_args!(
+                "Property `{}` specified more than once: give each distance its own name",
+                shown(&name)
+            ));
+        }
+        if self.distances.len() == DISTANCES_MAX {
+            return refuse(format_args!("a query can name {DISTANCES_MAX} distances"));
+        }
+        self.distances.push((probe, name));
+        Ok(())
     }
 }

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_frontend::{Kind, Mode};
+use quorate_keyspace::indexes::NAME_BYTES_MAX;
 use quorate_keyspace::levels::LEVEL_OF_CERTIFICATE_LOGINS;
 use quorate_keyspace::spec::Function;
 use quorate_keyspace::{Categories, DATABASES, DatabaseSet, Flags, Spec};
@@ -100,7 +101,7 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
     let (reason, object) = match denied {
         Ok(()) => {
             if spec.has(Flags::AUDITED) {
-                call.audit(spec.name.replace('|', " ").to_uppercase());
+                call.audit(audited(spec, call.arguments));
             }
             return Ok(());
         }
@@ -119,6 +120,18 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
             format!("NOPERM User {user} has no permissions to run the '{}' command", spec.name)
         }
     }))
+}
+
+/// The command in an audit line. Arguments can be secret, except for the names of indexes and aliases.
+fn audited(spec: &Spec, arguments: &[Bytes]) -> String {
+    // A command with a fixed number of arguments has only names.
+    let count = if spec.has(Flags::USES_INDEXES) { (spec.arity - 1).max(1) as usize } else { 0 };
+    let names = arguments
+        .iter()
+        .skip(1)
+        .take(count)
+        .map(|name| name[..name.len().min(NAME_BYTES_MAX)].escape_ascii());
+    names.fold(spec.name.replace('|', " ").to_uppercase(), |line, name| format!("{line} {name}"))
 }
 
 /// The error for a client that has no valid user.

@@ -53,7 +53,11 @@ const MISSING_TYPES: &[(&str, &str, &str)] = &[
         "arrays",
         "use a list, or a hash with numbers as fields",
     ),
-    ("ft.", "this command of search", "use FT.SEARCH, and compute the rest in the application"),
+    (
+        "ft.",
+        "this command of search",
+        "use FT.SEARCH or FT.AGGREGATE, and compute the rest in the application",
+    ),
     (
         "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
         "vector sets",

@@ -5,15 +5,15 @@ use quorate_keyspace::Reply;
 use super::database::{Database, check_snapshot};
 
 const SET_UP: [&str; 5] = [
-    "ft.create i schema t text indexempty g tag indexmissing n numeric v vector flat 6 type int8 dim 2 distance_metric cosine",
-    "hset a t running,dogs g x,Y n 1 v ab",
+    "ft.create i schema t text indexempty g tag indexmissing n numeric p geo v vector flat 6 type int8 dim 2 distance_metric cosine",
+    "hset a t running,dogs g x,Y n 1 p 1,2 v ab",
     "hset b t Größe-of-a\\.dog n -2.5 v zz",
     "hset c g x n none",
     r#"json.set d $ {"t":["a","b"],"n":[1,null],"v":[1,2]}"#,
 ];
 
 /// The input is a line with a query, a line with its options, and a line with the definition of a second
-/// index. The query runs on both indexes, in both dialects.
+/// index. The query runs on both indexes, in both dialects and as an aggregation.
 pub fn search(data: &[u8]) {
     let mut parts = data.splitn(3, |byte| *byte == b'\n');
     let [query, options, definition] = [(); 3].map(|()| parts.next().unwrap_or_default());
@@ -27,8 +27,8 @@ pub fn search(data: &[u8]) {
     }
     for index in [b"i", b"j"] {
         database.run(&[b"ft.info", index]);
-        for dialect in [b"1", b"2"] {
-            let first: [&[u8]; 5] = [b"ft.search", index, query, b"dialect", dialect];
+        for (command, dialect) in [("ft.search", b"1"), ("ft.search", b"2"), ("ft.aggregate", b"2")] {
+            let first: [&[u8]; 5] = [command.as_bytes(), index, query, b"dialect", dialect];
             database.run(&[first.to_vec(), words(b"params 4 v ab p 1"), words(options)].concat());
         }
     }

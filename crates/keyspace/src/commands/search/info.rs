@@ -93,11 +93,10 @@ fn errors_of(index: &Index) -> Reply {
 
 fn attribute(field: &Field) -> Reply {
     let word = |word: &str| Reply::bytes(word.as_bytes());
-    let (name, options): (_, Fields) = match &field.field_type {
-        FieldType::Tag(separator) => ("TAG", vec![("SEPARATOR", Reply::bytes(separator.as_slice()))]),
-        FieldType::Numeric => ("NUMERIC", Vec::new()),
-        FieldType::Geo => ("GEO", Vec::new()),
-        FieldType::Text(weight) => ("TEXT", vec![("WEIGHT", Reply::double(*weight))]),
+    let options: Fields = match &field.field_type {
+        FieldType::Tag(separator) => vec![("SEPARATOR", Reply::bytes(separator.as_slice()))],
+        FieldType::Numeric | FieldType::Geo => Vec::new(),
+        FieldType::Text(weight) => vec![("WEIGHT", Reply::double(*weight))],
         FieldType::Vector(vector) => {
             let [element, metric] = vector.names().map(word);
             let algorithm = word(if vector.hnsw.is_some() { "HNSW" } else { "FLAT" });
@@ -111,13 +110,13 @@ fn attribute(field: &Field) -> Reply {
             options.extend(
                 ["M", "ef_construction"].into_iter().zip(vector.hnsw.into_iter().flatten().map(Reply::count)),
             );
-            ("VECTOR", options)
+            options
         }
     };
     let names = [
         ("identifier", Reply::bytes(&field.source.identifier)),
         ("attribute", Reply::bytes(&field.name)),
-        ("type", word(name)),
+        ("type", word(field.field_type.keyword())),
     ];
     let pairs: Vec<Reply> =
         names.into_iter().chain(options).flat_map(|(name, value)| [word(name), value]).collect();

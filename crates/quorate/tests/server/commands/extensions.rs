@@ -195,8 +195,8 @@ fn the_error_names_a_data_type_that_does_not_exist() {
         &mut cluster.server(0).client(),
         &[
             (
-                "FT.AGGREGATE index *",
-                "-ERR unknown command 'FT.AGGREGATE': Quorate does not have this command of search;",
+                "FT.SPELLCHECK index *",
+                "-ERR unknown command 'FT.SPELLCHECK': Quorate does not have this command of search;",
             ),
             ("vadd k values 1 1 a", "does not have vector sets"),
             ("ts.add k * 1", "does not have time series"),
@@ -205,7 +205,7 @@ fn the_error_names_a_data_type_that_does_not_exist() {
             ("topk.add k a", "does not have top-k sketches"),
             ("tdigest.add k 1", "does not have t-digest sketches"),
             ("vaddx k", "with args beginning with"),
-            ("acl setuser u +ft.aggregate", "+OK"),
+            ("acl setuser u +ft.spellcheck", "+OK"),
             ("client capa redirect", "+OK"),
         ],
     );

@@ -44,9 +44,25 @@ fn the_commands_of_the_guide_have_their_replies() {
         "+OK",
         "+OK",
         "*3 :1 $6 note:1 *2 $8 distance $1 1",
+        "*3 :2 *4 $4 kind $7 science $5 books $1 2 *4 $4 kind $7 fiction $5 books $1 1",
+        "+OK",
     ];
     assert_eq!(commands.len(), replies.len());
     answers(&mut server.client(), &Vec::from_iter(commands.into_iter().zip(replies)));
+    let mut reader = server.client();
+    answers(
+        &mut reader,
+        &[("auth reports password", "+OK"), ("ft.tagvals books genre", "*2 $7 fiction $7 science")],
+    );
+    let changes = [
+        "ft.create i prefix 1 book: schema n numeric",
+        "ft.alter books schema add n numeric",
+        "ft.dropindex books",
+        "ft.aliasadd a books",
+        "ft.aliasupdate a books",
+        "ft.aliasdel a",
+    ];
+    answers(&mut reader, &changes.map(|line| (line, "-NOPERM")));
 }
 
 #[test]
@@ -104,6 +120,8 @@ fn a_user_needs_the_permission_for_all_keys_of_an_index() {
         ("ft.search alias *", "-NOPERM"),
         ("eval_ro \"return redis.pcall('ft.search', 'all', '*')\" 0", "-NOPERM"),
         ("ft.info all", "-NOPERM"),
+        ("ft.aggregate all * load *", "-NOPERM"),
+        ("ft.tagvals all g", "-NOPERM"),
         ("ft.aliasupdate alias i", "-NOPERM"),
         ("ft.create other prefix 2 d: e: schema g tag", "-NOPERM"),
         ("ft.dropindex i dd", "-NOPERM"),
@@ -113,6 +131,7 @@ fn a_user_needs_the_permission_for_all_keys_of_an_index() {
         ("ft._list", "-NOPERM"),
     ];
     steps.into_iter().for_each(|step| answers(&mut client, &[step]));
+    server.has_logged("as user reader: FT.ALIASUPDATE alias i");
 }
 
 #[test]

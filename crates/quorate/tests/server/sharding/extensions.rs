@@ -24,7 +24,7 @@ fn a_proxy_routes_the_extensions_and_keeps_a_user_in_its_databases() {
         ("script load return(1)", "$40"),
         ("script show 930269f31393d0be681588b6ab08dccee7d6bb67", "$9 return(1)"),
         ("client capa redirect", "+OK"),
-        ("ft.aggregate index *", "-ERR unknown command 'ft.aggregate': Quorate does not have this command"),
+        ("ft.spellcheck index *", "-ERR unknown command 'ft.spellcheck': Quorate does not have this command"),
         ("acl setuser u on >p ~* +@all db=1,2", "+OK"),
         ("auth u p", "+OK"),
         ("get a", "-NOPERM"),

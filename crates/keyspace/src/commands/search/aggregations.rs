@@ -1,0 +1,81 @@
+//! `FT.AGGREGATE` and `FT.TAGVALS`.
+
+use std::collections::BTreeSet;
+
+use quorate_search::{Aggregation, Datum, FieldType, Row, Search, SearchError, Source};
+
+use super::queries::{HIT_BYTES, HIT_NS, find_hits, in_resp3, index_to_search};
+use super::stored::Stored;
+use super::{Failure, Request, SearchResult, named};
+use crate::costs::charged;
+use crate::data_budget::{charge_bytes, charge_ns};
+use crate::error::shown;
+use crate::indexes::entry::METER;
+use crate::reply::Reply;
+use crate::view::View;
+
+/// The costs of a tag and of each of its bytes, and the memory of a distinct tag besides its bytes.
+const TAG_NS: usize = 250;
+const TAG_BYTE_NS: usize = 20;
+const TAG_BYTES: usize = 64;
+
+pub(super) fn aggregate(view: &View<'_>, request: Request<'_>) -> SearchResult {
+    let index = index_to_search(view, request)?;
+    let aggregation = Aggregation::parse(index.definition(), &request.args[1..], METER)?;
+    let (_, hits) = find_hits(view, index, &aggregation.search)?;
+    // Only an exhausted budget hides the key of a hit.
+    let read = |key: &[u8], source: &Source| {
+        Stored::of(view, key).ok().flatten().ok_or(SearchError::OverBudget)?.datum(source)
+    };
+    let (total, rows) = aggregation.run(&hits, &read, METER)?;
+    let mut flat = vec![Reply::count(total)];
+    let mut results = Vec::new();
+    for row in rows {
+        let pairs = reply_of_row(view, &row)?;
+        flat.push(pairs.clone());
+        results.push(named(vec![("extra_attributes", pairs), ("values", Reply::Array(Vec::new()))]));
+    }
+    let reply = Reply::by_protocol(Reply::Array(flat), in_resp3(total, results));
+    // A cursor would live on one server, and a retry would skip a page. So the first page has all rows.
+    Ok(if aggregation.has_cursor { Reply::Array(vec![reply, Reply::Integer(0)]) } else { reply })
+}
+
+fn reply_of_row(view: &View<'_>, row: &Row<'_>) -> SearchResult {
+    charged(charge_ns(HIT_NS) && charge_bytes(HIT_BYTES))?;
+    let mut pairs =
+        Vec::from_iter(row.values.iter().flat_map(|(name, value)| [Reply::bytes(name), reply_of(value)]));
+    if let Some(key) = row.whole_key
+        && let Some(stored) = Stored::of(view, key)?
+    {
+        stored.append_all(&mut pairs);
+    }
+    Ok(Reply::Pairs(pairs))
+}
+
+fn reply_of(value: &Datum<'_>) -> Reply {
+    if let Datum::List(items) = value {
+        return Reply::Array(items.iter().map(reply_of).collect());
+    }
+    value.text().map_or(Reply::Nil, Reply::bytes)
+}
+
+pub(super) fn tag_values(view: &View<'_>, request: Request<'_>) -> SearchResult {
+    let index = index_to_search(view, request)?;
+    let name = request.args[1];
+    let refusal = |why: &str| {
+        Failure::Text(format!("ERR {why}: {}. FT.INFO lists the fields", shown(view.context, name)))
+    };
+    let (number, field) = index.definition().field(name).ok_or_else(|| refusal("No such field"))?;
+    if !matches!(field.field_type, FieldType::Tag(_)) {
+        return Err(refusal("Not a tag field"));
+    }
+    let (_, hits) = find_hits(view, index, &Search::for_tags(index.definition(), METER)?)?;
+    let mut tags = BTreeSet::new();
+    for hit in &hits {
+        for tag in hit.tags(number, field, METER)? {
+            charged(charge_ns((TAG_NS + TAG_BYTE_NS * tag.len()) as u64))?;
+            charged(!tags.insert(field.comparable(tag)) || charge_bytes(TAG_BYTES + tag.len()))?;
+        }
+    }
+    Ok(Reply::Set(tags.iter().map(|tag| Reply::bytes(tag)).collect()))
+}
