@@ -96,7 +96,7 @@ impl World {
         let phase = look.view.split().map(|(_, phase)| phase);
         match repair {
             Repair::Cancel if phase == Some(Phase::Copying) => {
-                self.commit_entry(FIRST, |state| state.splitting.split = None)
+                self.commit_entry(FIRST, |state| state.splitting.split = None);
             }
             Repair::RestoreAll(groups) => {
                 self.restore(look, 1..=groups, &State::without_split(groups, false))?;

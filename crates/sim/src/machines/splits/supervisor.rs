@@ -109,7 +109,7 @@ impl World {
         match view.split() {
             Some((split, Phase::Served)) => self.release(id, split),
             Some((split, Phase::Copying)) if !self.clusters.contains_key(&child_of(split)) => {
-                self.found(id, split)
+                self.found(id, split);
             }
             Some((split, _)) => self.carry(id, split),
             None => {}
