@@ -117,8 +117,8 @@ impl View {
         let stranded = (self.founding + 1..=self.groups).find(|group| self.is_stranded(*group)).map(|group| {
             format!(
                 "Group {group} has not taken over, and its parent no longer has its keys: start its machines. If that does \
-                 not help, run `quorate machines restore --from backup.snap --group {group}`, with a backup or with the \
-                 file of `quorate recover --data DIR --out backup.snap` from one of those machines"
+                 not help, restore a backup of it. Or stop one of its servers, and run `quorate recover --data DIR --out \
+                 child.snap` and `quorate machines restore --from child.snap --group {group}`"
             )
         });
         let surplus = self.surplus_group().and_then(|(parent, child)| {

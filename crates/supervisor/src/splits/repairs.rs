@@ -56,7 +56,9 @@ impl View {
             let state = &leader.report.splitting;
             state.groups >= group && state.split.as_ref().is_none_or(|split| split.child != group)
         });
-        let follows = self.leader(group).is_some_and(|leader| leader.report.splitting.followed.is_some());
+        // After a restart, a child follows again until it has replayed its takeover.
+        let replayed = self.leader(group).filter(|it| it.report.splitting.applied >= it.members.commit);
+        let follows = replayed.is_some_and(|leader| leader.report.splitting.followed.is_some());
         has_ended && (follows || self.map.has_lost_track_of(group, self.founding))
     }
 
