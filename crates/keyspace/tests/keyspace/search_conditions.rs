@@ -74,7 +74,7 @@ fn dialect_2_refuses_what_matches_nothing_in_dialect_1() {
         ("@t>1", "Expected a NUMERIC field"),
         ("@n:[1 2 3 km]", "Expected a GEO field"),
         ("@n:[3 1]", "min > max"),
-        ("@n:[(3]", "Syntax error"),
+        ("@n:[(3]", "near `]`: expected a value"),
     ] {
         office().finds("dialect 2", &[(query, error)]);
         office().finds("", &[(query, "[0]")]);

@@ -258,7 +258,7 @@ impl World {
         self.check()
     }
 
-    /// The same fault hits most machines of the parent, of the child, or of both.
+    /// Chooses one fault for each of the two groups, and applies it to most machines of that group.
     fn strike(&mut self) {
         for ids in [self.founders.clone(), vec![1, 2, 3]] {
             let fault = self.choose_fault(0.3);
