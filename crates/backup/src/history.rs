@@ -20,8 +20,9 @@ use quorate_replica::machine::entry::{self, UserWrite};
 use quorate_storage::WritePlace;
 use quorate_tool::groups::for_each;
 
+use super::archive::family::Archives;
 use super::archive::replay::{PointInTime, Replay, Watcher, stamp_ms};
-use super::archive::{Archive, time_of};
+use super::archive::time_of;
 use super::{Failed, complain, groups, print};
 
 /// The maximum number of changed keys that are shown for one command, unless `--values` asks for everything.
@@ -84,8 +85,9 @@ pub fn parse_position(text: &str) -> Result<WritePlace, String> {
 /// Runs `quorate history`.
 pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
     let count = groups::count_in(Path::new(&args.place));
-    let show_group = |group: u8, place: &str| {
-        let placement = show(args, place)?;
+    let archives = Archives::new(&args.place, args.decrypt.as_ref(), count > 1);
+    let show_group = |group: u8| {
+        let placement = show(args, archives.begin_history(group, args.from)?)?;
         let is_whole = count > 1 || placement.began_alone();
         match placement.groups() {
             last if is_whole && last > count => Err(Failed::not_executed(format!(
@@ -96,22 +98,18 @@ pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
         }
     };
     match count {
-        1 => show_group(1, &args.place),
+        1 => show_group(1),
         _ => for_each(1..=count, |group| {
             // The reader of the output may have closed the pipe.
             let _ = print(format!("group {group}:\n"));
-            show_group(group, &groups::archive_of(group, &args.place))
+            show_group(group)
         }),
     }
 }
 
 /// Returns the placement of the last state that was shown.
-fn show(args: &HistoryArgs, place: &str) -> Result<Placement, Failed> {
-    let place = Archive::open(place, args.decrypt.as_ref())?;
-    let mut replay = match args.from {
-        Some(from_ms) => Replay::near(&place, PointInTime::At(from_ms))?,
-        None => Replay::oldest(&place)?,
-    };
+fn show(args: &HistoryArgs, mut replay: Replay<'_>) -> Result<Placement, Failed> {
+    let place = replay.archive();
     let mut printer = Printer {
         args,
         out: BufWriter::new(io::stdout().lock()),

@@ -16,6 +16,7 @@ use quorate_storage::WritePlace;
 
 use super::replay::{self, PointInTime, Replay, Watcher};
 use super::{Archive, Contents, is_archive};
+use crate::complain;
 use crate::groups::{archive_of, place_of};
 
 /// The archives in one directory or bucket.
@@ -107,6 +108,25 @@ impl<'a> Archives<'a> {
             Ok(replay) => Ok((replay, Some(why))),
             Err(_) => Err(why),
         }
+    }
+
+    /// Begins a replay of the group's own archive at or before `from_ms`, or else as early as possible. The
+    /// first snapshot of a child can be later than its first writes, so such a replay begins at the takeover.
+    pub(crate) fn begin_history(&self, group: u8, from_ms: Option<u64>) -> anyhow::Result<Replay<'_>> {
+        let archive = self.open(group)?;
+        let point = from_ms.map(PointInTime::At);
+        if let Some(replay) = point.and_then(|point| Replay::begin(archive, point).ok()) {
+            return Ok(replay);
+        }
+        match self.begin_at_takeover(group, archive) {
+            Ok(Some(replay)) => return Ok(replay),
+            Ok(None) => {}
+            Err(why) => complain(&format!(
+                "the writes before the first snapshot in {archive} are not shown, because they need the \
+                 archive of its parent: {why:#}"
+            )),
+        }
+        point.map_or_else(|| Replay::oldest(archive), |point| Replay::near(archive, point))
     }
 
     fn begin_own(&self, group: u8, point: PointInTime) -> anyhow::Result<Replay<'_>> {

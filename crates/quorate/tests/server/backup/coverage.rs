@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use quorate_harness::{
-    Client, Fleet, Machines, Process, Redis, assert_says, eventually, free_port, host, ok, text,
+    Client, Fleet, Machines, Process, Redis, assert_says, eventually, free_port, host, ok, text, wait_for,
 };
 
-use super::archive::{Keeper, position};
+use super::archive::{Keeper, files, position};
 use super::one_database::run_all;
 use super::series::Store;
 use crate::support::lines::{answers, call};
@@ -158,8 +158,9 @@ fn each_tool_covers_all_groups_at_each_port_or_fails() {
 
     let split = HeldSplit::begin(fleet, &[1]);
     let backups = [0, 1].map(|port| trial.run_tools(port, 1, true));
-    // The child's server cannot start while its port is taken.
-    let taken = TcpListener::bind((host(1), fleet.ports[1] + 20)).unwrap();
+    // The child's server cannot start while its port is taken. The supervisor has tested that port before the
+    // split, and keeps it open for some seconds.
+    let taken = wait_for("the child's port", || TcpListener::bind((host(1), fleet.ports[1] + 20)).ok());
     split.remove_obstacle();
     eventually("the child's directory", || fleet.data(1).join("group-2").exists());
     split.commit(fleet);
@@ -170,6 +171,12 @@ fn each_tool_covers_all_groups_at_each_port_or_fails() {
     (0..KEYS).for_each(|key| drop(client.call(&["SETRANGE", &format!("key{key}"), "0", "w"])));
     (0..=1).for_each(|port| trial.check_archives(port));
     drop(archivers);
+    // The child's first writes may come before its first snapshot. The parent's archive has their state.
+    let snapshots = files(fleet.path("archive-1/group-2").to_str().unwrap(), "snap");
+    snapshots.iter().for_each(|snapshot| fs::remove_file(snapshot).unwrap());
+    for line in ["history archive-1", "history archive-1 --from 2020-01-01T00:00:00Z"] {
+        assert_eq!(trial.run(line).unwrap().matches("SETRANGE").count(), KEYS, "{line}");
+    }
 
     let at_port = |port, line: &str| trial.run(&format!("{line} --servers {}", address(fleet, port)));
     assert_says(&at_port(2, "backup --out child.snap").unwrap(), &["concerns only that group"]);
