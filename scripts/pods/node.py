@@ -71,19 +71,21 @@ class Nodes:
     def lose_power(self, node: str) -> None:
         """Kills the pods of a node. Kubernetes does not notice that before `notice_loss`."""
         self.dead.add(node)
-        for pod in list(self.pods.values()):
-            if pod.is_dead() and not pod.is_deleted():
-                run("ip", "link", "set", pod.network.name, "down")
-                for container in pod.containers:
-                    container.stop(time.monotonic())
+        for pod in self.without_power():
+            run("ip", "link", "set", pod.network.name, "down")
+            for container in pod.containers:
+                container.stop(time.monotonic())
+
+    def without_power(self) -> "list[Pod]":
+        """The pods that ran on the dead nodes. The pod of a finished job still exists, but has no network any more."""
+        return [pod for pod in list(self.pods.values()) if pod.is_dead() and not pod.is_deleted() and not pod.has_ended]
 
     def notice_loss(self, node: str) -> None:
         """Does what the controller for nodes does when a node has been silent for a while."""
         self.plane.ask("PATCH", f"/api/v1/nodes/{node}/status", {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
         self.plane.ask("PATCH", f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
-        for pod in list(self.pods.values()):
-            if pod.is_dead() and not pod.is_deleted():
-                pod.report("Running", False)
+        for pod in self.without_power():
+            pod.report("Running", False)
 
     def data(self, kind: str, name: str) -> dict[str, str]:
         """The content of one of the `secrets` or `configmaps`."""
@@ -110,7 +112,7 @@ class Pod:
         self.volumes: dict[str, Path] = {}
         self.containers: list[Container] = []
         self.reported: tuple[str, bool] | None = None
-        self.is_ready = self.has_been_ready = False
+        self.is_ready = self.has_been_ready = self.has_ended = False
 
     def is_deleted(self) -> bool:
         metadata = self.nodes.wanted.get(self.name, {}).get("metadata", {})
@@ -141,6 +143,7 @@ class Pod:
         deadline = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
         for container in reversed(self.containers):
             container.stop(deadline)
+        self.has_ended = True
         self.report(phase if phase == "Succeeded" else "Failed", False)
         self.network.remove()
         while not self.is_deleted():

@@ -100,6 +100,8 @@ const scenarios = {
 };
 
 async function count() {
+  // INFO shows what this server has applied. After a read, that includes the sessions of the other servers.
+  await plain.dbsize();
   return Number(/quorate_sessions:(\d+)/.exec(await plain.info())[1]);
 }
 

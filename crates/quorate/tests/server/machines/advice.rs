@@ -61,8 +61,8 @@ const BY_HANGS_AND_LIMITS: Caused = Caused {
         "disk-full",
     ],
 };
-/// `backup::coverage` causes this problem.
-const IN_OTHER_TESTS: Caused = Caused { repaired: &[], undone: &["export-stopped"] };
+/// `backup::coverage` and `commands::search` cause these problems.
+const IN_OTHER_TESTS: Caused = Caused { repaired: &[], undone: &["export-stopped", "index-stuck"] };
 
 /// An operator on machine 1, who remembers the problems that `status` has reported.
 struct Operator {
@@ -404,6 +404,7 @@ fn each_kind_of_problem_is_caused_by_a_test_and_the_manual_has_the_same_lists() 
         BY_MISTAKES,
         BY_HANGS_AND_LIMITS,
         disks::CAUSED,
+        disks::BY_FAST_WRITERS,
         network::CAUSED,
         splits::BEFORE_COMMIT,
         splits::AFTER_COMMIT,

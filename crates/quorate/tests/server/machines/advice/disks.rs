@@ -23,6 +23,7 @@ pub(super) const CAUSED: Caused = Caused {
         "no-leader",
     ],
 };
+pub(super) const BY_FAST_WRITERS: Caused = Caused { repaired: &[], undone: &["writes-paced"] };
 
 /// Values of this size and number exceed the 32 MiB of the log that stay in memory.
 const VALUE_BYTES: usize = 500_000;
@@ -30,15 +31,17 @@ const VALUES: usize = 72;
 /// The client then writes twice as fast as a slow disk reads.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 
-#[test]
-fn status_names_each_fault_of_a_disk_or_a_clock_until_it_is_over_needs_preloading() {
+/// Three machines whose disks can get faults. The clock of machine 3 is wrong while the file `clock` exists.
+fn with_fragile_disks(paces_writes: bool) -> Operator {
     let mut fleet = Fleet::plan(2);
     let clock = fleet.path("clock");
     for number in [1, 2, 3] {
         // No snapshot shortens the log. Machine 2 wins no election, because writes would wait for its replay.
         let timeout = if number == 2 { "2s" } else { "250ms" };
-        fleet.settings =
-            format!("log-max = \"512MiB\"\nspread-leaders = false\nelection-timeout = \"{timeout}\"\n");
+        fleet.settings = format!(
+            "log-max = \"512MiB\"\nspread-leaders = false\nelection-timeout = \"{timeout}\"\n\
+             pace-writes = {paces_writes}\n"
+        );
         fleet.write_settings(number);
         let mut command = fleet.command(number, "serve");
         let disk = Preload::BrokenDisk(&fleet.path(&format!("disk-{number}"))).add_to(&mut command);
@@ -50,8 +53,14 @@ fn status_names_each_fault_of_a_disk_or_a_clock_until_it_is_over_needs_preloadin
         fleet.running.insert(number, machine);
     }
     fleet.succeeds(1, "machines bootstrap");
-    let mut operator = Operator::of(fleet);
+    Operator::of(fleet)
+}
 
+#[test]
+fn status_names_each_fault_of_a_disk_or_a_clock_until_it_is_over_needs_preloading() {
+    // Pacing would let the slow server catch up.
+    let mut operator = with_fragile_disks(false);
+    let clock = operator.fleet.path("clock");
     fs::write(&clock, "").unwrap();
     operator.reads("clock-wrong", "on 127.0.1.3 (groups 1, 2): the clock of this machine is");
     fs::remove_file(&clock).unwrap();
@@ -59,9 +68,25 @@ fn status_names_each_fault_of_a_disk_or_a_clock_until_it_is_over_needs_preloadin
 
     stops_an_election(&mut operator);
     // Meanwhile, the servers forget their slow syncs, which takes ten seconds.
-    falls_behind(&mut operator);
+    falls_behind(&mut operator, WRITE_EVERY, |operator| {
+        // The server compares two periods of five seconds.
+        wait_long("a backlog that grows", || operator.has(2, 1, "cannot-catch-up").then_some(()));
+        operator.reads_all(&[
+            ("cannot-catch-up", "(group 1): 127.0.1.2 is too slow to catch up"),
+            ("replaying", "on 127.0.1.2 (group 1): this server applies its log"),
+        ]);
+    });
     reads_a_damaged_log(&mut operator);
     operator.has_met(&CAUSED);
+}
+
+#[test]
+fn status_names_the_pace_of_writers_until_a_server_has_caught_up_needs_preloading() {
+    let mut operator = with_fragile_disks(true);
+    falls_behind(&mut operator, WRITE_EVERY / 5, |operator| {
+        operator.reads("writes-paced", "(group 1): clients may write only");
+    });
+    operator.has_met(&BY_FAST_WRITERS);
 }
 
 /// Replaces the faults of the disks of these machines, without a moment in which the file is empty.
@@ -95,8 +120,8 @@ fn stops_an_election(operator: &mut Operator) {
     eventually("a group that serves", || operator.fleet.run(1, "status").0 == 0);
 }
 
-/// Machine 2 restarts, and reads its log more slowly than a client writes.
-fn falls_behind(operator: &mut Operator) {
+/// Machine 2 restarts, and reads its log more slowly than a client writes, until `meanwhile` returns.
+fn falls_behind(operator: &mut Operator, write_every: Duration, meanwhile: impl FnOnce(&mut Operator)) {
     // The proxy repeats a write if the leader changes. Database 2 is in group 1.
     let (mut client, value) = (operator.fleet.client(1), "v".repeat(VALUE_BYTES));
     assert_eq!(client.call(&["SELECT", "2"]), ok());
@@ -110,17 +135,12 @@ fn falls_behind(operator: &mut Operator) {
         let _over = Over(&is_over);
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
-                let next = Instant::now() + WRITE_EVERY;
+                let next = Instant::now() + write_every;
                 client.call(&["SET", "k", &value]);
                 wait_until(next);
             }
         });
-        // The server compares two periods of five seconds.
-        wait_long("a backlog that grows", || operator.has(2, 1, "cannot-catch-up").then_some(()));
-        operator.reads_all(&[
-            ("cannot-catch-up", "(group 1): 127.0.1.2 is too slow to catch up"),
-            ("replaying", "on 127.0.1.2 (group 1): this server applies its log"),
-        ]);
+        meanwhile(operator);
     });
     set_faults(&operator.fleet, &[2], "");
     operator.sees_health();
