@@ -65,9 +65,9 @@ impl Leader {
         }
     }
 
-    /// Makes sure that the commit index is on its way to this follower, because a read waits there for that
-    /// index. A heartbeat is cheaper than an append, but can only name entries that the follower has
-    /// acknowledged.
+    /// Makes sure that the commit index is on its way to this follower, for example because a read waits
+    /// there for that index. A heartbeat is cheaper than an append, but can only name entries that the
+    /// follower has acknowledged.
     pub(crate) fn tell_commit(&mut self, node: &mut NodeState, to: NodeId) {
         self.replicate(node, to);
         let progress = &self.progress[&to];

@@ -50,6 +50,9 @@ pub enum Input {
     /// The state machine has worked for so long that the next tick is late. The state machine takes entries
     /// only after [`Input::ApplyMore`], and the followers of this node hear that the node is alive.
     ApplyLater,
+    /// The next entries take long to apply, so the followers should apply them at the same time. A leader
+    /// tells them its commit index. The state machine takes entries only after [`Input::ApplyMore`].
+    AnnounceCommit,
     /// Confirm a read index, if this node is the leader.
     Read {
         /// Identifies the read in its outcome.

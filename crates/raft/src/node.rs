@@ -117,6 +117,7 @@ impl Node {
             Input::ApplyMore => self.state.applies_later = false,
             Input::TicksMissed => self.heartbeat_now(),
             Input::ApplyLater => self.apply_later(),
+            Input::AnnounceCommit => self.announce_commit(),
             Input::Read { token } => self.read(token, None),
             Input::ReadFor { token, reader } => self.read(token, Some(&reader)),
             Input::Compact { snapshot, through } => self.compact(snapshot, through),
@@ -175,6 +176,16 @@ impl Node {
     fn apply_later(&mut self) {
         self.state.applies_later = true;
         self.heartbeat_now();
+    }
+
+    fn announce_commit(&mut self) {
+        self.state.applies_later = true;
+        if let RoleState::Leader(leader) = &mut self.role {
+            sabotage!(announce_commit(&mut self.state));
+            for &to in leader.peers.clone().iter() {
+                leader.tell_commit(&mut self.state, to);
+            }
+        }
     }
 
     fn heartbeat_now(&mut self) {

@@ -120,6 +120,15 @@ pub(crate) fn advance_commit(leader: &Leader, node: &mut NodeState) -> Option<()
     Some(())
 }
 
+/// With this bug, a leader announces the commit of a slow write that only its own disk has.
+pub(crate) fn announce_commit(node: &mut NodeState) -> Option<()> {
+    let durable = node.writes.durable();
+    if is_on("commit-announced-early") && durable > node.log.commit() {
+        node.log.commit_to(durable);
+    }
+    None
+}
+
 /// With this bug, the next index may be as low as the match index, or lower.
 pub(crate) fn next_index_min() -> Option<Index> {
     is_on("next-below-match").then_some(Index(1))

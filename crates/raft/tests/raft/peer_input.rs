@@ -86,6 +86,7 @@ enum Event {
     Install,
     ApplyMore,
     ApplyLater,
+    AnnounceCommit,
     TicksMissed,
     Unreachable {
         node: u64,
@@ -121,6 +122,7 @@ fn event() -> impl Strategy<Value = Event> {
         2 => Just(Event::Install),
         2 => Just(Event::ApplyMore),
         2 => Just(Event::ApplyLater),
+        2 => Just(Event::AnnounceCommit),
         2 => Just(Event::TicksMissed),
         2 => (1..=5_u64).prop_map(|node| Event::Unreachable { node }),
         1 => Just(Event::Withdraw),
@@ -227,6 +229,7 @@ fn input(node: &Node, event: Event, token: u64, fetch: Option<Fetch>) -> Option<
         Event::Read => Input::Read { token: ReadToken(token) },
         Event::ApplyMore => Input::ApplyMore,
         Event::ApplyLater => Input::ApplyLater,
+        Event::AnnounceCommit => Input::AnnounceCommit,
         Event::TicksMissed => Input::TicksMissed,
         Event::Unreachable { node } => Input::Unreachable { node: node_id(node) },
         Event::Withdraw => Input::Withdraw,
