@@ -8,9 +8,10 @@
 //! |---|---|
 //! | `arguments` | Divides the arguments into options and clauses |
 //! | `plan` | Turns the clauses into steps, and names into columns |
+//! | `tallying` | Decides whether one hit can stand for many documents |
 //! | `table` | Runs the steps |
 //! | `expression`, `syntax`, `functions` | The expressions of `APPLY` and `FILTER` |
-//! | `reducer` | The functions of `REDUCE` |
+//! | `reducer`, `statistic` | The functions of `REDUCE` |
 //! | `datum` | The value of one column in one row |
 
 mod arguments;
@@ -19,8 +20,10 @@ mod expression;
 mod functions;
 mod plan;
 mod reducer;
+mod statistic;
 mod syntax;
 mod table;
+mod tallying;
 
 use quorate_json::Meter;
 
@@ -30,6 +33,7 @@ use crate::field::Source;
 use crate::hit::Hit;
 use crate::query::Query;
 use crate::search::{ARGUMENT_BYTES, Search};
+use crate::tally::Needs;
 use crate::words::Words;
 use arguments::Arguments;
 pub use datum::{Datum, number_text};
@@ -57,13 +61,15 @@ pub struct Row<'a> {
 }
 
 impl<'a> Aggregation<'a> {
-    /// Reads the arguments after the name of the index.
+    /// Reads the arguments after the name of the index. `seed` must be unknown to clients, and changes no
+    /// result.
     ///
     /// # Errors
     /// If the arguments are wrong, exceed a limit, or ask for something that Quorate lacks.
     pub fn parse(
         definition: &'a Definition,
         words: &'a [&'a [u8]],
+        seed: u64,
         meter: Meter,
     ) -> Result<Self, SearchError> {
         allocate(meter, words.len() * ARGUMENT_BYTES)?;
@@ -71,8 +77,18 @@ impl<'a> Aggregation<'a> {
         let text = words.value("FT.AGGREGATE")?;
         let arguments = Arguments::parse(words)?;
         let query = Query::parse(text, definition, &arguments.query, meter)?;
-        let plan = Plan::of(definition, &query, &arguments, meter)?;
-        Ok(Self { search: Search::for_all_hits(definition, query), has_cursor: arguments.has_cursor, plan })
+        let mut plan = Plan::of(definition, &query, &arguments, meter)?;
+        let needs = query
+            .nearest
+            .is_none()
+            .then(|| plan.use_tallies())
+            .flatten()
+            .map(|of_fields| Needs { of_fields, seed });
+        Ok(Self {
+            search: Search { needs, ..Search::for_all_hits(definition, query) },
+            has_cursor: arguments.has_cursor,
+            plan,
+        })
     }
 
     /// The number of rows before the last `LIMIT` or `MAX`, and the rows after it.

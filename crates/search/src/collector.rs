@@ -6,12 +6,13 @@ use std::cmp::Ordering;
 
 use quorate_json::Meter;
 
-use crate::condition::{Candidate, distance_of};
+use crate::condition::{Candidate, Condition, distance_of};
 use crate::document::Document;
 use crate::error::{SearchError, allocate, charge};
 use crate::field::FieldType;
 use crate::hit::{Hit, SortValue};
 use crate::search::{Order, Search};
+use crate::tally::Tallies;
 use crate::text::{Frequencies, reading_ns};
 use crate::vector::Probe;
 
@@ -31,6 +32,10 @@ const USUAL_HITS: usize = 20;
 pub struct Collector<'a, 'b> {
     search: &'b Search<'b>,
     hits: Vec<Hit<'a>>,
+    /// Takes the place of `hits` until the end, if an aggregation needs no hit for each document.
+    tallies: Option<Tallies<'a, 'b>>,
+    /// The query is `*`.
+    takes_all: bool,
     total: usize,
     /// The documents that the filter has rejected.
     rejected: usize,
@@ -54,6 +59,9 @@ impl<'a, 'b> Collector<'a, 'b> {
         Self {
             search,
             hits: Vec::with_capacity(USUAL_HITS),
+            tallies: search.needs.as_ref().map(|needs| Tallies::new(needs, meter)),
+            takes_all: search.query.phrases.is_empty()
+                && matches!(&search.query.filter, Condition::And(all) if all.is_empty()),
             total: 0,
             rejected: 0,
             worst: None,
@@ -79,6 +87,12 @@ impl<'a, 'b> Collector<'a, 'b> {
         version: u64,
     ) -> Result<(), SearchError> {
         let Some((probe, farthest)) = self.cutoff else {
+            if self.takes_all
+                && let Some(tallies) = &mut self.tallies
+            {
+                self.total += 1;
+                return tallies.add(document, key, version);
+            }
             return self.test(document.0.into(), upcoming, key, version, None);
         };
         match distance_of((document, upcoming), (probe, farthest), self.meter)? {
@@ -135,6 +149,9 @@ impl<'a, 'b> Collector<'a, 'b> {
             return Ok(());
         }
         self.total += 1;
+        if let Some(tallies) = &mut self.tallies {
+            return tallies.add(document, key, version);
+        }
         if distance > Some(wanted_max) {
             return Ok(());
         }
@@ -154,6 +171,7 @@ impl<'a, 'b> Collector<'a, 'b> {
             sorted_by,
             frequencies: candidate.frequencies,
             further_distances,
+            tally: None,
             document: if self.search.keeps_documents { bytes } else { Cow::Borrowed(&[]) },
         })
     }
@@ -229,7 +247,9 @@ impl<'a, 'b> Collector<'a, 'b> {
     /// If the budget is exhausted.
     pub fn finish(mut self) -> Result<(usize, Vec<Hit<'a>>), SearchError> {
         let Search { query, page, .. } = self.search;
-        if !query.phrases.is_empty() {
+        if let Some(tallies) = self.tallies.take() {
+            self.hits = tallies.into_hits();
+        } else if !query.phrases.is_empty() {
             self.score();
         }
         self.keep_best(query.nearest.unwrap_or(page.end));

@@ -3,8 +3,8 @@
 use quorate_json::{JsonError, JsonType, Meter, Node};
 
 use crate::definition::Definition;
-use crate::field::{FieldFlag, FieldType};
-use crate::vector::VectorType;
+use crate::field::{Field, FieldFlag, FieldType};
+use crate::vector::{Integers, VectorType};
 use crate::words::number;
 
 /// The cost of a value besides its bytes, and that of looking for a field in a JSON text.
@@ -76,7 +76,14 @@ impl<'a> Document<'a> {
     }
 }
 
-fn number_in(value: &[u8]) -> f64 {
+/// The bytes of one of a document's entries.
+#[inline]
+pub(crate) fn stored_bytes(value: Option<&[u8]>) -> usize {
+    let length = value.map_or(0, <[u8]>::len);
+    length + if length < usize::from(NO_VALUE) { 2 } else { 6 }
+}
+
+pub(crate) fn number_in(value: &[u8]) -> f64 {
     f64::from_le_bytes(value.as_array().copied().unwrap_or_default())
 }
 
@@ -105,17 +112,38 @@ impl Definition {
         Ok(())
     }
 
+    /// Whether [`Self::extract_hash`] would give this document. Copies nothing, and stops at the first
+    /// difference.
+    pub fn has_document<'a>(&self, get: &dyn Fn(&[u8]) -> Option<&'a [u8]>, document: Document<'_>) -> bool {
+        let mut stored = document.entries();
+        let is_stored = |(at, field): (u8, &Field)| {
+            let Some(value) = get(&field.source.identifier) else { return true };
+            if matches!(field.field_type, FieldType::Numeric) {
+                number(value).is_some_and(|it| stored.next() == Some((at, Some(&it.to_le_bytes()))))
+            } else {
+                stored.next() == Some((at, Some(value)))
+            }
+        };
+        self.numbered().all(is_stored) && stored.next().is_none()
+    }
+
     /// Appends the document of a canonical JSON text to `out`.
     ///
     /// # Errors
     /// If the text has no document.
-    pub fn extract_json(&self, text: &[u8], out: &mut Vec<u8>, meter: Meter) -> Result<(), Unindexed> {
+    pub fn extract_json(
+        &self,
+        text: &[u8],
+        integers: Integers,
+        out: &mut Vec<u8>,
+        meter: Meter,
+    ) -> Result<(), Unindexed> {
         for (at, field) in self.numbered() {
             let Some(path) = &field.source.path else { continue };
             (meter.work)(FIELD_NS).then_some(()).ok_or(Unindexed::OverBudget)?;
             let (before, mut writer) = (out.len(), Writer { out, field: at, meter });
             let nodes = writer.checked(path.select(text, meter))?;
-            nodes.iter().try_for_each(|node| writer.put_match(&field.field_type, *node))?;
+            nodes.iter().try_for_each(|node| writer.put_match(&field.field_type, integers, *node))?;
             if !nodes.is_empty() && out.len() == before {
                 out.extend([at, NO_VALUE]);
             }
@@ -159,12 +187,17 @@ impl Writer<'_> {
     }
 
     /// Appends a value that the path has matched. An array stands for its elements, unless it is a vector.
-    fn put_match(&mut self, field_type: &FieldType, node: Node<'_>) -> Result<(), Unindexed> {
+    fn put_match(
+        &mut self,
+        field_type: &FieldType,
+        integers: Integers,
+        node: Node<'_>,
+    ) -> Result<(), Unindexed> {
         if node.json_type() != JsonType::Array {
             return self.put_scalar(field_type, node);
         }
         if let FieldType::Vector(vector) = field_type {
-            return self.put_vector(vector, node);
+            return self.put_vector(vector, integers, node);
         }
         let mut children = node.children(self.meter);
         while let Some((_, child)) = self.checked(children.next_child())? {
@@ -192,12 +225,21 @@ impl Writer<'_> {
         Ok(self.checked(node.number(self.meter))?.ok_or(self.wrong())?.to_float() + 0.0)
     }
 
-    fn put_vector(&mut self, vector: &VectorType, array: Node<'_>) -> Result<(), Unindexed> {
+    fn put_vector(
+        &mut self,
+        vector: &VectorType,
+        integers: Integers,
+        array: Node<'_>,
+    ) -> Result<(), Unindexed> {
         let (mut bytes, mut children) = (Vec::with_capacity(vector.bytes()), array.children(self.meter));
         while bytes.len() <= vector.bytes()
             && let Some((_, child)) = self.checked(children.next_child())?
         {
-            vector.push(self.number(child)?, &mut bytes);
+            let number = self.number(child)?;
+            if integers == Integers::Exact && vector.truncates(number) {
+                return Err(self.wrong());
+            }
+            vector.push(number, &mut bytes);
         }
         if bytes.len() == vector.bytes() { self.put(&bytes) } else { Err(self.wrong()) }
     }

@@ -95,6 +95,32 @@ impl Source {
             path => Ok(Self { identifier: identifier.into(), path: path? }),
         }
     }
+
+    /// A place that a search or an aggregation names.
+    pub(crate) fn of_query(identifier: &[u8], key_type: KeyType, meter: Meter) -> Result<Self, SearchError> {
+        let mut source = Self::parse(identifier, key_type, meter)?;
+        source.add_missing_dot();
+        Ok(source)
+    }
+
+    /// Whether this is a path such as `$t`.
+    pub fn lacks_dot(&self) -> bool {
+        self.path.as_ref().is_some_and(Path::is_legacy) && self.identifier.starts_with(b"$")
+    }
+
+    /// Lets the path `$t` find the member `t`, as it does in an index of Redis. It still finds a member with
+    /// the name `$t`, as it does in the commands `JSON.*`.
+    pub fn add_missing_dot(&mut self) {
+        if !self.lacks_dot() {
+            return;
+        }
+        let text = &self.identifier[1..];
+        let (name, rest) = text.split_at(text.iter().take_while(|byte| !b".[ ".contains(byte)).count());
+        // The first path was charged, and this one is at most about twice as long.
+        if let Ok(path) = Path::parse(&[b"$['", name, b"','$", name, b"']", rest].concat(), Meter::FREE) {
+            self.path = Some(path);
+        }
+    }
 }
 
 impl Field {

@@ -7,6 +7,7 @@ use quorate_json::Meter;
 use crate::document::Document;
 use crate::error::{SearchError, charge};
 use crate::field::Field;
+use crate::tally::Tally;
 use crate::text::{Frequencies, reading_ns};
 
 /// A document that matches.
@@ -24,6 +25,8 @@ pub struct Hit<'a> {
     pub(crate) frequencies: Frequencies,
     /// Empty unless the search keeps documents.
     pub(crate) document: Cow<'a, [u8]>,
+    /// Set if the hit also stands for later documents.
+    pub(crate) tally: Option<Box<Tally>>,
 }
 
 #[derive(Debug, PartialEq, PartialOrd)]

@@ -24,6 +24,7 @@
 //! | `geo` | Coordinates, and distances on the earth |
 //! | `vector` | The types of vectors, and distances |
 //! | `collector`, `hit` | Scores, sorting and paging |
+//! | `tally` | One hit for all documents that an aggregation need not tell apart |
 //! | `aggregation` | The steps of `FT.AGGREGATE`, which turn the hits into rows |
 //! | `words`, `error` | Reading arguments, and the errors |
 
@@ -39,6 +40,7 @@ mod hit;
 mod pattern;
 mod query;
 mod search;
+mod tally;
 mod text;
 mod vector;
 mod words;
@@ -54,7 +56,7 @@ pub use geo::Circle;
 pub use hit::Hit;
 pub use pattern::Pattern;
 pub use search::{Extras, Returned, Search};
-pub use vector::{VectorType, prefetch};
+pub use vector::{Integers, VectorType, prefetch};
 
 /// The most fields of an index. A field's number is one byte, and the higher numbers are free for the caller.
 pub const FIELDS_MAX: usize = 250;

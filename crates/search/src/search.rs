@@ -11,6 +11,7 @@ use crate::definition::{Definition, KeyType};
 use crate::error::{SearchError, allocate, charge, lack, refuse, shown};
 use crate::field::Source;
 use crate::query::{Query, QueryOptions};
+use crate::tally::Needs;
 use crate::text::COMPARISON_NS;
 use crate::words::{Words, upper};
 
@@ -35,6 +36,8 @@ pub struct Search<'a> {
     pub(crate) keys: Option<BTreeSet<&'a [u8]>>,
     /// Each hit keeps its document.
     pub(crate) keeps_documents: bool,
+    /// Set if one hit may stand for all documents that are equal in these respects.
+    pub(crate) needs: Option<Needs>,
     /// What the reply has between the key and the content of each hit.
     pub extras: Extras,
     /// What the reply has for each hit. `None` if it has only the keys.
@@ -187,6 +190,7 @@ impl<'a> Search<'a> {
             page: options.page.unwrap_or(0..10),
             keys: options.keys.map(|keys| keys.iter().copied().collect()),
             keeps_documents: false,
+            needs: None,
             extras: options.extras,
             content: None,
         };
@@ -210,6 +214,7 @@ impl<'a> Search<'a> {
             page: 0..usize::MAX,
             keys: None,
             keeps_documents: true,
+            needs: None,
             extras: Extras::default(),
             content: None,
         }
@@ -280,7 +285,7 @@ impl<'a> Search<'a> {
                 None if identifier == b"__key" => Returned::Key(name),
                 // As in Redis, such a name is a field that no document has.
                 None if key_type == KeyType::Json && !identifier.starts_with(b"$") => continue,
-                None => Returned::Other(name, Source::parse(identifier, key_type, meter)?),
+                None => Returned::Other(name, Source::of_query(identifier, key_type, meter)?),
             });
         }
         content.sort_by_key(|part| !matches!(part, Returned::Distance(..)));

@@ -50,6 +50,15 @@ const ELEMENTS: [(Element, &str); 6] = [
 const METRICS: [(Metric, &str); 3] =
     [(Metric::L2, "L2"), (Metric::InnerProduct, "IP"), (Metric::Cosine, "COSINE")];
 
+/// What happens to a JSON number that an element of the type `INT8` or `UINT8` cannot hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Integers {
+    /// The number loses its fraction, and is limited to the range of the type.
+    Truncated,
+    /// The vector counts as a value of the wrong type.
+    Exact,
+}
+
 /// The options of a vector field.
 #[derive(Clone, Copy, Debug)]
 pub struct VectorType {
@@ -118,6 +127,16 @@ impl VectorType {
                 Element::Float16 | Element::BFloat16 => 2,
                 Element::Int8 | Element::UInt8 => 1,
             }
+    }
+
+    /// Whether an element would truncate this number. Floating-point elements only round it.
+    #[allow(clippy::float_cmp, reason = "the integer must be exactly the number")]
+    pub(crate) fn truncates(&self, number: f64) -> bool {
+        match self.element {
+            Element::Int8 => f64::from(number as i8) != number,
+            Element::UInt8 => f64::from(number as u8) != number,
+            Element::Float64 | Element::Float32 | Element::Float16 | Element::BFloat16 => false,
+        }
     }
 
     /// Appends one element. The results are part of the log format.

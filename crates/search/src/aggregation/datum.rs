@@ -14,7 +14,7 @@ const SHARED_BYTES: usize = 32;
 const SHARED_NS: usize = 60;
 /// The costs of comparing two short values, and of writing a number.
 const DATUM_NS: usize = 20;
-const NUMBER_TEXT_NS: usize = 500;
+const NUMBER_TEXT_NS: usize = 700;
 /// The significant digits of a computed fraction, as in Redis.
 const DIGITS: usize = 12;
 /// A whole number below this is written with all its digits.

@@ -12,7 +12,7 @@ use super::reducer::Reducer;
 use super::syntax;
 use crate::definition::{Definition, KeyType};
 use crate::error::{SearchError, allocate, charge, refuse, shown};
-use crate::field::{Field, Source};
+use crate::field::{Field, FieldFlag, Source};
 use crate::query::{Query, QueryOptions};
 use crate::text::COMPARISON_NS;
 use crate::words::Words;
@@ -36,10 +36,21 @@ pub(super) enum Origin<'a> {
     Nothing,
 }
 
+impl Origin<'_> {
+    /// The number of the field, if the value comes from the hit's document. The document of a JSON text has
+    /// only the elements of an array. As in Redis, the first of them stands for a `SORTABLE` field.
+    pub(super) fn field_in_document(&self) -> Option<u8> {
+        let Self::Field { number, field, is_original } = self else { return None };
+        (field.source.path.is_none() || field.has(FieldFlag::Sortable) && !is_original).then_some(*number)
+    }
+}
+
 pub(super) struct Column<'a> {
     pub(super) name: Cow<'a, [u8]>,
     /// Its numbers come unchanged from the documents, so the reply does not round them.
     pub(super) has_all_digits: bool,
+    /// How often the steps name the column.
+    pub(super) uses: usize,
     /// Set until a step loads the column.
     origin: Option<Origin<'a>>,
 }
@@ -65,7 +76,7 @@ pub(super) struct SortKey {
 }
 
 pub(super) struct Plan<'a> {
-    definition: &'a Definition,
+    pub(super) definition: &'a Definition,
     pub(super) columns: Vec<Column<'a>>,
     /// The columns that a row has after the steps so far.
     pub(super) visible: Vec<usize>,
@@ -152,7 +163,7 @@ impl<'a> Plan<'a> {
             None => self.visible.push(column),
         }
         let has_all_digits = matches!(origin, Some(Origin::Field { .. } | Origin::Other(_)));
-        self.columns.push(Column { name, has_all_digits, origin });
+        self.columns.push(Column { name, has_all_digits, uses: 0, origin });
         Ok(column)
     }
 
@@ -166,7 +177,7 @@ impl<'a> Plan<'a> {
             Some((number, field)) => Origin::Field { number, field, is_original },
             None if identifier == b"__key" => Origin::Key,
             None if key_type == KeyType::Json && !identifier.starts_with(b"$") => Origin::Nothing,
-            None => Origin::Other(Source::parse(identifier, key_type, self.meter)?),
+            None => Origin::Other(Source::of_query(identifier, key_type, self.meter)?),
         })
     }
 
@@ -204,6 +215,7 @@ impl<'a> Plan<'a> {
             }
         };
         self.load(column);
+        self.columns[column].uses += 1;
         Ok(column)
     }
 

@@ -5,28 +5,32 @@ use std::collections::BTreeSet;
 use super::arguments::ReduceClause;
 use super::datum::Datum;
 use super::plan::{Plan, SortKey};
+use super::statistic::Statistic;
 use super::table::{Table, comparisons_among};
 use crate::error::{SearchError, allocate, charge, lack, refuse};
 use crate::words::Words;
 
 /// The memory of a value in a set, or in a list that is sorted.
 const ITEM_BYTES: usize = 24;
+/// The costs of reaching a tally, and of each number in a statistic.
+const TALLY_NS: usize = 60;
+const NUMBER_NS: usize = 25;
 
+#[derive(Clone, Copy)]
 pub(super) enum Reducer {
     Count,
     /// A function of the values in this column.
     Of(usize, Reduction),
+    /// Counts the documents for which the hits stand.
+    CountOfTallies,
+    /// A function of the numbers at this place in the tallies of the hits.
+    OfTallies(u8, Statistic),
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Reduction {
     Distinct,
-    Sum,
-    Average,
-    Minimum,
-    Maximum,
-    Deviation,
-    Quantile(f64),
+    Numbers(Statistic),
     List,
     First(Option<SortKey>),
     /// This many values at equal distances, because all servers must choose the same ones.
@@ -42,18 +46,18 @@ impl Reducer {
             "COUNT" if name.is_err() => return Ok(Self::Count),
             "COUNT" => return refuse("COUNT takes no arguments: write REDUCE COUNT 0"),
             "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => Reduction::Distinct,
-            "SUM" => Reduction::Sum,
-            "AVG" => Reduction::Average,
-            "MIN" => Reduction::Minimum,
-            "MAX" => Reduction::Maximum,
-            "STDDEV" => Reduction::Deviation,
+            "SUM" => Reduction::Numbers(Statistic::Sum),
+            "AVG" => Reduction::Numbers(Statistic::Average),
+            "MIN" => Reduction::Numbers(Statistic::Minimum),
+            "MAX" => Reduction::Numbers(Statistic::Maximum),
+            "STDDEV" => Reduction::Numbers(Statistic::Deviation),
             "QUANTILE" => {
                 let part @ ..=1.0 = words.amount(function)? else {
                     return refuse("QUANTILE needs a number from 0 to 1");
                 };
                 // A third argument sets the accuracy in Redis.
                 (!words.0.is_empty()).then(|| words.count(function)).transpose()?;
-                Reduction::Quantile(part)
+                Reduction::Numbers(Statistic::Quantile(part))
             }
             "TOLIST" => Reduction::List,
             "FIRST_VALUE" => Reduction::First(words.takes("BY").then(|| plan.sort_key(words)).transpose()?),
@@ -70,32 +74,49 @@ impl Reducer {
     pub(super) fn chooses_from(&self) -> Option<usize> {
         match self {
             Self::Count
-            | Self::Of(_, Reduction::Distinct | Reduction::Sum | Reduction::Average | Reduction::Deviation) => {
-                None
-            }
+            | Self::CountOfTallies
+            | Self::OfTallies(..)
+            | Self::Of(
+                _,
+                Reduction::Distinct
+                | Reduction::Numbers(Statistic::Sum | Statistic::Average | Statistic::Deviation),
+            ) => None,
             Self::Of(column, _) => Some(*column),
         }
     }
 
     /// `rows` is never empty.
     pub(super) fn reduce<'a>(&self, table: &Table<'a>, rows: &[usize]) -> Result<Datum<'a>, SearchError> {
-        let Self::Of(column, reduction) = *self else { return Ok(Datum::Number(rows.len() as f64)) };
+        let tallies = || rows.iter().filter_map(|row| table.hits[*row].tally.as_deref());
+        let count = || {
+            charge(table.meter, rows.len() * TALLY_NS).map(|()| tallies().map(|it| it.count).sum::<usize>())
+        };
+        match *self {
+            Self::Count => Ok(Datum::Number(rows.len() as f64)),
+            Self::Of(column, reduction) => Self::reduce_column(column, reduction, table, rows),
+            Self::CountOfTallies => Ok(Datum::Number(count()? as f64)),
+            Self::OfTallies(place, statistic) => {
+                let count = count()?;
+                charge(table.meter, rows.len() * TALLY_NS + count * NUMBER_NS)?;
+                let mut numbers = Vec::with_capacity(count);
+                tallies().for_each(|tally| numbers.extend(tally.numbers(place)));
+                Ok(Datum::Number(statistic.of(numbers)))
+            }
+        }
+    }
+
+    fn reduce_column<'a>(
+        column: usize,
+        reduction: Reduction,
+        table: &Table<'a>,
+        rows: &[usize],
+    ) -> Result<Datum<'a>, SearchError> {
         let values = || rows.iter().map(|row| &table.columns[column][*row]);
         let items = || values().flat_map(Datum::items).filter(|item| !item.is_absent());
-        let numbers = || items().filter_map(Datum::number);
         charge_reduction(reduction, values(), table)?;
         Ok(Datum::Number(match reduction {
             Reduction::Distinct => BTreeSet::from_iter(values().filter(|it| !it.is_absent())).len() as f64,
-            Reduction::Sum => numbers().reduce(|sum, it| sum + it).unwrap_or(f64::NAN),
-            Reduction::Average => {
-                let (sum, count) = numbers().fold((0.0, 0.0), |(sum, count), it| (sum + it, count + 1.0));
-                sum / count
-            }
-            // The addition removes the sign of a zero, for which `min` and `max` may choose either.
-            Reduction::Minimum => numbers().fold(f64::INFINITY, f64::min) + 0.0,
-            Reduction::Maximum => numbers().fold(f64::NEG_INFINITY, f64::max) + 0.0,
-            Reduction::Deviation => deviation(numbers()),
-            Reduction::Quantile(part) => quantile(numbers().filter(|it| !it.is_nan()).collect(), part),
+            Reduction::Numbers(statistic) => statistic.of(items().filter_map(Datum::number).collect()),
             Reduction::List => {
                 let mut seen = BTreeSet::new();
                 return Datum::list_of(
@@ -123,13 +144,17 @@ fn charge_reduction<'a, 'b: 'a>(
 ) -> Result<(), SearchError> {
     let collects = matches!(
         reduction,
-        Reduction::Distinct | Reduction::List | Reduction::Quantile(_) | Reduction::Sample(_)
+        Reduction::Distinct
+            | Reduction::List
+            | Reduction::Numbers(Statistic::Quantile(_))
+            | Reduction::Sample(_)
     );
     let mut count = 0;
     for value in values {
         count += value.items().len();
         charge(table.meter, value.cost_ns() * if collects { comparisons_among(count) } else { 1 })?;
     }
+    charge(table.meter, count * NUMBER_NS)?;
     allocate(table.meter, if collects { count * ITEM_BYTES } else { 0 })
 }
 
@@ -140,19 +165,4 @@ fn first_row(key: Option<SortKey>, table: &Table<'_>, rows: &[usize]) -> Result<
         charge(table.meter, values[*row].cost_ns())?;
         Ok(if values[*row].sorting(&values[best], is_descending).is_lt() { *row } else { best })
     })
-}
-
-/// The standard deviation of a sample, by Welford's method.
-fn deviation(numbers: impl Iterator<Item = f64>) -> f64 {
-    let [count, _, squares] = numbers.fold([0.0; 3], |[count, mean, squares], number| {
-        let next_mean = mean + (number - mean) / (count + 1.0);
-        [count + 1.0, next_mean, squares + (number - mean) * (number - next_mean)]
-    });
-    if count > 1.0 { (squares / (count - 1.0)).sqrt() } else { 0.0 }
-}
-
-/// The lowest number that is at least as high as this part of the numbers.
-fn quantile(mut numbers: Vec<f64>, part: f64) -> f64 {
-    let rank = ((part * numbers.len() as f64).ceil() as usize).saturating_sub(1);
-    if numbers.is_empty() { f64::NAN } else { *numbers.select_nth_unstable_by(rank, f64::total_cmp).1 }
 }

@@ -27,7 +27,7 @@ const ROW_BYTES: usize = 64;
 /// the list of rows.
 pub(super) struct Table<'a> {
     pub(super) plan: &'a Plan<'a>,
-    hits: &'a [Hit<'a>],
+    pub(super) hits: &'a [Hit<'a>],
     /// A column is empty until its step has run.
     pub(super) columns: Vec<Vec<Datum<'a>>>,
     height: usize,
@@ -36,9 +36,14 @@ pub(super) struct Table<'a> {
     pub(super) meter: Meter,
 }
 
-/// About how often an item is compared if this many are sorted.
+/// About how often an item is compared if this many are sorted. Among many items, a comparison counts
+/// several times, because it waits for memory.
 pub(super) fn comparisons_among(count: usize) -> usize {
-    (count + 2).ilog2() as usize
+    /// About 2 to this power of items fit into the processor's cache.
+    const CACHED_LEVELS: usize = 12;
+    const UNCACHED_COMPARISONS: usize = 6;
+    let levels = (count + 2).ilog2() as usize;
+    levels + levels.saturating_sub(CACHED_LEVELS) * UNCACHED_COMPARISONS
 }
 
 impl<'a> Table<'a> {
@@ -94,8 +99,9 @@ impl<'a> Table<'a> {
             Origin::Distance(at) => hit.distance(*at).map_or(Datum::Missing, Datum::Number),
             Origin::Nothing => Datum::Missing,
             Origin::Other(source) => keys(hit.key, source)?,
-            // The document of a JSON text has only the elements of an array.
-            Origin::Field { field, .. } if field.source.path.is_some() => keys(hit.key, &field.source)?,
+            Origin::Field { field, .. } if origin.field_in_document().is_none() => {
+                keys(hit.key, &field.source)?
+            }
             Origin::Field { number, field, is_original } => {
                 charge(self.meter, DOCUMENT_NS + VALUE_NS * usize::from(*number))?;
                 match document.values(*number).next() {

@@ -47,6 +47,14 @@ impl<'a> Parser<'a, '_> {
             [b'\'', inner @ ..] => {
                 let mut rest = inner;
                 take_while(&mut rest, |byte| byte != b'\'');
+                // An apostrophe in a word, as in `'it's'`, does not end the quotation. The apostrophe of a
+                // further tag, as in `'80s | '90s`, follows no word.
+                while inner[..inner.len() - rest.len()].last().copied().is_some_and(is_in_word)
+                    && let Some(after) = rest.get(1..).filter(|after| begins_with_word(after))
+                {
+                    rest = after;
+                    take_while(&mut rest, |byte| byte != b'\'');
+                }
                 rest.get(1..)
                     .is_some_and(|after| matches!(after.trim_ascii_start(), [b'|' | b'}' | b'*', ..]))
             }
