@@ -12,6 +12,8 @@
 //! | [`certificates`], [`cluster_key`] | read and issue certificates |
 //! | [`certificate_users`] | finds the user that a client certificate names |
 //! | [`database_figures`] | what servers report about each database, and its sum for a cluster |
+//! | [`top`] | what causes the work of the servers |
+//! | [`index_figures`] | what servers report about search indexes |
 //! | [`verdict`] | decides whether a group or a cluster is healthy |
 //! | [`backup_ages`] | how old the latest backup and the latest verification are |
 //! | [`log_output`], [`log_throttle`] | write log lines, and limit repeated warnings |
@@ -30,6 +32,7 @@ pub mod cluster_key;
 pub mod database_figures;
 pub mod file_disk;
 pub mod groups;
+pub mod index_figures;
 pub mod json;
 pub mod log_output;
 pub mod log_throttle;
@@ -38,6 +41,7 @@ pub mod owner_path;
 pub mod progress;
 pub mod settings;
 pub mod text_file;
+pub mod top;
 pub mod units;
 pub mod verdict;
 pub mod wording;

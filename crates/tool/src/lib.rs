@@ -330,6 +330,17 @@ pub fn complain(text: &str) {
     log_output::say(&format!("quorate: {text}\n"));
 }
 
+/// Asks the operator at the terminal, and fails unless the answer is yes.
+pub fn ask_to_continue() -> Result<(), Failed> {
+    write!(io::stderr().lock(), "Continue? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    match &*answer.trim().to_ascii_lowercase() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failed::not_executed("nothing was changed")),
+    }
+}
+
 /// Writes to standard output.
 pub fn print(text: impl AsRef<[u8]>) -> io::Result<()> {
     let mut out = io::stdout().lock();
