@@ -37,7 +37,7 @@ mod redelivery;
 mod references;
 mod scans;
 mod scripting;
-mod search;
+pub(crate) mod search;
 mod sets;
 mod sorted_sets;
 mod sorting;

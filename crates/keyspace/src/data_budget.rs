@@ -16,9 +16,12 @@
 //! effect. Change them only for a new format level. `OF_READS` and `QUICK_NS_MIN` apply only outside of the
 //! log.
 
+mod portions;
+
 use std::cell::Cell;
 
 use crate::view::{WORK_MAX, WORK_NS};
+pub(crate) use portions::in_portions;
 
 /// The most work of one command or transaction. The largest commands in real use need up to two thirds of
 /// this (`tests/everyday`).
@@ -46,6 +49,8 @@ thread_local! {
 struct Count {
     work_ns_left: Cell<i64>,
     work_ns_max: Cell<i64>,
+    /// The work that a long read gets later, if it may go on. Always 0 in the log.
+    withheld_ns: Cell<i64>,
     bytes_left: Cell<i64>,
     bytes_max: Cell<i64>,
     /// For tests: the number of charges, and the number after which the budget counts as exhausted.
@@ -64,6 +69,7 @@ impl Count {
         Self {
             work_ns_left: Cell::new(ENDLESS),
             work_ns_max: Cell::new(ENDLESS),
+            withheld_ns: Cell::new(0),
             bytes_left: Cell::new(ENDLESS),
             bytes_max: Cell::new(ENDLESS),
             #[cfg(test)]
@@ -76,7 +82,7 @@ impl Count {
         let left = self.work_ns_left.get().wrapping_sub(work_ns.min(CHARGE_MAX) as i64);
         self.work_ns_left.set(left);
         self.note_charge();
-        !self.is_exceeded()
+        !self.is_exceeded() || portions::grant_next()
     }
 
     #[inline]
@@ -128,6 +134,7 @@ impl Count {
     fn swap(&self, other: &Self) {
         self.work_ns_left.swap(&other.work_ns_left);
         self.work_ns_max.swap(&other.work_ns_max);
+        self.withheld_ns.swap(&other.withheld_ns);
         self.bytes_left.swap(&other.bytes_left);
         self.bytes_max.swap(&other.bytes_max);
         #[cfg(test)]
@@ -166,7 +173,8 @@ pub(crate) fn charged_ns() -> u64 {
 
 /// The work that is left for the command on this thread.
 pub(crate) fn left_ns() -> u64 {
-    CHARGED.with(|charged| charged.work_ns_left.get().max(0) as u64)
+    CHARGED
+        .with(|it| if it.is_exceeded() { 0 } else { (it.work_ns_left.get() + it.withheld_ns.get()) as u64 })
 }
 
 /// Whether the budget of the command on this thread is exhausted, so that the command must end.

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use crate::database::Database;
 use crate::indexes::Indexes;
+use crate::keyspace::Keyspace;
 use crate::value::Value;
 
-/// An emptied database, a large collection or a replaced list of indexes. Dropping it frees its memory.
+/// An emptied database, a large collection, a replaced list of indexes, or a frozen keyspace. Dropping it
+/// frees its memory.
 #[derive(Clone)]
 pub struct Discarded(Content);
 
@@ -16,9 +18,15 @@ enum Content {
     Database(Arc<Database>),
     Collection(Value),
     Indexes(Arc<Indexes>),
+    Frozen(Arc<Keyspace>),
 }
 
 impl Discarded {
+    /// A result of [`Keyspace::frozen`], which may be the last holder of old values.
+    pub fn frozen(keyspace: Keyspace) -> Self {
+        Self(Content::Frozen(Arc::new(keyspace)))
+    }
+
     pub(crate) fn database(database: Database) -> Self {
         Self(Content::Database(Arc::new(database)))
     }
@@ -37,6 +45,7 @@ impl fmt::Debug for Discarded {
         match &self.0 {
             Content::Database(database) => write!(f, "{} discarded keys", database.keys),
             Content::Indexes(indexes) => write!(f, "discarded indexes of {} bytes", indexes.bytes),
+            Content::Frozen(keyspace) => write!(f, "a discarded view of {} keys", keyspace.keys()),
             Content::Collection(value) => write!(f, "a discarded collection of {} bytes", value.len()),
         }
     }

@@ -316,7 +316,9 @@ impl<'a> Edit<'a> {
             _ => "expire",
         };
         (self.event, self.group) = (event, "generic");
-        self.change(key, |slot, version| slot.set_meta(Meta { version, deadline_ms }))
+        self.keeping_order(|edit| {
+            edit.change(key, |slot, version| slot.set_meta(Meta { version, deadline_ms }))
+        })
     }
 
     /// Removes a key. `false` if it did not exist.

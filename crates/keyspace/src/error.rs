@@ -349,6 +349,8 @@ error_texts! {
     230 Skipped "ERR not executed: this command has ended or blocked the servers that tried to run it, so all of them skip it"
     146 SetIdBelowDeleted "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
     145 NumberOfFields "ERR Number of fields must be a positive integer"
+    166 RepliesOfUser "OOM the sessions of this user store more replies than its share of the memory allows; nothing was changed. Close its idle connections, or ask for smaller replies"
+    167 ScriptsOfUser "ERR the scripts and libraries of this user would take more than half of the room that the other users leave, which is the limit if a database has a memory limit. Remove some with SCRIPT FLUSH or FUNCTION DELETE"
     78 ScriptFlush "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
     79 ScriptSteps "ERR the script takes too many steps, with those of its commands; nothing was changed. Do the work in several calls"
     80 ScriptBytes "ERR the script needs more than 64 MiB of memory; nothing was changed. Do the work in several calls"
@@ -429,7 +431,9 @@ impl CommandError {
     pub fn lacks_room(self) -> bool {
         matches!(
             self,
-            Self::OutOfMemory { .. } | Self::DatabaseFull { .. } | Self::Plain(ErrorText::DiskFull)
+            Self::OutOfMemory { .. }
+                | Self::DatabaseFull { .. }
+                | Self::Plain(ErrorText::DiskFull | ErrorText::RepliesOfUser)
         )
     }
 

@@ -71,6 +71,13 @@ impl Flags {
     /// The command names no key, and uses the search indexes of the current database. It checks the user's
     /// access to their keys itself.
     pub const USES_INDEXES: Self = Self(1 << 27);
+    /// The command only looks at the properties of its keys, which the LRU and LFU policies do not count as a
+    /// use.
+    pub const INSPECTS: Self = Self(1 << 28);
+    /// The command replaces the strings in its keys.
+    pub const SETS_STRINGS: Self = Self(1 << 29);
+    /// The arguments after the key are fields of a hash, each with its new value.
+    pub const SETS_FIELDS: Self = Self(1 << 30);
 
     /// The flags of both sets.
     #[must_use]

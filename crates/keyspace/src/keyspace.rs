@@ -4,9 +4,12 @@ mod database_limits;
 mod eviction;
 mod expiry;
 mod import;
+mod index_builds;
+mod index_status;
 mod indexing;
 mod parting;
 mod prefetch;
+mod reads;
 mod totals;
 
 use std::sync::Arc;
@@ -14,21 +17,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::{Call, Command, Transaction, WatchedKey};
-use crate::commands;
 use crate::costs::{CHANGED_FAR_KEY_NS, charge_arguments, require};
 use crate::database::{Database, Hashed, Hasher, Removed, is_expired, key_table_of};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
 use crate::history::History;
 use crate::levels::LEVEL_OF_CHEAPER_WORK;
 use crate::news::{Changed, News, Published, Wanted};
 use crate::record::Record;
 use crate::reply::Reply;
-use quorate_lua::Edition;
 
 pub use crate::discarded::Discarded;
-use crate::scripts::{Scripts, split_head};
+use crate::scripts::Scripts;
 use crate::slot::Slot;
 use crate::slots::Placement;
 use crate::spec::{Args, Function, Spec};
@@ -38,7 +38,9 @@ use crate::{DATABASES, KEY_TABLES};
 pub(crate) use database_limits::LimitsBefore;
 pub use database_limits::{DatabaseLimits, LimitTable};
 pub use import::Imported;
-pub use indexing::build_reserve;
+pub use index_builds::build_reserve;
+pub use index_status::IndexStatus;
+pub(crate) use indexing::IndexRefusal;
 pub use parting::{Halves, Parting, PartingStage};
 pub use prefetch::PREFETCHED_MAX;
 
@@ -177,7 +179,11 @@ impl Keyspace {
 
     /// Sets the format level of the group, from a log entry or a snapshot.
     pub fn set_level(&mut self, level: u16) {
+        let was_bounded = self.bounds_indexes();
         self.level = level;
+        if self.bounds_indexes() && !was_bounded {
+            self.begin_revisions();
+        }
     }
 
     /// The number of write commands so far.
@@ -252,61 +258,6 @@ impl Keyspace {
     pub fn iter(&self, database: u8) -> impl Iterator<Item = (&[u8], Record<'_>)> {
         let values = self.database(database).key_tables.iter().flat_map(|key_table| key_table.iter());
         values.map(|value| (value.key(), value))
-    }
-
-    /// Answers a command that writes nothing.
-    pub fn read(&self, command: &Command, context: &Context) -> Reply {
-        let _lit = context.data_budget().light();
-        let answer = |call: &Call| self.read_one(call, context).into();
-        match command {
-            Command::Single(call) => {
-                context.begin_single(call.spec);
-                answer(call)
-            }
-            Command::Transaction(transaction) => {
-                if let Some(reply) = self.refusal_of(&transaction.watched, context) {
-                    return reply;
-                }
-                let replies: Vec<Reply> = transaction.commands.iter().map(answer).collect();
-                let bytes = replies.iter().map(Reply::value_bytes).sum();
-                context.charge_bytes(bytes).and_then(|()| context.checked_all(replies)).into()
-            }
-        }
-    }
-
-    fn read_one(&self, call: &Call, context: &Context) -> Result<Reply, CommandError> {
-        let arguments = call.arguments();
-        check_keys_of(call, &arguments, context)?;
-        charge_arguments(call.spec, &arguments, call.bytes())?;
-        self.check_slots(call, &arguments, context)?;
-        match call.spec.run {
-            Function::Read(run) => {
-                context.checked(run(&View::new(Some(self), context, call.database), &arguments))
-            }
-            Function::Write(_) | Function::Server => unreachable!("only reads are answered without the log"),
-        }
-    }
-
-    /// The read-only form of a write, if the write changes nothing: it stores no result, or runs a known
-    /// script that has the flag `no-writes`.
-    pub fn as_read(&self, call: &Call) -> Option<Call> {
-        let (number, changes_nothing) = call.spec.read_form?;
-        if !changes_nothing(self, &call.arguments()) {
-            return None;
-        }
-        let mut read = call.clone();
-        read.spec = commands::by_number(number)?;
-        Some(read)
-    }
-
-    /// Whether this command is known to change no key: it has a read-only form, or its script declares
-    /// `no-writes`. The script need not be stored yet.
-    pub fn changes_no_key(&self, call: &Call) -> bool {
-        let is_plain = |text| {
-            split_head(text, Edition::Exact).is_ok_and(|(flags, _)| flags.is_some_and(|it| it.no_writes))
-        };
-        self.as_read(call).is_some()
-            || call.spec.has(Flags::HAS_SCRIPT) && call.first_argument().is_some_and(is_plain)
     }
 
     /// The record that `WATCH` keeps about a key.
@@ -402,7 +353,7 @@ impl Keyspace {
                 if bytes_max.is_some() || context.reply_bytes_max.is_some() {
                     result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
                 }
-                edit.update_indexes(&mut result);
+                edit.update_indexes(command, &mut result);
                 edit.end(result.is_ok());
                 result.into()
             }
@@ -448,7 +399,7 @@ impl Keyspace {
         }
         let result = edit.bounded(command, context.checked_all(replies));
         let mut result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
-        edit.update_indexes(&mut result);
+        edit.update_indexes(command, &mut result);
         edit.end(result.is_ok());
         result.into()
     }

@@ -121,3 +121,8 @@ pub const LEVEL_OF_SETTINGS_VERSIONS: u16 = 14;
 pub const LEVEL_OF_BACKUP_RECORDS: u16 = 14;
 /// A transaction in the log can contain `FT.AGGREGATE` and `FT.TAGVALS`.
 pub const LEVEL_OF_AGGREGATIONS: u16 = 14;
+/// All work of a search index is bounded, also in expiry and builds. Hits keep the order of their writes,
+/// whatever happens to their TTLs. The path `$t` and numbers in vectors of integers have corrected results.
+pub const LEVEL_OF_BOUNDED_INDEXES: u16 = 14;
+/// If a database has a memory limit, the stored replies and the scripts of each user have a limit too.
+pub const LEVEL_OF_USER_SHARES: u16 = 14;

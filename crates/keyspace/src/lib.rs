@@ -43,6 +43,7 @@
 //! | `collection`, `tree` | Hashes, sets, sorted sets, lists and streams, and the B+ tree that holds them |
 //! | `bloom` | The layout and the mathematics of Bloom filters |
 //! | `indexes` | The search indexes of a database: their entries, their build, and the planner |
+//! | `hits` | The reply to a search, before its protocol is known |
 //! | `discarded` | Emptied databases and large collections, whose memory another thread frees |
 //! | `scripts` | Lua scripts and libraries of functions, and the commands inside them |
 //! | `slots` | Sharding: which group has a key |
@@ -89,6 +90,7 @@ mod followers;
 mod geohash;
 mod glob;
 pub mod history;
+pub mod hits;
 mod hyperloglog;
 pub mod indexes;
 mod key_table;

@@ -11,7 +11,7 @@ use crate::collection::Kind;
 use crate::database::{Account, Database, Hasher, field_deadline, key_table_of};
 use crate::deadlines::Deadlines;
 use crate::history::Chunk;
-use crate::indexes::IndexHeads;
+use crate::indexes::{EntriesSnapshot, IndexHeads};
 use crate::key_table::KeyTable;
 use crate::keyspace::{Keyspace, LimitTable};
 use crate::page::{PageBuilder, Place, tag_of};
@@ -76,6 +76,8 @@ pub struct KeyspaceSnapshot {
     pub limit_table: LimitTable,
     /// The search indexes, for [`IndexHeads::parse`]. Empty if there are none.
     pub indexes: Vec<u8>,
+    /// The entries of those indexes, for [`IndexHeads::add_mark`].
+    pub entries: Vec<EntriesSnapshot>,
     /// The history of the latest changes.
     pub changes: Vec<Arc<Chunk>>,
     /// The key tables of all databases.
@@ -127,7 +129,8 @@ impl Keyspace {
             heads,
             scripts: Arc::clone(self.scripts()),
             limit_table: *self.limit_table(),
-            indexes: IndexHeads::encode(self.databases()),
+            indexes: IndexHeads::encode(self.databases(), self.bounds_indexes()),
+            entries: IndexHeads::entries(self.databases(), self.bounds_indexes()),
             changes: self.history().chunks(),
             key_tables,
         }

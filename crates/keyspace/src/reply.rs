@@ -5,6 +5,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use crate::costs::{ITEM_NS, charge_for};
 use crate::data_budget::charge_bytes;
 use crate::error::CommandError;
+use crate::hits::Hits;
 use crate::value::{Value, mix};
 
 /// The reply to a command.
@@ -47,6 +48,8 @@ pub enum Reply {
     Bool(bool),
     /// The reply in RESP2, and the reply in RESP3. A command does not know the protocol of its client.
     ByProtocol(Box<[Reply; 2]>),
+    /// The reply to a search or an aggregation.
+    Hits(Box<Hits>),
 }
 
 /// The accounted size of an item of an array besides its bytes. Part of the replicated state, so it must
@@ -81,6 +84,11 @@ const WORDS: &[&str] = &[
     "stream",
     "ReJSON-RL",
     "MBbloom--",
+    "id",
+    "score",
+    "sortkey",
+    "extra_attributes",
+    "values",
 ];
 
 const OK: u8 = 1;
@@ -155,6 +163,7 @@ impl Reply {
             | Self::Set(items) => items.iter().map(|item| ITEM_BYTES + item.value_bytes()).sum(),
             Self::Map(pairs) => pairs.iter().map(|(_, item)| PAIR_BYTES + item.value_bytes()).sum(),
             Self::ByProtocol(both) => both.iter().map(Self::value_bytes).sum(),
+            Self::Hits(hits) => hits.page.iter().map(|hit| ITEM_BYTES + hit.value_bytes()).sum(),
         }
     }
 
@@ -203,6 +212,7 @@ impl Reply {
             | Self::OtherError(_)
             | Self::Bool(_)
             | Self::ByProtocol(_)
+            | Self::Hits(_)
             | Self::Error(_) => {
                 let mut bytes = BytesMut::new();
                 self.encode(&mut bytes);
@@ -257,6 +267,10 @@ impl Reply {
             Self::OtherStatus(text) => put_text(out, OTHER_STATUS, text),
             Self::OtherError(text) => put_text(out, OTHER_ERROR, text),
             Self::Bool(bit) => out.put_slice(&[BOOL, u8::from(*bit)]),
+            // A search never runs in the log, so this needs no stored form of its own.
+            Self::Hits(hits) => {
+                Self::by_protocol(hits.clone().in_resp2(), hits.clone().in_resp3()).encode(out);
+            }
             Self::ByProtocol(both) => {
                 out.put_u8(BY_PROTOCOL);
                 both.iter().for_each(|reply| reply.encode(out));

@@ -2,10 +2,20 @@
 
 use quorate_raft::sabotage::is_on;
 
+use crate::indexes::entry::Stamp;
+use crate::indexes::extraction::{Cause, Extraction};
 use crate::indexes::index::Update;
 
 pub(crate) fn plan(replaces_entry: bool) -> Option<Option<Update>> {
     (is_on("stale-index-entry") && replaces_entry).then_some(None)
+}
+
+pub(crate) fn stored_entry(extraction: Extraction<'_>) -> Option<Vec<u8>> {
+    is_on("start-ignores-index-marks").then(|| extraction.plain_entry())
+}
+
+pub(crate) fn stamp(cause: Cause, of_version: Stamp) -> Option<Stamp> {
+    (is_on("ttl-reorders-hits") && cause == Cause::Deadlines).then_some(of_version)
 }
 
 pub(crate) fn has_expired() -> Option<bool> {

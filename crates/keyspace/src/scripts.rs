@@ -11,6 +11,7 @@ pub(crate) mod libraries;
 mod replies;
 pub(crate) mod run;
 pub mod scope;
+pub mod shares;
 pub mod trace;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,13 +24,14 @@ use quorate_resp::split_words;
 use sha1::{Digest, Sha1};
 
 use crate::data_budget::{charge_ns, is_exceeded};
-use crate::error::CommandError;
+use crate::error::{CommandError, ErrorText};
 use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 use crate::tree::Tree;
 use crate::value::mix;
 use crate::view::Context;
 pub use inside::is_for_server;
 use libraries::Library;
+use shares::{ScriptOwner, Shares, digest_with};
 
 /// The most bytes of one script.
 pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
@@ -53,6 +55,8 @@ const USE_WRITES: u64 = 1_000;
 const TEXT_MARK: u64 = u64::MAX;
 /// In a snapshot, marks a library that is stored with its functions, from [`LEVEL_OF_DATA_BUDGETS`] on.
 const LIBRARY_MARK: u64 = u64::MAX - 1;
+/// In a snapshot, marks the owner of the next script or library.
+const OWNER_MARK: u64 = u64::MAX - 2;
 /// The number of bytes that precede each text in a snapshot.
 const HEAD_BYTES: u64 = 12;
 /// Nanoseconds for copying one script or library when all are copied, and for looking up a function in one
@@ -102,6 +106,7 @@ pub struct Scripts {
     /// The scripts that may be forgotten, ordered by [`Known::used`], and their bytes.
     remembered: BTreeSet<(u64, Name)>,
     remembered_bytes: u64,
+    shares: Shares,
     bytes: u64,
     digest: u64,
 }
@@ -112,6 +117,7 @@ struct Known {
     /// The number of the write command that last used the script; `None` if the script stays until
     /// `SCRIPT FLUSH`.
     used: Option<u64>,
+    owner: Option<ScriptOwner>,
 }
 
 impl Script {
@@ -210,6 +216,11 @@ pub(crate) fn parse_name(text: &[u8]) -> Option<Name> {
     Some(name)
 }
 
+/// The name under which `EVALSHA` finds the script with this text.
+pub fn sha_of(text: &[u8]) -> String {
+    name_text(&name_of(text))
+}
+
 /// The name as clients see it.
 pub(crate) fn name_text(name: &Name) -> String {
     name.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -251,13 +262,23 @@ impl Scripts {
     }
 
     /// Keeps a script until `SCRIPT FLUSH`.
-    pub(crate) fn load(&mut self, script: Arc<Script>) -> Result<(), CommandError> {
+    pub(crate) fn load(
+        &mut self,
+        script: Arc<Script>,
+        owner: Option<ScriptOwner>,
+    ) -> Result<(), CommandError> {
+        if self.by_name.get(&script.name).is_some_and(|known| known.used.is_none()) {
+            return Ok(());
+        }
+        if !self.shares.allow(owner, script.bytes(), self.bytes - self.remembered_bytes) {
+            return Err(ErrorText::ScriptsOfUser.into());
+        }
         self.take(&script.name);
         let bytes = self.bytes - self.remembered_bytes + script.bytes();
         if bytes > SCRIPTS_BYTES_MAX {
             return Err(CommandError::TooManyScripts { bytes, limit: SCRIPTS_BYTES_MAX });
         }
-        self.put(Known { script, used: None });
+        self.put(Known { script, used: None, owner });
         self.forget_some();
         Ok(())
     }
@@ -292,7 +313,7 @@ impl Scripts {
     /// Adds a library, or replaces the library with the same name.
     pub(crate) fn add_library(
         &mut self,
-        library: Library,
+        mut library: Library,
         replaces: bool,
         context: &Context,
     ) -> Result<(), String> {
@@ -311,6 +332,13 @@ impl Scripts {
                 return Err(format!("Function {} already exists", String::from_utf8_lossy(&function.name)));
             }
         }
+        library.owner = context.script_owner;
+        // A new version that is no larger must fit, also if other users have added scripts since.
+        let grows = old.is_none_or(|old| old.bytes() < library.bytes());
+        if grows && !self.shares.allow(library.owner, library.bytes(), self.bytes - self.remembered_bytes) {
+            let text = CommandError::from(ErrorText::ScriptsOfUser).to_string();
+            return Err(text.trim_start_matches("ERR ").to_owned());
+        }
         self.put_library(library);
         self.forget_some();
         if self.bytes > SCRIPTS_BYTES_MAX {
@@ -325,6 +353,7 @@ impl Scripts {
     fn put_library(&mut self, library: Library) {
         self.function_count += library.functions.len();
         self.bytes += library.bytes();
+        self.shares.add(library.owner, library.bytes());
         self.digest = self.digest.wrapping_add(library.digest());
         for name in library.function_names() {
             if let Err(place) = self.functions.find(name) {
@@ -367,13 +396,14 @@ impl Scripts {
     fn forget_sums(&mut self, library: &Library) {
         self.function_count -= library.functions.len();
         self.bytes -= library.bytes();
+        self.shares.remove(library.owner, library.bytes());
         self.digest = self.digest.wrapping_sub(library.digest());
     }
 
     /// Keeps a script that `EVAL` has run, until other scripts displace it.
     pub(crate) fn remember(&mut self, script: Arc<Script>, version: u64) {
         if !self.by_name.contains_key(&script.name) {
-            self.put(Known { script, used: Some(version) });
+            self.put(Known { script, used: Some(version), owner: None });
             self.forget_some();
         }
     }
@@ -391,6 +421,7 @@ impl Scripts {
             self.remembered_bytes += known.bytes();
         }
         self.bytes += known.bytes();
+        self.shares.add(known.owner, known.bytes());
         self.digest = self.digest.wrapping_add(known.digest());
         self.by_name.insert(known.script.name, known);
     }
@@ -402,6 +433,7 @@ impl Scripts {
             self.remembered_bytes -= known.bytes();
         }
         self.bytes -= known.bytes();
+        self.shares.remove(known.owner, known.bytes());
         self.digest = self.digest.wrapping_sub(known.digest());
         Some(known)
     }
@@ -422,15 +454,20 @@ impl Scripts {
     /// text. The mark is 1 plus the number of the write command that last used the script, or 0 if the script
     /// stays until `SCRIPT FLUSH`. The mark of a library is one of the two highest possible numbers. From
     /// format level 10 on, the functions of a library follow its text, so that loading the snapshot does not
-    /// run the library.
+    /// run the library. From level 14 on, the third highest number and an owner (8 bytes) can precede a mark.
     pub fn to_bytes(&self, level: u16) -> Bytes {
         let mut out = BytesMut::new();
-        for Known { script, used } in self.by_name.values() {
+        let put_owner = |out: &mut BytesMut, owner: Option<ScriptOwner>| {
+            owner.into_iter().flat_map(|it| [OWNER_MARK, it.0.get()]).for_each(|word| out.put_u64_le(word));
+        };
+        for Known { script, used, owner } in self.by_name.values() {
+            put_owner(&mut out, *owner);
             out.put_u64_le(used.map_or(0, |used| used + 1));
             out.put_u32_le(script.text.len() as u32);
             out.put_slice(&script.text);
         }
         for library in self.libraries() {
+            put_owner(&mut out, library.owner);
             let functions = library.functions_to_bytes().filter(|_| level >= LEVEL_OF_DATA_BUDGETS);
             out.put_u64_le(if functions.is_some() { LIBRARY_MARK } else { TEXT_MARK });
             out.put_u32_le(library.text.len() as u32);
@@ -444,16 +481,23 @@ impl Scripts {
     pub fn parse(mut bytes: &[u8]) -> Option<Self> {
         let mut scripts = Self::default();
         while !bytes.is_empty() {
-            let mark = bytes.try_get_u64_le().ok()?;
+            let mut mark = bytes.try_get_u64_le().ok()?;
+            let mut owner = None;
+            if mark == OWNER_MARK {
+                owner = Some(ScriptOwner(bytes.try_get_u64_le().ok()?.try_into().ok()?));
+                mark = bytes.try_get_u64_le().ok().filter(|mark| *mark != OWNER_MARK)?;
+            }
             let length = bytes.try_get_u32_le().ok()?;
             let (text, rest) = bytes.split_at_checked(length as usize)?;
             bytes = rest;
             if mark == LIBRARY_MARK || mark == TEXT_MARK {
                 let is_known = mark == LIBRARY_MARK;
-                let library = if is_known { Library::parse(text, &mut bytes)? } else { Library::run(text)? };
+                let mut library =
+                    if is_known { Library::parse(text, &mut bytes)? } else { Library::run(text)? };
                 if scripts.find_library(&library.name).is_ok() {
                     return None;
                 }
+                library.owner = owner;
                 scripts.put_library(library);
                 continue;
             }
@@ -461,7 +505,7 @@ impl Scripts {
             if scripts.get(&script.name).is_some() {
                 return None;
             }
-            scripts.put(Known { script, used });
+            scripts.put(Known { script, used, owner });
         }
         Some(scripts)
     }
@@ -477,7 +521,7 @@ impl Known {
             let bytes = self.script.name[at..at + 8].try_into().expect("8 bytes");
             u64::from_le_bytes(bytes)
         });
-        mix(first ^ mix(second ^ mix(self.used.map_or(0, |used| used + 1))))
+        digest_with(self.owner, mix(first ^ mix(second ^ mix(self.used.map_or(0, |used| used + 1)))))
     }
 }
 
@@ -500,7 +544,7 @@ mod tests {
     fn scripts_of_eval_are_forgotten_in_the_order_of_their_use() {
         let (mut scripts, loaded, first, second) =
             (Scripts::default(), script("return 0"), script("return 1"), script("return 2"));
-        scripts.load(Arc::clone(&loaded)).unwrap();
+        scripts.load(Arc::clone(&loaded), None).unwrap();
         scripts.remember(Arc::clone(&first), 1);
         scripts.remember(Arc::clone(&second), 2);
         assert!(!scripts.is_use_new(&loaded.name, 5_000) && !scripts.is_use_new(&first.name, 900));
@@ -516,6 +560,23 @@ mod tests {
     }
 
     #[test]
+    fn a_user_leaves_room_for_the_scripts_of_others_also_after_a_snapshot() {
+        let mut scripts = Scripts::default();
+        let [greedy, other] = [&b"greedy"[..], b"other"].map(|name| Some(ScriptOwner::named(name)));
+        let sized =
+            |number: u32| script(&format!("return {number} --{}", "x".repeat(1_000_000 >> (number / 10))));
+        let loaded = (0..200).filter(|number| scripts.load(sized(*number), greedy).is_ok()).count();
+        assert!(loaded > 4 && scripts.bytes() <= SCRIPTS_BYTES_MAX / 2);
+        let mut read = Scripts::parse(&scripts.to_bytes(LEVEL_OF_DATA_BUDGETS)).unwrap();
+        assert_eq!(read.digest(), scripts.digest());
+        assert_eq!(read.load(sized(9), greedy), Err(ErrorText::ScriptsOfUser.into()));
+        assert_eq!(read.load(sized(9), other), Ok(()));
+        assert_eq!(read.load(sized(9), greedy), Ok(()), "a known script needs no room");
+        read.forget_scripts();
+        assert_eq!(read.load(sized(9), greedy), Ok(()));
+    }
+
+    #[test]
     fn all_scripts_together_have_a_limit() {
         let mut scripts = Scripts::default();
         let text = |number: u64| format!("return {number} --{}", "x".repeat(SCRIPT_BYTES_MAX as usize - 50));
@@ -523,7 +584,8 @@ mod tests {
             scripts.remember(script(&text(number)), number);
         }
         assert!(scripts.bytes() <= SCRIPTS_BYTES_MAX && scripts.remembered.len() == 7);
-        let results: Vec<bool> = (30..40).map(|number| scripts.load(script(&text(number))).is_ok()).collect();
+        let results: Vec<bool> =
+            (30..40).map(|number| scripts.load(script(&text(number)), None).is_ok()).collect();
         assert_eq!(results.iter().filter(|is_ok| **is_ok).count(), 7);
         assert_eq!(scripts.remembered.len(), 0, "they make room for loaded ones");
         assert!(scripts.bytes() <= SCRIPTS_BYTES_MAX);

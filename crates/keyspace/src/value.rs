@@ -12,6 +12,7 @@ use triomphe::Arc;
 use crate::collection::{Collection, Kind};
 use crate::record::{Held, Record};
 use large::Large;
+pub use large::take_copied_chunk_bytes;
 
 /// The most bytes of a string that is stored in one allocation. A longer string is stored in chunks.
 pub(crate) const SMALL_BYTES_MAX: usize = 4 << 10;

@@ -32,6 +32,7 @@ use crate::levels::{
 };
 use crate::record::Record;
 use crate::reply::Reply;
+use crate::scripts::shares::ScriptOwner;
 use crate::slots::Touched;
 use crate::spec::{Access, Args, CommandResult, Spec};
 use crate::value::mix;
@@ -107,6 +108,8 @@ pub struct Context {
     pub(crate) reply_bytes_max: Option<u64>,
     /// `None` if a script may do everything.
     permissions: Option<Arc<dyn Permissions>>,
+    /// The user in whose share the scripts and libraries count that this command loads.
+    pub script_owner: Option<ScriptOwner>,
 }
 
 impl Context {
@@ -127,6 +130,7 @@ impl Context {
             touched: Touched::default(),
             reply_bytes_max: None,
             permissions: None,
+            script_owner: None,
         }
     }
 

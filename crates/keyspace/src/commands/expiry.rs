@@ -4,6 +4,7 @@
 use super::{integer, is_word};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
+use crate::flags::Flags;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
 use crate::view::View;
@@ -39,17 +40,21 @@ pub(super) static COMMANDS: &[Spec] = &[
         .access(WRITES)
         .about("key", "Lets a key never expire."),
     Spec::read(45, "ttl", 2, Keys::FIRST, |view, args| left(view, args, 1_000))
+        .with(Flags::INSPECTS)
         .fast()
         .about("key", "Returns in how many seconds a key expires."),
     Spec::read(46, "pttl", 2, Keys::FIRST, |view, args| left(view, args, 1))
+        .with(Flags::INSPECTS)
         .fast()
         .since("2.6.0")
         .about("key", "Returns in how many milliseconds a key expires."),
     Spec::read(47, "expiretime", 2, Keys::FIRST, |view, args| due(view, args, 1_000))
+        .with(Flags::INSPECTS)
         .fast()
         .since("7.0.0")
         .about("key", "Returns the Unix time at which a key expires."),
     Spec::read(48, "pexpiretime", 2, Keys::FIRST, |view, args| due(view, args, 1))
+        .with(Flags::INSPECTS)
         .fast()
         .since("7.0.0")
         .about("key", "Returns the Unix time in milliseconds at which a key expires."),

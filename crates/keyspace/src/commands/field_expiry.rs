@@ -188,7 +188,7 @@ fn set(
     drop(hash);
     edit.admit(args[0], Kind::Hash, fields)?;
     edit.event = if sets { "hexpire" } else { "hdel" };
-    edit.collection(args[0], Kind::Hash, |hash| {
+    edit.field_ttls(args[0], |hash| {
         each(fields, |field| {
             let answer = answer(hash, field);
             match answer {
@@ -215,7 +215,7 @@ fn persist(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     // The answers are computed during the change, because a field that is named twice gets two different
     // answers.
-    edit.collection(args[0], Kind::Hash, |hash| {
+    edit.field_ttls(args[0], |hash| {
         each(fields, |field| {
             let answer = answer(hash, field);
             if answer == 1 {

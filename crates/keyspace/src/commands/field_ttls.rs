@@ -233,7 +233,7 @@ fn hgetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     } else {
         edit.event = "hpersist";
     }
-    edit.collection(args[0], Kind::Hash, |hash| {
+    edit.field_ttls(args[0], |hash| {
         for field in fields {
             if changes(hash, field) {
                 hash.set_deadline(field, new);

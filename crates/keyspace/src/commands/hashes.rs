@@ -6,6 +6,7 @@ use super::integer;
 use crate::collection::{Found, Kind};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
+use crate::flags::Flags;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::view::View;
@@ -27,11 +28,13 @@ const fn write(number: u16, name: &'static str, arity: i32, run: Write) -> Spec 
 
 pub(super) static COMMANDS: &[Spec] = &[
     write(HSET, "hset", -4, |edit, args| set(edit, HSET, args).map(Reply::count))
+        .with(Flags::SETS_FIELDS)
         .grows()
         .fast()
         .access(WRITES)
         .about("key field value [field value ...]", "Sets fields, and returns how many are new."),
     write(HMSET, "hmset", -4, |edit, args| set(edit, HMSET, args).map(|_| Reply::Ok))
+        .with(Flags::SETS_FIELDS)
         .grows()
         .fast()
         .access(WRITES)

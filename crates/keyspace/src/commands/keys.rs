@@ -29,6 +29,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .access(WRITES)
         .about("key [key ...]", "Deletes keys. The same as DEL."),
     Spec::read(52, "exists", -2, Keys::ALL, exists)
+        .with(Flags::INSPECTS)
         .with(Flags::SPLITS)
         .fast()
         .access(TOUCHES)
@@ -40,6 +41,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .access(TOUCHES)
         .about("key [key ...]", "Counts how many of the keys exist, and marks them as used."),
     Spec::read(54, "type", 2, Keys::FIRST, type_of)
+        .with(Flags::INSPECTS)
         .fast()
         .access(TOUCHES)
         .about("key", "Returns the type of a value."),
@@ -87,6 +89,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .also(Categories::KEYSPACE)
         .about("", "Counts the keys."),
     Spec::read(63, "watch", -2, Keys::ALL, watch)
+        .with(Flags::INSPECTS)
         .fast()
         .group("transactions")
         .since("2.2.0")

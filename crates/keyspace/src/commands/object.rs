@@ -5,6 +5,7 @@ use quorate_resp::parse_integer;
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Kind};
 use crate::error::ErrorText;
+use crate::flags::Flags;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES};
 use crate::view::View;
@@ -18,22 +19,27 @@ const SHORT_BYTES_MAX: usize = 64;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::read(100, "object|encoding", 3, KEY, encoding)
+        .with(Flags::INSPECTS)
         .since("2.2.3")
         .access(TOUCHES)
         .about("key", "Returns the name that Redis has for the way in which it would store this value."),
     Spec::read(101, "object|refcount", 3, KEY, refcount)
+        .with(Flags::INSPECTS)
         .since("2.2.3")
         .access(TOUCHES)
         .about("key", "Returns 1 if the key exists."),
     Spec::read(102, "object|idletime", 3, KEY, idletime)
+        .with(Flags::INSPECTS)
         .since("2.2.3")
         .access(TOUCHES)
         .about("key", "Returns how many seconds ago the key was used."),
     Spec::read(103, "object|freq", 3, KEY, freq)
+        .with(Flags::INSPECTS)
         .since("4.0.0")
         .access(TOUCHES)
-        .about("key", "Always an error, also with an LFU policy."),
+        .about("key", "Returns how often the key was used recently, in a database with an LFU policy."),
     Spec::read(104, "memory|usage", -3, KEY, usage)
+        .with(Flags::INSPECTS)
         .group("server")
         .since("4.0.0")
         .access(TOUCHES)
@@ -97,6 +103,7 @@ fn idletime(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     if view.get(args[0])?.is_some() { Err(ErrorText::NotTracked.into()) } else { Ok(Reply::Nil) }
 }
 
+/// The counts are not replicated, so the server replaces this error if the command is a read by itself.
 fn freq(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     if view.get(args[0])?.is_some() { Err(ErrorText::NoFrequencies.into()) } else { Ok(Reply::Nil) }
 }

@@ -41,7 +41,7 @@ macro_rules! row {
 
 const DEFINES: Flags = Flags::AUDITED.and(Flags::NOT_IN_SCRIPTS);
 
-pub(super) static COMMANDS: &[Spec] = &[
+pub(crate) static COMMANDS: &[Spec] = &[
     row!(write 380 "ft.create" -2, definitions::create).grows().with(DEFINES).about(
         "index [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [STOPWORDS count [word ...]] SCHEMA field [AS name] <TAG | NUMERIC | TEXT | VECTOR | GEO> [option ...]",
         "Creates an index of hashes or JSON documents.",

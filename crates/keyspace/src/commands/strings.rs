@@ -27,6 +27,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .group("string")
         .about("key", "Returns the value of a key."),
     Spec::write(SET, "set", -3, Keys::FIRST, set)
+        .with(Flags::SETS_STRINGS)
         .grows()
         .with(Flags::SHORT)
         .group("string")
@@ -56,6 +57,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .group("string")
         .about("key [key ...]", "Returns the values of keys."),
     Spec::write(6, "mset", -3, PAIRS, mset)
+        .with(Flags::SETS_STRINGS)
         .grows()
         .with(Flags::SHORT.and(Flags::SPLITS))
         .since("1.0.1")
@@ -92,6 +94,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .event("set")
         .about("key value", "Sets the value of a key if the key does not exist."),
     Spec::write(SETEX, "setex", 4, Keys::FIRST, setex)
+        .with(Flags::SETS_STRINGS)
         .grows()
         .with(Flags::SHORT)
         .since("2.0.0")
@@ -100,6 +103,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .event("set")
         .about("key seconds value", "Sets the value of a key and when it expires, in seconds."),
     Spec::write(PSETEX, "psetex", 4, Keys::FIRST, psetex)
+        .with(Flags::SETS_STRINGS)
         .grows()
         .with(Flags::SHORT)
         .since("2.6.0")
@@ -108,6 +112,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .event("set")
         .about("key milliseconds value", "Sets the value of a key and when it expires, in milliseconds."),
     Spec::write(11, "getset", 3, Keys::FIRST, getset)
+        .with(Flags::SETS_STRINGS)
         .grows()
         .fast()
         .group("string")

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use super::{Edit, Undo};
+use crate::collection::{Collection, Kind};
+use crate::command::Command;
 use crate::costs::CHANGED_KEY_NS;
 use crate::discarded::Discarded;
-use crate::error::CommandError;
+use crate::error::{CommandError, ErrorText};
 use crate::indexes::Indexes;
-use crate::keyspace::Keyspace;
+use crate::keyspace::IndexRefusal;
+use crate::reply::Reply;
 use crate::spec::CommandResult;
 
 impl Edit<'_> {
@@ -21,6 +24,7 @@ impl Edit<'_> {
         let mut old = state.replace_indexes(database, None);
         if let (Some(old), Some(new)) = (&mut old, &mut new) {
             new.changed = std::mem::take(&mut Arc::make_mut(old).changed);
+            new.pace = old.pace;
         }
         state.replace_indexes(database, new.map(Arc::new));
         old.iter().for_each(|old| state.discard(Discarded::indexes(Arc::clone(old))));
@@ -31,21 +35,52 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Runs a change of TTLs, which does not move its key in the order of hits.
+    pub(crate) fn keeping_order<R>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<R, CommandError>,
+    ) -> Result<R, CommandError> {
+        let database = self.database;
+        self.state()?.keep_order(database, true);
+        let result = change(self);
+        self.state()?.keep_order(database, false);
+        result
+    }
+
+    /// Changes the TTLs of a hash's fields.
+    pub(crate) fn field_ttls<R>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut Collection) -> R,
+    ) -> Result<R, CommandError> {
+        self.keeping_order(|edit| edit.collection(key, Kind::Hash, change))
+    }
+
     /// Lets the indexes follow the changes of a command or transaction, just before [`Edit::end`]. If that
-    /// exceeds the budget, `result` becomes an error.
+    /// exceeds the budget or a memory limit, `result` becomes an error.
     #[inline(always)]
-    pub(crate) fn update_indexes(&mut self, result: &mut CommandResult) {
+    pub(crate) fn update_indexes(&mut self, command: &Command, result: &mut CommandResult) {
         if self.state.as_ref().is_some_and(|state| state.has_indexes()) {
-            self.update_existing_indexes(result);
+            self.update_existing_indexes(command, result);
         }
     }
 
     #[cold]
-    fn update_existing_indexes(&mut self, result: &mut CommandResult) {
-        if (result.is_ok() || self.undo.is_none())
-            && let Err(error) = self.state().and_then(Keyspace::update_indexes)
-        {
-            *result = Err(error);
+    fn update_existing_indexes(&mut self, command: &Command, result: &mut CommandResult) {
+        let keeps_changes = result.is_ok() || self.undo.is_none();
+        let Some(state) = self.state.as_mut().filter(|_| keeps_changes) else { return };
+        match state.update_indexes(command, self.context) {
+            Ok(()) => {}
+            Err(IndexRefusal::Error(error)) => *result = Err(error),
+            Err(IndexRefusal::Costly(name)) => {
+                // Only a reply can have a name in it, and a reply undoes nothing by itself.
+                self.reverse();
+                *result = Ok(Reply::other_error(format!(
+                    "{}. The budget ran out in the search indexes, of which `{}` needs the most work for a key",
+                    CommandError::from(ErrorText::TooMuchWork),
+                    name.escape_ascii()
+                )));
+            }
         }
     }
 }

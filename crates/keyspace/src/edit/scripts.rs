@@ -35,7 +35,8 @@ impl Edit<'_> {
 
     /// Keeps a script until `SCRIPT FLUSH` calls [`Edit::forget_scripts`].
     pub(crate) fn load_script(&mut self, script: Arc<Script>) -> Result<(), CommandError> {
-        self.change_scripts()?.load(script)
+        let owner = self.context.script_owner;
+        self.change_scripts()?.load(script, owner)
     }
 
     /// Forgets all scripts, but no library of functions.

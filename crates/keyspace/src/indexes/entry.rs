@@ -1,24 +1,18 @@
 //! The entry of one key in an index, and the postings that follow from it.
 
 use quorate_json::{Edition, Meter};
-use quorate_search::{Definition, Document, FIELDS_MAX, KeyType, Term, Unindexed};
+use quorate_search::{Definition, Document, FIELDS_MAX, KeyType, Term};
 
+use super::Source;
 use crate::KEY_TABLES;
 use crate::collection::Kind;
-use crate::data_budget::{apart, charge_bytes, charge_ns};
-use crate::database::{Hasher, field_deadline};
+use crate::data_budget::{charge_bytes, charge_ns};
+use crate::database::field_deadline;
 use crate::record::Record;
 use crate::sizes::allocated;
-use crate::value::{Meta, mix};
+use crate::value::mix;
 
 pub(crate) const METER: Meter = Meter { work: charge_ns, memory: charge_bytes, edition: Edition::Second };
-
-/// A key is *oversized* if its document exceeds one of these limits. Its entry then has no document, and
-/// each search reads the key itself.
-const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-const TERMS_MAX: usize = 10_000;
-const EXTRACTION_NS_MAX: u64 = 100_000_000;
-const EXTRACTION_BYTES_MAX: u64 = 4 << 20;
 
 /// The accounted memory of a posting, and of a node in a tree.
 const POSTING_BYTES: usize = 21;
@@ -34,7 +28,61 @@ const _: () = assert!(FIELDS_MAX <= OF_FAILURES as usize);
 
 /// The first byte of an entry with a document. Any other byte is the number of a field with a wrong type.
 const HAS_DOCUMENT: u8 = 255;
-const HEAD_BYTES: usize = 1 + 3 * 8;
+pub(super) const HEAD_BYTES: usize = 1 + 3 * 8;
+
+/// The costs of computing a posting, and of adding or removing it.
+pub(super) const TERM_NS: u64 = 100;
+pub(super) const POSTING_NS: u64 = 1_200;
+/// The cost of each byte of a tag, and that in a tag with other characters than ASCII.
+const TAG_BYTE_NS: u64 = 8;
+const UNICODE_TAG_BYTE_NS: u64 = 32;
+
+/// The cost of bringing a tag into lower case, and hashing it.
+pub(super) fn tag_ns(tag: &[u8], source: Source<'_>) -> u64 {
+    tag.len() as u64 * if source.is_bounded && !tag.is_ascii() { UNICODE_TAG_BYTE_NS } else { TAG_BYTE_NS }
+}
+
+/// When a key was last written, for the order of hits. The lower 48 bits are the version that this write gave
+/// the key, and the upper bits are the place of the write in its transaction or script.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stamp(pub(super) u64);
+
+impl Stamp {
+    pub(super) fn of(record: Record<'_>, place: u16) -> Self {
+        Self(record.meta.version ^ u64::from(place).rotate_right(u16::BITS))
+    }
+
+    /// A number that is higher for a later write.
+    pub(super) fn order(self) -> u64 {
+        self.0.rotate_left(u16::BITS)
+    }
+}
+
+/// What an entry has after its head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    Document,
+    /// Nothing, because the document would exceed a limit. Each search reads the key itself.
+    Oversized,
+    /// Nothing, because the value of the field with this number has a wrong type.
+    WrongType(u8),
+}
+
+/// Completes an entry. `entry` has room for the head, and then the document if there is one.
+pub(super) fn with_head(mut entry: Vec<u8>, content: Content, stamp: Stamp, record: Record<'_>) -> Vec<u8> {
+    let due_ms = Some(field_deadline(record)).filter(|due_ms| *due_ms != 0).unwrap_or(u64::MAX);
+    let (first, outdated_from_ms, length) = match content {
+        Content::Document => (HAS_DOCUMENT, due_ms, entry.len()),
+        Content::WrongType(field) => (field, due_ms, HEAD_BYTES),
+        Content::Oversized => (HAS_DOCUMENT, 0, HEAD_BYTES),
+    };
+    entry.resize(length, 0);
+    entry.shrink_to(2 * length.max(256));
+    entry[0] = first;
+    let numbers = [stamp.0, record.meta.deadline_ms, outdated_from_ms].map(u64::to_le_bytes);
+    entry[1..HEAD_BYTES].copy_from_slice(numbers.as_flattened());
+    entry
+}
 
 /// The number of a field (1 byte), the beginning of a sortable number or of a tag's hash (7), and the hash of
 /// a key (8). Different values and keys can have equal postings, so a search tests each entry that it finds.
@@ -80,7 +128,7 @@ impl Totals {
     }
 }
 
-/// [`HAS_DOCUMENT`] or a field (1 byte), the version (8) and deadline (8) of the key,
+/// [`HAS_DOCUMENT`] or a field (1 byte), the [`Stamp`] (8), the deadline of the key (8),
 /// [`Entry::outdated_from_ms`] (8), and the document.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a>(pub(crate) &'a [u8]);
@@ -91,8 +139,30 @@ impl<'a> Entry<'a> {
         u64::from_le_bytes(self.0[1..HEAD_BYTES].as_chunks().0[place])
     }
 
-    pub(super) fn meta(self) -> Meta {
-        Meta { version: self.number(0), deadline_ms: self.number(1) }
+    pub(super) fn stamp(self) -> Stamp {
+        Stamp(self.number(0))
+    }
+
+    /// 0 if the key never expires.
+    pub(super) fn deadline_ms(self) -> u64 {
+        self.number(1)
+    }
+
+    pub(super) fn content(self) -> Content {
+        match self.0[0] {
+            HAS_DOCUMENT if self.outdated_from_ms() == 0 => Content::Oversized,
+            HAS_DOCUMENT => Content::Document,
+            field => Content::WrongType(field),
+        }
+    }
+
+    /// This entry with an empty document, which has no postings of its own.
+    pub(super) fn head(self) -> Self {
+        Self(&self.0[..HEAD_BYTES])
+    }
+
+    pub(super) fn has_document_of(self, other: Self) -> bool {
+        self.0[HEAD_BYTES..] == other.0[HEAD_BYTES..]
     }
 
     /// The replicated time from which the entry does not describe its key: when a field of the hash expires,
@@ -107,9 +177,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The sorted postings. Their number, and what they are charged, do not depend on the tables of Unicode.
-    pub(super) fn postings(self, definition: &Definition, hasher: Hasher, hash: u64) -> Vec<Posting> {
-        const TERM_NS: u64 = 100;
-        const TAG_BYTE_NS: u64 = 8;
+    pub(super) fn postings(self, definition: &Definition, source: Source<'_>, hash: u64) -> Vec<Posting> {
         let mut postings = Vec::with_capacity(definition.fields.len());
         let mut add = |field, value| {
             postings.push(u128::from(posting_head(field, value)) << 64 | u128::from(in_build_order(hash)));
@@ -118,8 +186,8 @@ impl<'a> Entry<'a> {
             Ok(document) => document.each_term(definition, &mut |field, term| match term {
                 Term::Number(number) => add(field, sortable(number)),
                 Term::Tag(tag) => {
-                    charge_ns(tag.len() as u64 * TAG_BYTE_NS);
-                    add(field, hasher.hash(&definition.at(field).comparable(tag)));
+                    charge_ns(tag_ns(tag, source));
+                    add(field, source.hasher.hash(&definition.at(field).comparable(tag)));
                 }
             }),
             Err(_) => add(OF_FAILURES, 0),
@@ -132,10 +200,18 @@ impl<'a> Entry<'a> {
         postings
     }
 
-    /// What this entry adds to the totals. `name` is its key in the tree of entries.
-    pub(super) fn totals(self, name: &[u8], definition: &Definition) -> Totals {
-        let terms = self.document().map_or(1, |document| count_terms(definition, document));
-        let postings = terms + usize::from(self.outdated_from_ms() != u64::MAX);
+    pub(super) fn count_postings(self, definition: &Definition) -> usize {
+        let mut count = usize::from(self.outdated_from_ms() != u64::MAX);
+        match self.document() {
+            Ok(document) => document.each_term(definition, &mut |_, _| count += 1),
+            Err(_) => count += 1,
+        }
+        count
+    }
+
+    /// What this entry and this number of postings add to the totals. `name` is the entry's key in the tree
+    /// of entries.
+    pub(super) fn totals(self, name: &[u8], postings: usize) -> Totals {
         let bytes = match name.len() + self.0.len() + 3 {
             pair @ ..OWN_LEAF_BYTES => pair + pair * 3 / 16,
             pair => allocated(pair + 16) + NODE_BYTES,
@@ -149,41 +225,9 @@ impl<'a> Entry<'a> {
     }
 }
 
-fn count_terms(definition: &Definition, document: Document<'_>) -> usize {
-    let mut count = 0;
-    document.each_term(definition, &mut |_, _| count += 1);
-    count
-}
-
 pub(crate) fn kind_of(definition: &Definition) -> Kind {
     match definition.key_type {
         KeyType::Hash => Kind::Hash,
         KeyType::Json => Kind::Json,
     }
-}
-
-/// The entry of a key that has the type of the index. The result depends neither on the time nor on the
-/// budget that the running command has left.
-pub(crate) fn entry_of(definition: &Definition, record: Record<'_>, seed: u64) -> Vec<u8> {
-    let mut entry = Vec::with_capacity(256);
-    entry.resize(HEAD_BYTES, 0);
-    let (extracted, _) = apart([EXTRACTION_NS_MAX, EXTRACTION_BYTES_MAX], || match record.found(seed) {
-        Some(hash) => definition.extract_hash(&|field| hash.value(field), &mut entry, METER),
-        None => definition.extract_json(&record.to_bytes(), &mut entry, METER),
-    });
-    let document = Document(&entry[HEAD_BYTES..]);
-    let fits = || document.0.len() <= DOCUMENT_BYTES_MAX && count_terms(definition, document) <= TERMS_MAX;
-    let due_ms = Some(field_deadline(record)).filter(|due_ms| *due_ms != 0).unwrap_or(u64::MAX);
-    let (first, outdated_from_ms, length) = match extracted {
-        Some(Ok(())) if fits() => (HAS_DOCUMENT, due_ms, entry.len()),
-        Some(Err(Unindexed::WrongType(field))) => (field, due_ms, HEAD_BYTES),
-        Some(Ok(()) | Err(Unindexed::OverBudget)) | None => (HAS_DOCUMENT, 0, HEAD_BYTES),
-    };
-    charge_ns(entry.len().min(DOCUMENT_BYTES_MAX) as u64);
-    entry.truncate(length);
-    entry.shrink_to(2 * length.max(256));
-    entry[0] = first;
-    let numbers = [record.meta.version, record.meta.deadline_ms, outdated_from_ms].map(u64::to_le_bytes);
-    entry[1..HEAD_BYTES].copy_from_slice(numbers.as_flattened());
-    entry
 }

@@ -1,4 +1,4 @@
-//! One index: how its entries change, and how it is built.
+//! One index: its definition, and how its entries change.
 
 use std::sync::Arc;
 
@@ -6,10 +6,12 @@ use quorate_search::{Definition, FieldType, SearchError};
 
 use super::Source;
 use super::encoding::encode_head;
-use super::entry::{Entry, METER, Posting, Totals, entry_of, in_build_order, kind_of};
+use super::entry::{Entry, METER, POSTING_NS, Posting, Totals, in_build_order, kind_of};
+use super::extraction::{Extraction, Occasion};
+use super::marks::EntryMark;
 use crate::KEY_TABLES;
-use crate::costs::{KEY_TABLE_NS, SORTED_KEY_NS, charge_for};
-use crate::data_budget::{apart, charge_bytes, charge_ns, charged_ns, is_exceeded};
+use crate::costs::charge_for;
+use crate::data_budget::{apart, charge_bytes, charge_ns};
 use crate::database::key_table_of;
 use crate::key_table::{POSITIONS, reversed};
 use crate::record::Record;
@@ -18,9 +20,8 @@ use crate::value::mix;
 
 /// The cursor of a complete index.
 pub(super) const CURSOR_END: u64 = KEY_TABLES as u64 * POSITIONS;
-/// The costs of finding and changing an entry, and of adding or removing a posting.
+/// The cost of finding and changing an entry.
 const ENTRY_NS: u64 = 2_500;
-const POSTING_NS: u64 = 1_200;
 /// An index with vectors of this many elements has wide leaves.
 const LONG_VECTOR_DIMENSIONS: usize = 128;
 /// The further bytes that a change of a wide leaf is charged for copying.
@@ -47,11 +48,20 @@ pub(crate) struct IndexHead {
 }
 
 impl IndexHead {
-    pub(crate) fn parse(names: &[&[u8]], words: &[&[u8]]) -> Result<Arc<Self>, SearchError> {
+    /// `is_bounded` has the meaning of [`Source::is_bounded`].
+    pub(crate) fn parse(
+        names: &[&[u8]],
+        words: &[&[u8]],
+        is_bounded: bool,
+    ) -> Result<Arc<Self>, SearchError> {
         let (parsed, bytes) = apart(DEFINITION_BUDGET, || Definition::parse(words, METER));
         let too_complex =
             || SearchError::Refused("the paths of this index are too complex: use simpler ones".to_owned());
-        let (definition, encoded) = (parsed.ok_or_else(too_complex)??, encode_head(names, words));
+        let mut definition = parsed.ok_or_else(too_complex)??;
+        if is_bounded {
+            definition.fields.iter_mut().for_each(|field| field.source.add_missing_dot());
+        }
+        let encoded = encode_head(names, words);
         let (checksum, bytes) = (crc32c::crc32c(&encoded), bytes + 2 * encoded.len() as u64);
         charge_bytes(bytes as usize);
         let has_long_vectors = definition.fields.iter().any(|field| is_long_vector(&field.field_type));
@@ -76,6 +86,10 @@ impl IndexHead {
     }
 }
 
+pub(crate) fn borrowed(words: &[Box<[u8]>]) -> Vec<&[u8]> {
+    words.iter().map(|word| &**word).collect()
+}
+
 fn is_long_vector(field_type: &FieldType) -> bool {
     matches!(field_type, FieldType::Vector(vector) if vector.dimensions >= LONG_VECTOR_DIMENSIONS)
 }
@@ -86,6 +100,8 @@ pub(crate) struct Index {
     pub(crate) head: Arc<IndexHead>,
     /// The keys at lower positions have entries. The positions of all key tables are counted together.
     pub(super) cursor: u64,
+    /// The entries from this position on may exceed the limits of format level 14, because they are older.
+    pub(super) revised: u64,
     pub(crate) totals: Totals,
     /// By their [names](name_of).
     pub(super) entries: Tree,
@@ -103,6 +119,13 @@ pub(crate) struct Update {
     growth: Totals,
 }
 
+impl Update {
+    /// The change of the accounted memory.
+    pub(crate) fn added_bytes(&self) -> i64 {
+        self.growth.bytes.cast_signed()
+    }
+}
+
 /// The name of a key's entry: the hash of the key, by which a posting finds the entry, and the key.
 fn name_of(hash: u64, key: &[u8]) -> Vec<u8> {
     [&in_build_order(hash).to_be_bytes(), key].concat()
@@ -118,6 +141,7 @@ impl Index {
         Self {
             head,
             cursor: 0,
+            revised: CURSOR_END,
             totals: Totals::default(),
             entries: Tree::default(),
             postings: Tree::default(),
@@ -153,7 +177,8 @@ impl Index {
 
     pub(super) fn bytes_of(&self, hash: u64, key: &[u8]) -> u64 {
         let name = name_of(hash, key);
-        self.entries.value(&name).map_or(0, |entry| Entry(entry).totals(&name, self.definition()).bytes)
+        let entry = self.entries.value(&name).map(Entry);
+        entry.map_or(0, |entry| entry.totals(&name, entry.count_postings(self.definition())).bytes)
     }
 
     pub(super) fn digest(&self) -> u64 {
@@ -173,19 +198,23 @@ impl Index {
         source: Source<'_>,
         (hash, key): (u64, &[u8]),
         record: Option<Record<'_>>,
+        occasion: Occasion,
     ) -> Option<Update> {
         let (definition, name) = (self.definition(), name_of(hash, key));
         let record = record.filter(|record| record.kind == Some(kind_of(definition)));
-        let (old, entry) =
-            (self.entries.value(&name), record.map(|it| entry_of(definition, it, source.seed)));
+        let old = self.entries.value(&name).map(Entry);
+        let entry = record.map(|record| Extraction { source, definition, record }.next_entry(old, occasion));
+        let new = entry.as_deref().map(Entry);
         charge_for(ENTRY_NS, key.len());
-        sabotage!(plan(old.is_some() && entry.is_some()));
-        old.or(entry.as_deref())?;
-        let both = [old, entry.as_deref()].map(|entry| entry.map(Entry));
-        let [before, after] =
-            both.map(|it| it.map(|entry| entry.totals(&name, definition)).unwrap_or_default());
-        let postings = both
-            .map(|it| it.map(|entry| entry.postings(definition, source.hasher, hash)).unwrap_or_default());
+        sabotage!(plan(old.is_some() && new.is_some()));
+        old.or(new)?;
+        // The postings of an unchanged document stay, so they are left out on both sides.
+        let stays = source.is_bounded && old.zip(new).is_some_and(|(old, new)| old.has_document_of(new));
+        let postings_of =
+            |entry: Entry<'_>| if stays { entry.head() } else { entry }.postings(definition, source, hash);
+        let postings = [old, new].map(|it| it.map(postings_of).unwrap_or_default());
+        let before = old.map(|it| it.totals(&name, postings[0].len())).unwrap_or_default();
+        let after = new.map(|it| it.totals(&name, postings[1].len())).unwrap_or_default();
         // A change of the tree can copy the neighbours of the entry.
         let average = self.totals.bytes / (self.entries.len() as u64 + 1);
         let wide = if self.head.has_long_vectors { WIDE_LEAF_COPIED_BYTES } else { 0 };
@@ -210,62 +239,27 @@ impl Index {
         self.totals = self.totals.combined(growth, u64::wrapping_add);
     }
 
-    /// All keys of the database from the cursor on, with their positions. Ends early with the budget.
-    pub(crate) fn keys_ahead<'a>(
-        &self,
-        source: Source<'a>,
-    ) -> impl Iterator<Item = (u64, Record<'a>)> + use<'a> {
-        // Whether a database without keys has key tables differs from server to server.
-        let tables =
-            source.database.key_tables.iter().take(if source.database.keys == 0 { 0 } else { KEY_TABLES });
-        let (cursor, passed) = (self.cursor, self.cursor / POSITIONS);
-        let ahead = (passed * POSITIONS..).step_by(POSITIONS as usize).zip(tables.skip(passed as usize));
-        let ahead = ahead.filter(|(_, table)| charge_ns(KEY_TABLE_NS) && !table.is_empty());
-        let keys = ahead.flat_map(move |(first, table): (u64, _)| {
-            table
-                .ordered_from(source.hasher, cursor.saturating_sub(first))
-                .map(move |(at, record)| (first + at, record))
-        });
-        keys.take_while(|(_, record)| charge_for(SORTED_KEY_NS, record.key.len()))
-    }
-
-    /// The next slice of the build, which ends after `work_ns`, or when its entries have `bytes_max`. `None`
-    /// if the budget is exhausted.
-    pub(crate) fn plan_slice(&self, source: Source<'_>, work_ns: u64, bytes_max: u64) -> Option<Slice> {
-        let (mut slice, mut bytes, mut last) = (Slice { updates: Vec::new(), cursor: CURSOR_END }, 0, None);
-        let end_ns = charged_ns() + work_ns;
-        for (position, record) in self.keys_ahead(source) {
-            // A cursor cannot stand between two keys with the same position.
-            if last.replace(position).is_some_and(|last| last < position)
-                && (charged_ns() > end_ns || bytes > bytes_max)
-            {
-                slice.cursor = cursor_before(position);
-                break;
-            }
-            if self.includes(record)
-                && let Some(update) =
-                    self.plan(source, (source.hasher.hash(record.key), record.key), Some(record))
-            {
-                bytes += update.growth.bytes;
-                slice.updates.push(update);
-            }
-        }
-        (!is_exceeded()).then_some(slice)
-    }
-
-    pub(crate) fn apply_slice(&mut self, slice: Slice) {
-        slice.updates.into_iter().for_each(|update| self.apply(update));
-        self.cursor = slice.cursor;
-    }
-
-    /// Computes all entries from these keys and their hashes, which is faster than adding each.
-    pub(super) fn fill(&mut self, source: Source<'_>, mut records: Vec<(u64, Record<'_>)>) {
+    /// Computes all entries from these keys and their hashes, which is faster than adding each. `marks` is
+    /// empty below format level 14.
+    pub(super) fn fill(
+        &mut self,
+        source: Source<'_>,
+        mut records: Vec<(u64, Record<'_>)>,
+        marks: &[EntryMark],
+    ) {
         records.sort_unstable_by_key(|(hash, record)| (in_build_order(*hash), record.key));
         let (mut entries, mut postings, mut totals) = (TreeBuilder::default(), Vec::new(), Totals::default());
-        for (hash, record) in records {
-            let (name, entry) = (name_of(hash, record.key), entry_of(self.definition(), record, source.seed));
-            postings.extend(Entry(&entry).postings(self.definition(), source.hasher, hash));
-            totals = totals.combined(Entry(&entry).totals(&name, self.definition()), u64::wrapping_add);
+        let definition = self.definition();
+        for (place, (hash, record)) in records.into_iter().enumerate() {
+            let name = name_of(hash, record.key);
+            let extraction = Extraction { source, definition, record };
+            let entry = match marks.get(place) {
+                Some(mark) => extraction.stored_entry(mark.content(definition), mark.stamp()),
+                None => extraction.plain_entry(),
+            };
+            let own = Entry(&entry).postings(definition, source, hash);
+            totals = totals.combined(Entry(&entry).totals(&name, own.len()), u64::wrapping_add);
+            postings.extend(own);
             entries.add_within(self.head.leaf_bytes_max(), |out| put(out, (&name, &entry)));
         }
         postings.sort_unstable();
@@ -273,18 +267,6 @@ impl Index {
         postings.into_iter().for_each(|posting| sorted.add(|out| put(out, (&posting.to_be_bytes(), &[]))));
         (self.entries, self.postings, self.totals) = (entries.finish(), sorted.finish(), totals);
     }
-}
-
-/// One step of a build.
-pub(crate) struct Slice {
-    updates: Vec<Update>,
-    cursor: u64,
-}
-
-/// The cursor with which the next slice begins at this position.
-fn cursor_before(position: u64) -> u64 {
-    sabotage!(cursor_before(position));
-    position
 }
 
 /// The encoded postings of one sorted list that another lacks. Equal postings count one by one.

@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use quorate_search::{Collector, Condition, Hit, Search, SearchError, Unindexed};
 
 use super::Source;
-use super::entry::{Entry, METER, OF_FAILURES, OF_OUTDATED, posting_head, sortable};
+use super::entry::{Entry, METER, OF_FAILURES, OF_OUTDATED, Stamp, posting_head, sortable};
 use super::index::{Index, key_in};
 use crate::data_budget::{BYTES_MAX, apart, charge_ns, is_exceeded, left_ns};
 use crate::database::{Hasher, is_expired};
@@ -41,9 +41,9 @@ fn within_budget(is_within: bool) -> Result<(), SearchError> {
     if is_within { Ok(()) } else { Err(SearchError::OverBudget) }
 }
 
-fn has_expired(meta: Meta, now_ms: u64) -> bool {
+fn has_expired(entry: Entry<'_>, now_ms: u64) -> bool {
     sabotage!(has_expired());
-    is_expired(meta, now_ms)
+    is_expired(Meta { deadline_ms: entry.deadline_ms(), ..Meta::default() }, now_ms)
 }
 
 /// Whether an import or a restore is building a large value under this name. The value is not complete.
@@ -75,8 +75,8 @@ impl Index {
             None => self.entries.try_each(&mut |entry, upcoming| run.add_entry(entry, upcoming))?,
         }
         if !self.is_built() {
-            let mut ahead = self.keys_ahead(source).filter(|(_, record)| self.includes(*record));
-            ahead.try_for_each(|(_, record)| run.add_key(record))?;
+            let mut ahead = self.keys_ahead(source).filter(|record| self.includes(*record));
+            ahead.try_for_each(|record| run.add_key(record, Stamp::of(record, 0)))?;
         }
         within_budget(!is_exceeded())?;
         run.collector.finish()
@@ -158,17 +158,18 @@ impl<'a> Run<'a, '_> {
         within_budget(charge_ns(NEXT_ENTRY_NS as u64))?;
         let (key, entry) = (key_in(name), Entry(entry));
         match entry.document() {
-            _ if has_expired(entry.meta(), self.now_ms) || is_temporary(key) => Ok(()),
+            _ if has_expired(entry, self.now_ms) || is_temporary(key) => Ok(()),
             _ if entry.outdated_from_ms() <= self.now_ms => self.add_key(
                 self.source.database.find(self.source.hasher.hash(key), key).expect("each entry has its key"),
+                entry.stamp(),
             ),
-            Ok(document) => self.collector.add(document, upcoming, key, entry.meta().version),
+            Ok(document) => self.collector.add(document, upcoming, key, entry.stamp().order()),
             Err(_) => Ok(()),
         }
     }
 
     /// Tests a key without the help of an entry.
-    fn add_key(&mut self, record: Record<'a>) -> Result<(), SearchError> {
+    fn add_key(&mut self, record: Record<'a>, stamp: Stamp) -> Result<(), SearchError> {
         if is_expired(record.meta, self.now_ms) || is_temporary(record.key) {
             return Ok(());
         }
@@ -180,11 +181,13 @@ impl<'a> Run<'a, '_> {
             }
             // All fields have expired.
             Ok(None) if record.items() > 0 => Ok(false),
-            Ok(None) => definition.extract_json(&record.to_bytes(), &mut document, METER).map(|()| true),
+            Ok(None) => definition
+                .extract_json(&record.to_bytes(), self.source.integers(), &mut document, METER)
+                .map(|()| true),
             Err(_) => Err(Unindexed::OverBudget),
         });
         match extracted {
-            Some(Ok(true)) => self.collector.add_extracted(document, record.key, record.meta.version),
+            Some(Ok(true)) => self.collector.add_extracted(document, record.key, stamp.order()),
             Some(Ok(false) | Err(Unindexed::WrongType(_))) => Ok(()),
             Some(Err(Unindexed::OverBudget)) | None => Err(SearchError::OverBudget),
         }

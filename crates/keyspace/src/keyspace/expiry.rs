@@ -1,13 +1,22 @@
 //! The replicated time, and what expires with it.
+//!
+//! **The numbers in this file are part of the log format.**
+
+use std::sync::Arc;
 
 use super::Keyspace;
 use crate::database::Database;
 use crate::deadlines::Deadlines;
+use crate::indexes::Pace;
 use crate::news::Events;
+use crate::view::WORK_NS;
 
-/// This much work in indexes, in the units of `WORK_MAX`, counts as one more expired key. Part of the log
-/// format.
-const INDEX_WORK_PER_KEY: u64 = 200;
+/// This much work in indexes, in the units of `WORK_MAX`, counts as one more expired key: since format level
+/// 14, and below it.
+const INDEX_WORK_PER_KEY: u64 = 50;
+const OLD_INDEX_WORK_PER_KEY: u64 = 200;
+/// For each whole millisecond that the indexes of one key need, expiry in its database pauses for this long.
+const PAUSE_MS_PER_MS: u64 = 4;
 
 impl Keyspace {
     /// Advances the replicated time, and removes up to `count_max` expired keys. Expired keys that are not
@@ -17,13 +26,14 @@ impl Keyspace {
         let (mut left, imported) = (count_max, self.imported);
         for number in (0..self.databases_used as u8).filter(|number| !imported.contains(*number)) {
             while left > 0
+                && !self.pauses_expiry(number)
                 && let Some(key) = self.databases[usize::from(number)].remove_expired(
                     self.hasher,
                     self.now_ms,
                     &mut self.discarded,
                 )
             {
-                left = (left - 1).saturating_sub(self.follow_removal() / INDEX_WORK_PER_KEY);
+                left = (left - 1).saturating_sub(self.follow_expiry(number));
                 if self.is_foreign(number, &key) {
                     continue;
                 }
@@ -38,8 +48,9 @@ impl Keyspace {
     }
 
     fn remove_expired_fields(&mut self, mut left: u64) {
-        let is_due = |(_, database): (u8, &Database)| {
+        let is_due = |(number, database): (u8, &Database)| {
             database.field_deadlines.first().is_some_and(|(due, _)| due <= self.now_ms)
+                && !self.pauses_expiry(number)
         };
         if left == 0 || !self.expiring().any(is_due) {
             return;
@@ -49,13 +60,14 @@ impl Keyspace {
         let (at, imported) = ((self.hasher, self.now_ms, self.version), self.imported);
         for number in (0..self.databases_used as u8).filter(|number| !imported.contains(*number)) {
             while left > 0
+                && !self.pauses_expiry(number)
                 && let Some((key, count)) = self.databases[usize::from(number)].remove_expired_fields(
                     at,
                     left as usize,
                     &mut self.discarded,
                 )
             {
-                left = (left - count as u64).saturating_sub(self.follow_removal() / INDEX_WORK_PER_KEY);
+                left = (left - count as u64).saturating_sub(self.follow_expiry(number));
                 if self.is_foreign(number, &key) {
                     continue;
                 }
@@ -70,6 +82,23 @@ impl Keyspace {
         }
     }
 
+    fn pauses_expiry(&self, database: u8) -> bool {
+        self.database(database).pace().next_expiry_ms > self.now_ms
+    }
+
+    /// Lets the indexes follow an expiry. Returns the number of further keys for which their work counts.
+    fn follow_expiry(&mut self, database: u8) -> u64 {
+        let work = self.follow_removal(database);
+        if !self.bounds_indexes() {
+            return work / OLD_INDEX_WORK_PER_KEY;
+        }
+        let pause_ms = work * WORK_NS / 1_000_000 * PAUSE_MS_PER_MS;
+        if pause_ms > 0 {
+            self.indexes_mut(database).pace.next_expiry_ms = self.now_ms.saturating_add(pause_ms);
+        }
+        work / INDEX_WORK_PER_KEY
+    }
+
     /// The databases in which keys expire: all except those into which an import writes.
     fn expiring(&self) -> impl Iterator<Item = (u8, &Database)> {
         (0..)
@@ -81,6 +110,9 @@ impl Keyspace {
     pub fn forget_time(&mut self) {
         self.now_ms = 0;
         self.forget_slice_time();
+        for indexes in self.databases.iter_mut().filter_map(|database| database.indexes.as_mut()) {
+            Arc::make_mut(indexes).pace = Pace::default();
+        }
     }
 
     /// The earliest deadline of all keys and fields, even if it has passed already.

@@ -1,6 +1,4 @@
-//! Keeps the search indexes of all databases up to date, and builds new ones.
-//!
-//! **The numbers in this file are part of the log format.**
+//! Keeps the search indexes of all databases up to date.
 
 use std::sync::Arc;
 
@@ -8,30 +6,20 @@ use smallvec::SmallVec;
 
 use super::Keyspace;
 use crate::DATABASES;
-use crate::command::Call;
-use crate::costs::charged;
-use crate::data_budget::{DataBudget, is_exceeded};
+use crate::command::{Call, Command};
+use crate::data_budget::{BYTES_MAX, DataBudget, is_exceeded};
 use crate::database::Database;
-use crate::error::CommandError;
+use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
-use crate::indexes::{IndexHeads, Indexes, Source};
-use crate::view::{FULL_DISK, Limits};
+use crate::indexes::{ChangedKey, IndexHeads, Indexes, Source, Updates};
+use crate::levels::LEVEL_OF_BOUNDED_INDEXES;
+use crate::view::Context;
 
-/// A slice of a build runs in the first log entry of each such period of the replicated time.
-const SLICE_EVERY_MS: u64 = 8;
-/// The work of such a slice. Even a slow server must finish it well within the period, or writes would queue
-/// up behind the slices.
-const SLICE_NS: u64 = 750_000;
-/// The bounds of [`build_reserve`]: in bytes, and as a fraction (1/n) of the limit.
-const RESERVE_BYTES_MAX: u64 = 16 << 20;
-const RESERVE_PART: u64 = 16;
-/// A slice ends when it has used this fraction (1/n) of the reserve.
-const SLICE_PART: u64 = 8;
-
-/// The memory below this limit that eviction keeps free while an index is built. The build waits if less
-/// than half of that is free, so that it does not take the memory that the next writes need.
-pub fn build_reserve(limit: u64) -> u64 {
-    (limit / RESERVE_PART).min(RESERVE_BYTES_MAX)
+/// Why the indexes cannot follow the changes of a command.
+pub(crate) enum IndexRefusal {
+    Error(CommandError),
+    /// The budget is exhausted. This is the name of the index in which a key has needed the most work.
+    Costly(Box<[u8]>),
 }
 
 impl Keyspace {
@@ -55,7 +43,16 @@ impl Keyspace {
     }
 
     pub(crate) fn source(&self, database: u8) -> Source<'_> {
-        Source { database: self.database(database), hasher: self.hasher, seed: self.seed }
+        Source {
+            database: self.database(database),
+            hasher: self.hasher,
+            seed: self.seed,
+            is_bounded: self.bounds_indexes(),
+        }
+    }
+
+    pub(crate) fn bounds_indexes(&self) -> bool {
+        self.level >= LEVEL_OF_BOUNDED_INDEXES
     }
 
     pub(super) fn count_index_bytes(&mut self) {
@@ -72,7 +69,7 @@ impl Keyspace {
         old
     }
 
-    fn indexes_mut(&mut self, database: u8) -> &mut Indexes {
+    pub(super) fn indexes_mut(&mut self, database: u8) -> &mut Indexes {
         Arc::make_mut(
             self.databases[usize::from(database)].indexes.as_mut().expect("the caller has found an index"),
         )
@@ -81,9 +78,10 @@ impl Keyspace {
     /// Adds the indexes of a snapshot. A keyspace that was loaded [without its
     /// keys](crate::load::KeyLoader::without_keys) gets only their digests.
     pub fn load_indexes(&mut self, heads: IndexHeads, has_keys: bool) {
-        for (database, mut indexes) in heads.0 {
+        let mut marks = &heads.marks[..];
+        for (database, mut indexes) in heads.of_databases {
             if has_keys {
-                indexes.fill(self.source(database));
+                indexes.fill(self.source(database), &mut marks);
             }
             self.replace_indexes(database, Some(Arc::new(indexes)));
         }
@@ -106,7 +104,7 @@ impl Keyspace {
     }
 
     /// Takes the keys that the indexes of a database have noted.
-    fn take_indexed_changes(&mut self, database: u8) -> Option<Vec<Box<[u8]>>> {
+    fn take_indexed_changes(&mut self, database: u8) -> Option<Vec<ChangedKey>> {
         self.database(database).indexes.as_ref().filter(|indexes| !indexes.changed.is_empty())?;
         Some(std::mem::take(&mut self.indexes_mut(database).changed))
     }
@@ -116,84 +114,94 @@ impl Keyspace {
         (0..DATABASES as u8).for_each(|database| drop(self.take_indexed_changes(database)));
     }
 
-    /// Updates the entries of all changed keys. If that exceeds the budget, no entry changes, and the caller
-    /// must undo the changes of the keys.
-    pub(crate) fn update_indexes(&mut self) -> Result<(), CommandError> {
-        let mut plans = SmallVec::<[_; 1]>::new();
-        for database in 0..DATABASES as u8 {
-            let Some(mut keys) = self.take_indexed_changes(database) else { continue };
-            keys.sort_unstable();
-            keys.dedup();
-            plans.extend(
-                self.database(database)
-                    .indexes
-                    .as_ref()
-                    .map(|it| (database, it.plan(self.source(database), &keys))),
-            );
-            charged(!is_exceeded())?;
+    /// Sets whether the next changes in this database concern only TTLs.
+    pub(crate) fn keep_order(&mut self, database: u8, keeps_order: bool) {
+        if self.database(database).indexes.is_some() && self.bounds_indexes() {
+            self.indexes_mut(database).keeps_order = keeps_order;
         }
-        for (database, updates) in plans {
-            let indexes = self.indexes_mut(database);
-            updates
-                .into_iter()
-                .for_each(|(place, update)| indexes.change(place, |index| index.apply(update)));
-            self.count_index_bytes();
+    }
+
+    /// Updates the entries of all keys that this command has changed. After an error, no entry has changed,
+    /// and the caller must undo the changes of the keys.
+    pub(crate) fn update_indexes(
+        &mut self,
+        command: &Command,
+        context: &Context,
+    ) -> Result<(), IndexRefusal> {
+        let mut plans = SmallVec::<[_; 1]>::new();
+        let mut all_added_bytes = 0;
+        for database in 0..DATABASES as u8 {
+            let Some(keys) = self.take_indexed_changes(database) else { continue };
+            // A full memory has already refused the commands that add data. The others must still work.
+            let may_grow = command.grows()
+                || command.runs_script()
+                || self.check_memory(context).and_then(|()| self.check_database(database, 0)).is_ok();
+            let updates = self.plan_updates(database, keys, may_grow);
+            if is_exceeded() {
+                let all = self.database(database).all_indexes();
+                return Err(match updates.costliest.filter(|_| self.bounds_indexes()) {
+                    Some(place) => IndexRefusal::Costly(all[place].head.names[0].clone()),
+                    None => IndexRefusal::Error(ErrorText::TooMuchWork.into()),
+                });
+            }
+            let added_bytes: i64 = updates.all.iter().map(|(_, update)| update.added_bytes()).sum();
+            self.admit_to_database(database, added_bytes).map_err(IndexRefusal::Error)?;
+            all_added_bytes += added_bytes;
+            plans.push((database, updates));
+        }
+        self.admit_to_group(all_added_bytes, context).map_err(IndexRefusal::Error)?;
+        plans.into_iter().for_each(|(database, updates)| self.apply_updates(database, updates));
+        Ok(())
+    }
+
+    /// Fails if new entries would take a database further over its limit than one command may.
+    fn admit_to_database(&self, database: u8, added_bytes: i64) -> Result<(), CommandError> {
+        let limit = self.share_of_limit(database);
+        let used = || self.bytes_of(database).saturating_add_signed(added_bytes);
+        if self.bounds_indexes() && added_bytes > 0 && limit > 0 && used() > limit.saturating_add(BYTES_MAX) {
+            return Err(CommandError::DatabaseFull { database, limit });
         }
         Ok(())
     }
 
-    /// Updates the indexes after a change outside of a command. Returns the work, in the units of
-    /// [`WORK_MAX`](crate::view::WORK_MAX).
-    pub(super) fn follow_removal(&mut self) -> u64 {
-        if self.has_indexes() {
-            measured(|| self.update_indexes().expect("the budget is endless"))
+    /// Fails if new entries would take the group further over its limit than one command may.
+    fn admit_to_group(&self, added_bytes: i64, context: &Context) -> Result<(), CommandError> {
+        let limit = context.limits.memory_bytes_max;
+        if !self.bounds_indexes() || added_bytes <= 0 || limit == 0 {
+            return Ok(());
+        }
+        let used = (self.used_by(context) + context.limits.other_bytes).saturating_add_signed(added_bytes);
+        if used > limit.saturating_add(BYTES_MAX) {
+            Err(CommandError::OutOfMemory { used, limit })
         } else {
-            0
+            Ok(())
         }
     }
 
-    /// Whether an index of this database is not built yet.
-    pub fn is_building(&self, database: u8) -> bool {
-        self.database(database).all_indexes().iter().any(|index| !index.is_built())
-            && self.placement.has_database(database)
+    fn plan_updates(&self, database: u8, keys: Vec<ChangedKey>, may_grow: bool) -> Updates {
+        let indexes = self.database(database).indexes.as_ref().expect("the indexes have noted the keys");
+        indexes.plan(self.source(database), keys, may_grow)
     }
 
-    /// The memory that a slice may use in this database. `None` if a build has to wait for memory.
-    pub(crate) fn room_to_build(&self, database: u8, limits: &Limits) -> Option<u64> {
-        let room = |used: u64, limit: u64| match limit {
-            0 => Some(RESERVE_BYTES_MAX),
-            _ => Some(build_reserve(limit)).filter(|reserve| used + reserve / 2 <= limit),
-        };
-        let used = self.used_bytes(self.level).iter().sum::<u64>() + limits.other_bytes;
-        let in_group = room(used, Some(limits.memory_bytes_max).filter(|limit| *limit != FULL_DISK)?)?;
-        Some(in_group.min(room(self.bytes_of(database), self.share_of_limit(database))?) / SLICE_PART)
+    fn apply_updates(&mut self, database: u8, updates: Updates) {
+        let indexes = self.indexes_mut(database);
+        for (place, update) in updates.all {
+            indexes.change(place, |index| index.apply(update));
+        }
+        self.count_index_bytes();
     }
 
-    /// The first database whose build can continue, and the memory for the next slice.
-    pub fn next_build(&self, limits: &Limits) -> Option<(u8, u64)> {
-        let mut building = (0..DATABASES as u8).filter(|database| self.is_building(*database));
-        building.find_map(|database| Some((database, self.room_to_build(database, limits)?)))
-    }
-
-    /// Runs a slice of a build at the end of a log entry, if one is due. `before_ms` is the replicated time
-    /// before that entry. Returns the work, in the units of [`WORK_MAX`](crate::view::WORK_MAX).
-    pub fn continue_build(&mut self, before_ms: u64, limits: &Limits) -> u64 {
-        let is_due = before_ms / SLICE_EVERY_MS != self.now_ms / SLICE_EVERY_MS;
-        let Some((database, bytes_max)) = is_due.then(|| self.next_build(limits)).flatten() else { return 0 };
-        measured(|| {
-            let mut indexes = self.database(database).all_indexes().iter().enumerate();
-            let (place, index) =
-                indexes.find(|(_, index)| !index.is_built()).expect("the database is building");
-            let slice =
-                index.plan_slice(self.source(database), SLICE_NS, bytes_max).expect("the budget is endless");
-            self.indexes_mut(database).change(place, |index| index.apply_slice(slice));
-            self.count_index_bytes();
-        })
+    /// Updates the indexes after an expiry or an eviction. These cannot be refused, so no entry may grow.
+    /// Returns the work, in the units of [`WORK_MAX`](crate::view::WORK_MAX).
+    pub(super) fn follow_removal(&mut self, database: u8) -> u64 {
+        let Some(mut keys) = self.take_indexed_changes(database) else { return 0 };
+        keys.iter_mut().for_each(|key| key.written_at = None);
+        measured(|| self.apply_updates(database, self.plan_updates(database, keys, false)))
     }
 }
 
 /// Does some work without a limit, and returns what it was charged.
-fn measured(work: impl FnOnce()) -> u64 {
+pub(super) fn measured(work: impl FnOnce()) -> u64 {
     let budget = DataBudget::endless();
     {
         let _lit = budget.light();

@@ -43,7 +43,8 @@ impl Keyspace {
 
     /// A digest of the state, equal on all servers that have applied the same entries.
     pub fn digest(&self) -> u64 {
-        mix(self.data_digest() ^ mix(self.version ^ mix(self.now_ms)))
+        let paces = self.databases.iter().map(Database::pace_digest).fold(0, u64::wrapping_add);
+        mix(self.data_digest() ^ paces ^ mix(self.version ^ mix(self.now_ms)))
     }
 
     /// A digest of the data without the time, so it stays equal until the next write.

@@ -7,6 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_lua::{Edition, FLAGS, Function, LIBRARY, Left, Outcome, Program};
 
 use super::run::{STEPS_MAX, functions_of};
+use super::shares::{ScriptOwner, digest_with};
 use super::{Flags, HEAD_BYTES, OVERHEAD_BYTES, words_of};
 use crate::error::{CommandError, ErrorText};
 use crate::value::mix;
@@ -15,6 +16,7 @@ use crate::value::mix;
 pub(crate) struct Library {
     pub(crate) name: String,
     pub(crate) text: Bytes,
+    pub(super) owner: Option<ScriptOwner>,
     /// The edition of Lua (the version of the interpreter's behaviour) at the time when the log accepted the
     /// library. The functions of the library keep the results of that edition.
     edition: Edition,
@@ -35,7 +37,7 @@ impl Library {
         let names = functions.iter().map(|function| function.name.to_ascii_lowercase());
         let places = names.zip(0..).collect();
         let text = Bytes::copy_from_slice(text);
-        Self { name, text, edition, program: OnceLock::new(), functions, places }
+        Self { name, text, owner: None, edition, program: OnceLock::new(), functions, places }
     }
 
     /// Runs the text, which registers the functions. `left` is its budget. Also returns the remaining budget.
@@ -100,7 +102,7 @@ impl Library {
 
     pub(crate) fn digest(&self) -> u64 {
         let digest = mix(u64::from(crc32c::crc32c(&self.text)) | (self.text.len() as u64) << 32);
-        (0..self.edition as u8).fold(digest, |digest, _| mix(digest))
+        digest_with(self.owner, (0..self.edition as u8).fold(digest, |digest, _| mix(digest)))
     }
 
     /// The bytes that follow the text in a snapshot: the edition (1 byte), the number of functions (4), and

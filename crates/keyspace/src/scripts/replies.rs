@@ -20,6 +20,7 @@ pub(super) fn cost_ns(reply: &Reply) -> u64 {
             | Reply::Array(items) => items.iter().map(cost_ns).sum(),
             Reply::Map(pairs) => pairs.iter().map(|(_, reply)| ITEM_NS + cost_ns(reply)).sum(),
             Reply::ByProtocol(both) => both.iter().map(cost_ns).sum(),
+            Reply::Hits(hits) => hits.page.iter().map(cost_ns).sum(),
             Reply::Ok
             | Reply::Nil
             | Reply::NilArray
@@ -75,6 +76,9 @@ pub(super) fn reply_for_script(reply: Reply, protocol: u8) -> Lua {
         Reply::ByProtocol(both) => {
             let [in_resp2, in_resp3] = *both;
             reply_for_script(if protocol >= 3 { in_resp3 } else { in_resp2 }, protocol)
+        }
+        Reply::Hits(hits) => {
+            reply_for_script(if protocol >= 3 { hits.in_resp3() } else { hits.in_resp2() }, protocol)
         }
         Reply::Error(error) => Lua::Error(error.to_string().into_bytes()),
         Reply::OtherError(text) => Lua::Error(text.to_vec()),

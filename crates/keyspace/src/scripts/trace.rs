@@ -1,5 +1,5 @@
-//! Records the commands that scripts run, for `MONITOR` and `CLIENT TRACKING`. No result depends on the
-//! record.
+//! Records the commands that scripts run, for `MONITOR`, `CLIENT TRACKING` and eviction. No result depends on
+//! the record.
 
 use std::cell::RefCell;
 

@@ -5,11 +5,12 @@ use std::hint::select_unpredictable;
 
 use quorate_search::prefetch;
 
-use super::{Below, CHILDREN_MAX, Node, Pair, Pairs, Tree, head_of};
+use super::{Below, CHILDREN_MAX, LEAF_BYTES_MAX, Node, Pair, Pairs, Tree, head_of};
 
 /// The visit of a pair of up to this many bytes is too short to hide the wait for memory. So the visitor
 /// fetches the pair after the next one.
 const QUICK_PAIR_BYTES_MAX: usize = 2_560;
+const CACHE_LINE_BYTES: usize = 64;
 
 impl Tree {
     /// Passes all pairs to `visit` in their order, until it fails. The second argument has bytes that are
@@ -83,6 +84,10 @@ impl Node {
     ) -> Result<(), E> {
         match self.below() {
             Below::Leaf(leaf) => {
+                // Short pairs leave `visit` no time to fetch anything.
+                if next_leaf.len() <= LEAF_BYTES_MAX {
+                    next_leaf.chunks(CACHE_LINE_BYTES).for_each(|line| prefetch(line.first()));
+                }
                 let mut rest = Pairs(leaf);
                 while let (bytes_before, Some(pair)) = (rest.0.len(), rest.next()) {
                     visit(pair, upcoming(bytes_before - rest.0.len(), rest.0, next_leaf))?;

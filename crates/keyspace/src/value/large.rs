@@ -1,5 +1,6 @@
 //! A long string in chunks, so that a change copies and checksums only the chunks that it touches.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
@@ -13,6 +14,16 @@ pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 /// If a write replaces at most this many bytes, updating the checksum for each of them is faster than reading
 /// the whole chunk.
 const FLIPPED_BYTES_MAX: usize = 64;
+
+thread_local! {
+    static COPIED_BYTES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The bytes of shared chunks that writes on this thread have copied since the last call. A change of one
+/// bit is charged little, but copies a whole chunk. **This differs between servers.**
+pub fn take_copied_chunk_bytes() -> u64 {
+    COPIED_BYTES.take()
+}
 
 /// A chunk of zeros, shared by all values that `SETRANGE` or `SETBIT` has extended.
 static ZEROS: LazyLock<Chunk> = LazyLock::new(|| Chunk::new(vec![0; CHUNK_BYTES]));
@@ -202,8 +213,15 @@ impl Chunk {
         Self { bytes: Arc::new(bytes), checksum }
     }
 
+    fn bytes_mut(&mut self) -> &mut Vec<u8> {
+        if Arc::strong_count(&self.bytes) > 1 {
+            COPIED_BYTES.set(COPIED_BYTES.get().wrapping_add(self.bytes.len() as u64));
+        }
+        Arc::make_mut(&mut self.bytes)
+    }
+
     fn flip(&mut self, place: usize, mask: u8) {
-        Arc::make_mut(&mut self.bytes)[place] ^= mask;
+        self.bytes_mut()[place] ^= mask;
         self.note_flip(place, mask);
     }
 
@@ -223,13 +241,14 @@ impl Chunk {
                 self.note_flip(at, self.bytes[at] ^ byte);
             }
         }
-        let bytes = Arc::make_mut(&mut self.bytes);
+        let checksum = self.checksum;
+        let bytes = self.bytes_mut();
         // Doubling the capacity would waste a third of the memory of strings that grow.
         bytes.reserve_exact(allocated(place + new.len()).saturating_sub(bytes.len()));
         bytes[place..place + overwritten].copy_from_slice(&new[..overwritten]);
         bytes.extend_from_slice(&new[overwritten..]);
         self.checksum = match is_short {
-            true => crc32c::crc32c_append(self.checksum, &new[overwritten..]),
+            true => crc32c::crc32c_append(checksum, &new[overwritten..]),
             false => crc32c::crc32c(bytes),
         };
     }

@@ -35,6 +35,11 @@ pub(crate) const CASES: &[Case] = &[
             .map(|it| format!(" reduce stddev 1 @f as s{it} reduce count_distinct 1 @f as c{it}"));
         aggregate(&format!("groupby 0{}", String::from_iter(reducers)))
     }),
+    Case("FT.AGGREGATE with many sums of many tallies", |store| {
+        fill(store, "schema f numeric", 200_000, shuffled);
+        let reducers = numbers(1_000).map(|it| format!(" reduce sum 1 @f as s{it} reduce count 0 as c{it}"));
+        aggregate(&format!("filter @f>0 groupby 0{}", String::from_iter(reducers)))
+    }),
     Case("FT.AGGREGATE groups by long lists", |store| {
         fill(store, "schema f text", 1, |_| Vec::from_iter(numbers(100_000)).join(","));
         aggregate("apply split(@f) as a apply @a as b groupby 2 @a @b")

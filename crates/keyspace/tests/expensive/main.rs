@@ -14,6 +14,7 @@ mod bloom_filters;
 mod commands;
 mod extensions;
 mod generator;
+mod index_upkeep;
 mod issue;
 mod json;
 mod largest;

@@ -31,7 +31,9 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn new() -> Self {
-        Self { keyspace: Keyspace::new(7), keys: None, is_outside_log: false }
+        let mut keyspace = Keyspace::new(7);
+        keyspace.set_level(LEVEL_MAX);
+        Self { keyspace, keys: None, is_outside_log: false }
     }
 
     /// With many libraries of one function each, as a snapshot has them. Loading one after the other would

@@ -24,6 +24,9 @@ pub(crate) fn text(reply: &Reply) -> String {
         Reply::OtherStatus(status) => format!("+{}", String::from_utf8_lossy(status)),
         Reply::OtherError(error) => format!("({})", String::from_utf8_lossy(error)),
         Reply::Bool(bit) => bit.to_string(),
+        Reply::Hits(hits) => {
+            format!("{} or {}", text(&hits.clone().in_resp2()), text(&hits.clone().in_resp3()))
+        }
         Reply::ByProtocol(both) => format!("{} or {}", text(&both[0]), text(&both[1])),
     }
 }

@@ -27,6 +27,8 @@ mod script_limits;
 mod scripts;
 mod search;
 mod search_aggregations;
+mod search_bounds;
 mod search_conditions;
 mod search_model;
+mod search_order;
 mod streams;

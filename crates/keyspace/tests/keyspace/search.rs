@@ -15,8 +15,12 @@ pub(crate) struct Store(pub(crate) Keyspace);
 
 impl Store {
     pub(crate) fn with(lines: &[&str]) -> Self {
+        Self::at_level(LEVEL_MAX, lines)
+    }
+
+    pub(crate) fn at_level(level: u16, lines: &[&str]) -> Self {
         let mut store = Self(Keyspace::new(7));
-        store.0.set_level(LEVEL_MAX);
+        store.0.set_level(level);
         store.0.advance(1_000, 0);
         for line in lines {
             let reply = store.run(line);
@@ -28,7 +32,7 @@ impl Store {
     pub(crate) fn reply(&mut self, command: &Command) -> Reply {
         let context = Context::new(LIMITS, self.0.now_ms(), 1);
         if command.is_write() {
-            self.0.write(command, &context.at_level(LEVEL_MAX))
+            self.0.write(command, &context.at_level(self.0.level()))
         } else {
             self.0.read(command, &context)
         }
@@ -37,7 +41,7 @@ impl Store {
     /// The reply in RESP2, without quotes.
     pub(crate) fn shown(&mut self, command: &Command) -> String {
         let reply = self.reply(command);
-        text(if let Reply::ByProtocol(both) = &reply { &both[0] } else { &reply }).replace(['"', '\\'], "")
+        text(&if let Reply::Hits(hits) = reply { hits.in_resp2() } else { reply }).replace(['"', '\\'], "")
     }
 
     /// Runs one command, or the commands between `; ` as a transaction.
@@ -64,6 +68,19 @@ impl Store {
             let reply = self.run(line);
             assert!(reply.contains(expected), "{line}: {reply}");
         }
+    }
+
+    /// A copy whose indexes come from a snapshot. It must have the same digest.
+    #[track_caller]
+    pub(crate) fn restarted(&self) -> Self {
+        let snapshot = self.0.snapshot();
+        let mut heads = IndexHeads::parse(&snapshot.indexes).unwrap();
+        snapshot.entries.iter().flat_map(|it| it.marks(0)).for_each(|mark| heads.add_mark(mark));
+        assert!(!heads.expects_marks());
+        let mut loaded = self.0.clone();
+        loaded.load_indexes(heads, true);
+        assert_eq!(loaded.digest(), self.0.digest());
+        Self(loaded)
     }
 
     /// Does what a log entry without writes does after this time. Removes up to `expired_max` keys.
@@ -164,7 +181,7 @@ fn replies_have_the_forms_of_redis() {
         ("ft.search i @g:{z}@ok:{true} return 8 n n ok $.more as m $.none g", "[1 a {n 2 ok 1 m {m:null} g x,y}]"),
         ("ft.info i", "+indexing failures 1 +last indexing error wrong type or size in the field n +last indexing error key wrong"),
     ]);
-    let in_resp3 = r#"{+attributes [] +total_results 1 +format +STRING +results [{+id "b" +extra_attributes {"n" "1"} +values []}] +warning []}"#;
+    let in_resp3 = r#"{+attributes [] +total_results 1 +format +STRING +results [{id "b" extra_attributes {"n" "1"} values []}] +warning []}"#;
     assert!(text(&store.reply(&command("ft.search i @n<2 return 1 n"))).ends_with(in_resp3));
     // node-redis 4 reads by position.
     let Reply::Pairs(info) = store.reply(&command("ft.info i")) else { panic!("no map") };
@@ -305,9 +322,10 @@ fn an_oversized_key_is_still_found() {
         .answers(&[("ft.search i @g:{last} nocontent", "[2 tags text]"), ("ft.info i", "+oversized_docs 2")]);
 }
 
+/// From level 14 on, the indexes of one key share a limit that is below the budget.
 #[test]
 fn a_short_write_is_undone_if_indexing_exceeds_its_budget() {
-    let mut store = Store::with(&[&format!("hset outside g {}", "x,".repeat(10_000))]);
+    let mut store = Store::at_level(13, &[&format!("hset outside g {}", "x,".repeat(10_000))]);
     (0..INDEXES_OF_KEY_MAX)
         .for_each(|at| drop(store.run(&format!("ft.create i{at} prefix 1 in schema g tag"))));
     store.answers(&[
@@ -443,9 +461,7 @@ fn a_frozen_view_keeps_its_vectors_while_they_are_replaced_and_deleted() {
     for at in (0..COUNT).step_by(2) {
         store.run(&format!("del k{at}; hset k{} v {} n new", at + 1, vector(at)));
     }
-    let mut loaded = Store(store.0.clone());
-    loaded.0.load_indexes(IndexHeads::parse(&store.0.snapshot().indexes).unwrap(), true);
-    assert_eq!(loaded.0.digest(), store.0.digest());
+    let mut loaded = store.restarted();
     for at in (0..COUNT).step_by(2) {
         let options = format!("params 2 v {} return 1 n", vector(at));
         let found =

@@ -4,6 +4,7 @@ use crate::checked::{LIMITS, command, of_words};
 use crate::common::text;
 use crate::search::Store;
 use crate::search_conditions::store_of;
+use crate::search_model::Dice;
 
 fn sales() -> Store {
     store_of(
@@ -49,7 +50,7 @@ fn steps_run_in_their_order() {
     );
     let with_cursor = text(&sales().reply(&command("ft.aggregate i @n<3 withcursor count 1 load 1 n")));
     assert!(
-        with_cursor.ends_with(r#"{+extra_attributes {"n" "2"} +values []}] +warning []} 0]"#),
+        with_cursor.ends_with(r#"{extra_attributes {"n" "2"} values []}] +warning []} 0]"#),
         "{with_cursor}"
     );
     sales().answers(&[("ft.tagvals i g", "set[x y z]"), ("ft.tagvals i n", "Not a tag field")]);
@@ -121,7 +122,7 @@ fn an_aggregation_is_complete_or_an_error() {
     );
 }
 
-/// Each order of these additions gives another sum.
+/// With plain additions, each order of these numbers would give another sum.
 #[test]
 fn sums_and_groups_do_not_depend_on_the_plan_or_on_the_build() {
     let mut store = Store::with(&[]);
@@ -133,10 +134,83 @@ fn sums_and_groups_do_not_depend_on_the_plan_or_on_the_build() {
         store.run(&format!("ft.aggregate i {query} groupby 1 @g reduce sum 1 @n as s"))
     };
     let first = sums(&mut store, "@m<420");
-    assert!(store.0.is_building(0) && first.starts_with("[7 {g 0 s 320} {g 1 s "), "{first}");
+    assert!(store.0.is_building(0) && first.starts_with("[7 {g 0 s 180} {g 1 s 180}"), "{first}");
     while store.0.is_building(0) {
         store.pass(10, 0, &LIMITS);
         assert_eq!(["@m<420", "-@m>=420"].map(|query| sums(&mut store, query)), [&*first; 2]);
+    }
+}
+
+#[test]
+fn sums_are_right_at_all_magnitudes() {
+    let cases = [
+        ("0.1 0.2 -0.25", 0.05),
+        ("1e308 1e308 -1e308", 1e308),
+        ("1e308 1e308", f64::INFINITY),
+        ("1e-305 2e-305", 3e-305),
+        ("1e20 0.5 -1e20", 0.5),
+        ("-inf 1e308 1e308", f64::NEG_INFINITY),
+        ("0 0", 0.0),
+    ];
+    for (numbers, expected) in cases {
+        let mut store = Store::with(&["ft.create i schema n numeric"]);
+        numbers.split(' ').enumerate().for_each(|(at, it)| drop(store.run(&format!("hset k{at} n {it}"))));
+        let reply = store.run("ft.aggregate i * groupby 0 reduce sum 1 @n as s");
+        assert_eq!(
+            reply.trim_start_matches("[1 {s ").trim_end_matches("}]").parse(),
+            Ok(expected),
+            "{numbers}"
+        );
+    }
+}
+
+/// A `LIMIT` before `GROUPBY` needs a row for each document.
+#[test]
+fn grouping_by_tallies_equals_grouping_by_rows() {
+    let mut store = Store::with(&[
+        "ft.create hash schema g tag sortable t text n numeric m numeric",
+        "ft.create json on json schema $.g as g tag sortable $.t as t text sortable $.n as n numeric sortable $.m as m numeric sortable",
+    ]);
+    let mut dice = Dice(0);
+    let long = "dog.".repeat(70);
+    for _ in 0..600 {
+        let [key, field, number] = [150, 4, 6].map(|bound| dice.below(bound) as usize);
+        let name = ["g", "t", "n", "m"][field];
+        let text = ["x", "X", "y", "x,y", "1", &long][number];
+        let [value, json] = match field {
+            0 | 1 => [text.to_owned(), format!("\"{text}\"")],
+            _ => [number.to_string(), format!("[{number},7]")],
+        };
+        store.run(&format!(
+            "hset h{key} {name} {value}; json.set j{key} $ {{}} nx; json.set j{key} $.{name} {json}"
+        ));
+    }
+    let queries = ["*", "@n>1", "-dog"];
+    let steps = ["", "load 1 g ", "filter exists(@n) ", "filter exists(@g) apply split(@g) as g "];
+    let names = ["0", "1 @g", "2 @t @g", "2 @g @m", "1 @n"];
+    let reducers = [
+        "count 0",
+        "sum 1 @n",
+        "avg 1 @m",
+        "min 1 @n",
+        "max 1 @m",
+        "quantile 2 @n 0.5",
+        "sum 1 @g",
+        "count_distinct 1 @m",
+        "tolist 1 @t",
+        "first_value 1 @n",
+        "first_value 3 @t by @m",
+        "random_sample 2 @n 3",
+    ];
+    let mut pick = |all: &[&'static str]| all[dice.below(all.len() as u64) as usize];
+    for _ in 0..400 {
+        let search = format!("ft.aggregate {} {} {}", pick(&["hash", "json"]), pick(&queries), pick(&steps));
+        let reduced = String::from_iter((0..3).map(|at| format!(" reduce {} as r{at}", pick(&reducers))));
+        let group = format!("groupby {}{reduced}", pick(&names));
+        let [by_tallies, by_rows] =
+            ["", "limit 0 999 "].map(|limit| store.run(&format!("{search}{limit}{group}")));
+        assert!(by_rows.contains(" r2 "), "{by_rows}");
+        assert_eq!(by_tallies, by_rows, "{search}{group}");
     }
 }
 

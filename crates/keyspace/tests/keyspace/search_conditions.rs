@@ -283,3 +283,13 @@ fn negation_and_intersection_hold_for_every_query_that_is_accepted() {
     }
     assert!(accepted > 4_000, "only {accepted} queries were accepted");
 }
+
+#[test]
+fn an_apostrophe_does_not_end_a_quoted_tag() {
+    let mut store =
+        Store::with(&["ft.create i schema t tag", "hset a t it's", "hset b t '80s", "hset c t '90s"]);
+    store.finds(
+        "nocontent dialect 2",
+        &[("@t:{'it's'}", "[1 a]"), ("@t:{'80s | '90s | 'it's'}", "[3 a b c]")],
+    );
+}

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_keyspace::indexes::IndexHeads;
 use quorate_keyspace::{Reply, mix};
 
 use crate::checked::{LIMITS, command};
@@ -14,13 +13,13 @@ use crate::search::Store;
 const KEYS: u64 = 60;
 const QUERIES_OF_SEED: u64 = 2_000;
 const CREATE: &str = "ft.create i prefix 1 d schema g tag n numeric indexmissing t text";
+const ALL: &str = "nocontent limit 0 100";
 /// Makes its transaction fail, and undoes it.
 const FAILS: &str = "eval return(('x'):rep(1e9)) 0";
 
 pub(crate) struct Dice(pub(crate) u64);
 
 struct Document {
-    version: u64,
     key: String,
     tags: String,
     number: Option<i64>,
@@ -92,7 +91,8 @@ impl Dice {
     }
 }
 
-/// All documents, sorted by their numbers.
+/// All documents, sorted by their numbers. Equal numbers keep the order of `*`, which `search_order.rs`
+/// tests.
 fn scan(store: &mut Store) -> Vec<Document> {
     let read = |at| {
         let key = format!("d{at}");
@@ -103,10 +103,9 @@ fn scan(store: &mut Store) -> Vec<Document> {
             };
             String::from_utf8(value.to_bytes().into_owned()).ok()
         };
-        let version = store.0.get(0, key.as_bytes()).filter(|_| !pairs.is_empty())?.meta().version;
+        pairs.first()?;
         let number = field(b"n").map(|it| it.parse()).transpose().ok()?;
         Some(Document {
-            version,
             key,
             tags: field(b"g").unwrap_or_default(),
             number,
@@ -114,7 +113,9 @@ fn scan(store: &mut Store) -> Vec<Document> {
         })
     };
     let mut all: Vec<Document> = (0..KEYS).filter_map(read).collect();
-    all.sort_by_key(|it| (it.number.is_none(), it.number, it.version, it.key.clone()));
+    let unsorted = store.search("*", ALL);
+    let place = |key: &str| unsorted.split([' ', ']']).position(|it| it == key);
+    all.sort_by_cached_key(|it| (it.number.is_none(), it.number, place(&it.key)));
     all
 }
 
@@ -130,11 +131,10 @@ fn compare(seed: u64) -> [u64; 2] {
         if round % 20 == 0 {
             let key = dice.key();
             store.0.evict(0, key.as_bytes(), store.0.watch(0, key.as_bytes()).version);
-            let mut loaded = store.0.clone();
-            loaded.load_indexes(IndexHeads::parse(&store.0.snapshot().indexes).unwrap(), true);
-            assert_eq!(loaded.digest(), store.0.digest(), "seed {seed}, round {round}");
+            let mut loaded = store.restarted();
+            assert_eq!(loaded.search("*", ALL), store.search("*", ALL), "seed {seed}, round {round}");
             if dice.below(4) == 0 {
-                store.0 = loaded;
+                store = loaded;
             }
         }
         let documents = scan(&mut store);

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use quorate_search::{Aggregation, Datum, FieldType, Row, Search, SearchError, Source};
 
-use super::queries::{HIT_BYTES, HIT_NS, find_hits, in_resp3, index_to_search};
+use super::queries::{HIT_BYTES, HIT_NS, find_hits, index_to_search};
 use super::stored::Stored;
-use super::{Failure, Request, SearchResult, named};
+use super::{Failure, Request, SearchResult};
 use crate::costs::charged;
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::error::shown;
+use crate::hits::Hits;
 use crate::indexes::entry::METER;
 use crate::reply::Reply;
 use crate::view::View;
@@ -18,24 +19,27 @@ use crate::view::View;
 const TAG_NS: usize = 250;
 const TAG_BYTE_NS: usize = 20;
 const TAG_BYTES: usize = 64;
+/// The further cost of a tag each time that the number of distinct tags doubles.
+const TAG_LEVEL_NS: usize = 60;
+/// The cost of waiting for the memory of a key.
+const LOADED_KEY_NS: u64 = 500;
 
 pub(super) fn aggregate(view: &View<'_>, request: Request<'_>) -> SearchResult {
     let index = index_to_search(view, request)?;
-    let aggregation = Aggregation::parse(index.definition(), &request.args[1..], METER)?;
+    let aggregation =
+        Aggregation::parse(index.definition(), &request.args[1..], view.context.random(), METER)?;
     let (_, hits) = find_hits(view, index, &aggregation.search)?;
     // Only an exhausted budget hides the key of a hit.
     let read = |key: &[u8], source: &Source| {
+        charge_ns(LOADED_KEY_NS);
         Stored::of(view, key).ok().flatten().ok_or(SearchError::OverBudget)?.datum(source)
     };
     let (total, rows) = aggregation.run(&hits, &read, METER)?;
-    let mut flat = vec![Reply::count(total)];
-    let mut results = Vec::new();
+    let mut reply = Box::new(Hits { total, page: Vec::new() });
     for row in rows {
-        let pairs = reply_of_row(view, &row)?;
-        flat.push(pairs.clone());
-        results.push(named(vec![("extra_attributes", pairs), ("values", Reply::Array(Vec::new()))]));
+        reply.push([("extra_attributes", Some(reply_of_row(view, &row)?))]);
     }
-    let reply = Reply::by_protocol(Reply::Array(flat), in_resp3(total, results));
+    let reply = Reply::Hits(reply);
     // A cursor would live on one server, and a retry would skip a page. So the first page has all rows.
     Ok(if aggregation.has_cursor { Reply::Array(vec![reply, Reply::Integer(0)]) } else { reply })
 }
@@ -73,7 +77,8 @@ pub(super) fn tag_values(view: &View<'_>, request: Request<'_>) -> SearchResult 
     let mut tags = BTreeSet::new();
     for hit in &hits {
         for tag in hit.tags(number, field, METER)? {
-            charged(charge_ns((TAG_NS + TAG_BYTE_NS * tag.len()) as u64))?;
+            let levels = (tags.len() + 1).ilog2() as usize;
+            charged(charge_ns((TAG_NS + TAG_LEVEL_NS * levels + TAG_BYTE_NS * tag.len()) as u64))?;
             charged(!tags.insert(field.comparable(tag)) || charge_bytes(TAG_BYTES + tag.len()))?;
         }
     }

@@ -8,9 +8,12 @@ use crate::costs::{CHANGED_FAR_KEY_NS, charged, require};
 use crate::data_budget::{charge_bytes, is_exceeded};
 use crate::edit::Edit;
 use crate::error::ErrorText;
-use crate::indexes::entry::{Entry, entry_of};
-use crate::indexes::index::{Index, IndexHead};
+use crate::indexes::build::SliceSize;
+use crate::indexes::entry::Entry;
+use crate::indexes::extraction::Extraction;
+use crate::indexes::index::{Index, IndexHead, borrowed};
 use crate::indexes::{ALIASES_MAX, Indexes, NAME_BYTES_MAX};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::Access;
 
@@ -32,11 +35,7 @@ fn store(edit: &mut Edit<'_>, list: List) -> SearchResult {
     Ok(Reply::Ok)
 }
 
-fn borrowed(words: &[Box<[u8]>]) -> Vec<&[u8]> {
-    words.iter().map(|word| &**word).collect()
-}
-
-fn head_of(names: &[&[u8]], words: &[&[u8]]) -> SearchResult<Arc<IndexHead>> {
+fn head_of(edit: &Edit<'_>, names: &[&[u8]], words: &[&[u8]]) -> SearchResult<Arc<IndexHead>> {
     if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
         return Err(Failure::Text(format!(
             "ERR the name of an index can have {NAME_BYTES_MAX} bytes: choose a shorter one"
@@ -47,7 +46,7 @@ fn head_of(names: &[&[u8]], words: &[&[u8]]) -> SearchResult<Arc<IndexHead>> {
             "ERR an index can have {ALIASES_MAX} aliases: delete one with FT.ALIASDEL"
         )));
     }
-    Ok(IndexHead::parse(names, words)?)
+    Ok(IndexHead::parse(names, words, edit.view().state()?.bounds_indexes())?)
 }
 
 /// A new index after the first slice of its build, which is the only slice in a small database.
@@ -55,8 +54,11 @@ fn begin_index(edit: &Edit<'_>, request: Request<'_>, head: Arc<IndexHead>) -> S
     let (view, mut index) = (edit.view(), Index::new(head));
     request.check_access(&view, index.definition(), Access::READ)?;
     edit.check_memory_of(edit.database)?;
-    if let Some(bytes_max) = view.state()?.room_to_build(edit.database, &edit.context.limits) {
-        let slice = index.plan_slice(view.state()?.source(edit.database), FIRST_SLICE_NS, bytes_max);
+    if let Some(bytes) = view.state()?.room_to_build(edit.database, &edit.context.limits) {
+        let source = view.state()?.source(edit.database);
+        let is_unlisted =
+            source.database.all_indexes().iter().all(|it| it.head.names[0] != index.head.names[0]);
+        let slice = index.plan_slice(source, SliceSize { work_ns: FIRST_SLICE_NS, bytes, is_unlisted });
         index.apply_slice(slice.ok_or(ErrorText::TooMuchWork)?);
     }
     Ok(Arc::new(index))
@@ -67,7 +69,7 @@ pub(super) fn create(edit: &mut Edit<'_>, request: Request<'_>) -> SearchResult 
     if request.find(&edit.view(), &list, name[0])?.is_some() {
         return Err("Index already exists".into());
     }
-    list.push(begin_index(edit, request, head_of(name, words)?)?);
+    list.push(begin_index(edit, request, head_of(edit, name, words)?)?);
     store(edit, list)
 }
 
@@ -82,7 +84,7 @@ pub(super) fn alter(edit: &mut Edit<'_>, request: Request<'_>) -> SearchResult {
         if args.get(4).is_some_and(|word| is_word(word, "as")) { &[] } else { &[b"AS", args[3]] };
     let old = &list[place].head;
     let words = [&borrowed(&old.definition.words), &args[3..4], named, &args[4..]].concat();
-    list[place] = begin_index(edit, request, head_of(&borrowed(&old.names), &words)?)?;
+    list[place] = begin_index(edit, request, head_of(edit, &borrowed(&old.names), &words)?)?;
     store(edit, list)
 }
 
@@ -110,12 +112,14 @@ fn documents_of(edit: &Edit<'_>, request: Request<'_>, index: &Index) -> SearchR
     require(index.totals.documents * CHANGED_FAR_KEY_NS)?;
     let source = view.state()?.source(edit.database);
     // Earlier commands of a transaction may have changed keys, which have no entries yet.
-    let changed = source.database.indexes.iter().flat_map(|indexes| &indexes.changed).map(|key| &**key);
-    let ahead = index.keys_ahead(source).map(|(_, record)| record.key());
+    let changed = source.database.indexes.iter().flat_map(|indexes| &indexes.changed).map(|it| &*it.key);
+    let ahead = index.keys_ahead(source).map(Record::key);
     let mut keys = Vec::new();
     for key in index.keys().chain(changed).chain(ahead) {
         let record = view.get(key)?.filter(|record| index.includes(*record));
-        if record.is_some_and(|it| Entry(&entry_of(index.definition(), it, source.seed)).document().is_ok()) {
+        let entry =
+            record.map(|record| Extraction { source, definition: index.definition(), record }.plain_entry());
+        if entry.is_some_and(|entry| Entry(&entry).document().is_ok()) {
             charged(charge_bytes(key.len()))?;
             keys.push(key.into());
         }
@@ -148,7 +152,8 @@ fn with_alias(edit: &mut Edit<'_>, request: Request<'_>, mut list: List) -> Sear
     if request.find(&edit.view(), &list, request.args[0])?.is_some() {
         return Err("ERR Alias already exists, or an index has this name".into());
     }
-    list[place] = renamed(&list[place], &[&borrowed(&list[place].head.names), &request.args[..1]].concat())?;
+    list[place] =
+        renamed(edit, &list[place], &[&borrowed(&list[place].head.names), &request.args[..1]].concat())?;
     store(edit, list)
 }
 
@@ -160,12 +165,12 @@ fn remove_alias(edit: &Edit<'_>, request: Request<'_>, list: &mut List) -> Searc
     let Some(place) = place else { return Ok(false) };
     let mut names = borrowed(&list[place].head.names);
     names.retain(|name| *name != alias);
-    list[place] = renamed(&list[place], &names)?;
+    list[place] = renamed(edit, &list[place], &names)?;
     Ok(true)
 }
 
-fn renamed(index: &Index, names: &[&[u8]]) -> SearchResult<Arc<Index>> {
+fn renamed(edit: &Edit<'_>, index: &Index, names: &[&[u8]]) -> SearchResult<Arc<Index>> {
     let mut renamed = index.clone();
-    renamed.head = head_of(names, &borrowed(&index.definition().words))?;
+    renamed.head = head_of(edit, names, &borrowed(&index.definition().words))?;
     Ok(Arc::new(renamed))
 }

@@ -1,12 +1,13 @@
-//! `FT.SEARCH`, and its replies in both protocols.
+//! `FT.SEARCH`.
 
 use quorate_search::{Hit, Returned, Search, number_text};
 
 use super::stored::Stored;
-use super::{Failure, Request, SearchResult, indexes_to_read, named};
+use super::{Failure, Request, SearchResult, indexes_to_read};
 use crate::costs::{charge_for, charged};
 use crate::data_budget::charge_bytes;
 use crate::error::{CommandError, ErrorText, shown};
+use crate::hits::Hits;
 use crate::indexes::entry::METER;
 use crate::indexes::index::Index;
 use crate::reply::Reply;
@@ -15,6 +16,8 @@ use crate::view::View;
 /// The cost and the memory of a hit in the reply, besides its values.
 pub(super) const HIT_NS: u64 = 600;
 pub(super) const HIT_BYTES: usize = 384;
+/// The cost of a field that `RETURN` names, besides its lookup and its value.
+const RETURNED_FIELD_NS: u64 = 250;
 
 /// The index that the first argument names.
 pub(super) fn index_to_search<'a>(view: &View<'a>, request: Request<'_>) -> SearchResult<&'a Index> {
@@ -45,47 +48,24 @@ pub(super) fn search(view: &View<'_>, request: Request<'_>) -> SearchResult {
     let search = Search::parse(index.definition(), &request.args[1..], METER)?;
     let (total, hits) = find_hits(view, index, &search)?;
     charged(charge_for(hits.len() as u64 * HIT_NS, 0) && charge_bytes(hits.len() * HIT_BYTES))?;
-    let parts_of_hit = 1 + usize::from(search.extras.has_scores) + usize::from(search.content.is_some());
-    let (mut flat, mut results) =
-        (Vec::with_capacity(1 + hits.len() * parts_of_hit), Vec::with_capacity(hits.len()));
-    flat.push(Reply::count(total));
+    let mut reply = Box::new(Hits { total, page: Vec::with_capacity(hits.len()) });
     for hit in &hits {
-        let mut pairs = Vec::with_capacity(2 * (parts_of_hit + 1));
-        let mut add = |name: &str, part: Reply| {
-            flat.push(part.clone());
-            pairs.extend([Reply::other_status(name), part]);
-        };
-        add("id", Reply::bytes(hit.key));
-        if search.extras.has_scores {
-            add("score", Reply::double(hit.score));
-        }
-        if search.extras.has_sort_keys {
-            add("sortkey", hit.sort_key().map_or(Reply::Nil, |it| Reply::bytes(&it)));
-        }
-        if let Some(content) = &search.content {
-            add("extra_attributes", content_of(view, hit, content)?);
-        }
-        pairs.extend([Reply::other_status("values"), Reply::Array(Vec::new())]);
-        results.push(Reply::Pairs(pairs));
+        let sort_key = || hit.sort_key().map_or(Reply::Nil, |it| Reply::bytes(&it));
+        reply.push([
+            ("id", Some(Reply::bytes(hit.key))),
+            ("score", search.extras.has_scores.then(|| Reply::double(hit.score))),
+            ("sortkey", search.extras.has_sort_keys.then(sort_key)),
+            ("extra_attributes", search.content.as_ref().map(|it| content_of(view, hit, it)).transpose()?),
+        ]);
     }
-    Ok(Reply::by_protocol(Reply::Array(flat), in_resp3(total, results)))
-}
-
-pub(super) fn in_resp3(total: usize, results: Vec<Reply>) -> Reply {
-    named(vec![
-        ("attributes", Reply::Array(Vec::new())),
-        ("total_results", Reply::count(total)),
-        ("format", Reply::other_status("STRING")),
-        ("results", Reply::Array(results)),
-        ("warning", Reply::Array(Vec::new())),
-    ])
+    Ok(Reply::Hits(reply))
 }
 
 fn content_of(view: &View<'_>, hit: &Hit<'_>, content: &[Returned<'_>]) -> SearchResult {
     let Some(stored) = Stored::of(view, hit.key)? else { return Ok(Reply::Nil) };
     let mut pairs = Vec::with_capacity(2 * content.len());
     for part in content {
-        charged(charge_for(HIT_NS / 10, 0))?;
+        charged(charge_for(RETURNED_FIELD_NS, 0))?;
         let (name, value): (&[u8], _) = match part {
             Returned::All => {
                 stored.append_all(&mut pairs);
