@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_keyspace::DatabaseSet;
 use quorate_replica::replica::ConnectionId;
 
 use crate::client::Client;
@@ -74,6 +75,7 @@ pub(crate) struct Arrived {
 #[derive(Debug, Default)]
 pub(crate) struct FairShare {
     ready: VecDeque<ConnectionId>,
+    crowded: DatabaseSet,
 }
 
 impl Arrived {
@@ -84,8 +86,10 @@ impl Arrived {
 }
 
 impl Client {
-    fn can_run(&self) -> bool {
-        self.arrived.holds == 0 && !self.arrived.leaves_answers && !self.must_wait()
+    fn can_run(&self, crowded: DatabaseSet) -> bool {
+        let is_crowded =
+            crowded != DatabaseSet::NONE && crowded.contains(self.asked_in) && self.outbox.waiting() > 0;
+        self.arrived.holds == 0 && !self.arrived.leaves_answers && !self.must_wait() && !is_crowded
     }
 
     /// Memory of the commands that did not run yet.
@@ -101,12 +105,18 @@ impl Client {
 }
 
 impl Clients {
+    /// Passes on [`Actions::crowded`](quorate_replica::Actions::crowded). A client without unanswered
+    /// requests is never stopped, so `INFO` and health checks get through.
+    pub fn set_crowded(&mut self, databases: DatabaseSet) {
+        self.turns.crowded = databases;
+    }
+
     /// Takes a command of a client, and returns it if it can run at once. Otherwise, the command is queued
     /// for [`Clients::next_command`].
     #[must_use]
     pub fn arrive(&mut self, id: ConnectionId, command: SentCommand) -> Option<SentCommand> {
         let client = self.by_id.get_mut(&id).filter(|client| !client.arrived.has_ended)?;
-        if client.arrived.commands.is_empty() && client.can_run() {
+        if client.arrived.commands.is_empty() && client.can_run(self.turns.crowded) {
             return Some(command);
         }
         self.keep(id, command);
@@ -129,7 +139,7 @@ impl Clients {
             let id = self.turns.ready.pop_front()?;
             let Some(client) = self.by_id.get_mut(&id) else { continue };
             client.arrived.has_turn = false;
-            if client.can_run() {
+            if client.can_run(self.turns.crowded) {
                 return Some(id);
             }
         }
@@ -137,7 +147,7 @@ impl Clients {
 
     /// The next command of this client, if it can run now.
     pub fn next_command(&mut self, id: ConnectionId) -> Option<SentCommand> {
-        let client = self.by_id.get_mut(&id).filter(|client| client.can_run())?;
+        let client = self.by_id.get_mut(&id).filter(|client| client.can_run(self.turns.crowded))?;
         let command = client.arrived.next()?;
         client.arrived.bytes -= command.bytes();
         client.arrived.kept = client.arrived.kept.saturating_sub(1);
@@ -167,7 +177,10 @@ impl Clients {
 
     fn give_turn(&mut self, id: ConnectionId) {
         let Some(client) = self.by_id.get_mut(&id) else { return };
-        if !client.arrived.commands.is_empty() && !client.arrived.has_turn && client.can_run() {
+        if !client.arrived.commands.is_empty()
+            && !client.arrived.has_turn
+            && client.can_run(self.turns.crowded)
+        {
             client.arrived.has_turn = true;
             self.turns.ready.push_back(id);
         }
@@ -180,14 +193,12 @@ impl Clients {
 
     /// Makes this client's next command wait for [`Clients::release`]. `command` is a command that could not
     /// finish, and runs again after the release.
-    pub fn hold(&mut self, id: ConnectionId, command: Option<SentCommand>) {
+    pub fn hold(&mut self, id: ConnectionId, command: SentCommand) {
         let Some(client) = self.by_id.get_mut(&id) else { return };
         client.arrived.holds += 1;
-        if let Some(command) = command {
-            client.arrived.bytes += command.bytes();
-            client.arrived.commands.push_front(command);
-            client.arrived.kept = 0;
-        }
+        client.arrived.bytes += command.bytes();
+        client.arrived.commands.push_front(command);
+        client.arrived.kept = 0;
     }
 
     /// Releases one hold. Must be called once after each [`Clients::hold`].

@@ -41,11 +41,14 @@ impl Client {
             }
             _ => call.caller.clone(),
         };
-        let caller = caller.routed_by(self.splits.filter(|_| !matches!(then, Then::Tell)));
+        let caller = caller
+            .routed_by(self.splits.filter(|_| !matches!(then, Then::Tell)))
+            .with_no_touch(self.is_no_touch);
         // Keep no statistics for a blocking command, whose waiting time must not count as latency, or for a
         // request of the server itself.
         let asked = (!matches!(then, Then::Take | Then::Tell))
             .then(|| Asked::new(call.name, &operation, call.arrived));
+        self.asked_in = asked.as_ref().and_then(|it| it.call.as_ref()).map_or(0, |call| call.database);
         self.is_held |= then.holds();
         let is_silent =
             matches!(then, Then::Tell) || self.is_silent() && !matches!(then, Then::Subscribe(..));

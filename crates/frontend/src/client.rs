@@ -18,9 +18,7 @@ pub(crate) const OK: &[u8] = b"+OK\r\n";
 /// The most commands of one client that may wait for an answer. At this limit, the client's connection is not
 /// read.
 const WAITING_MAX: usize = 8_192;
-/// The most bytes of one client's commands that may wait for an answer. The writes of all clients share one
-/// queue, so a client that sends megabytes in advance delays all other clients. A single larger command is
-/// allowed.
+/// The most bytes of one client's commands that may wait for an answer. A single larger command is allowed.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The connection state of one client.
@@ -30,6 +28,10 @@ pub struct Client {
     pub protocol: Protocol,
     /// The number of the selected database.
     pub database: u8,
+    /// The database in which the replica counts the latest request. It can differ from the selected one.
+    pub(crate) asked_in: u8,
+    /// `CLIENT NO-TOUCH`.
+    pub is_no_touch: bool,
     /// `CLIENT REPLY`.
     pub replies: Replies,
     /// The number of splits by which the client routes its commands: the number that `GROUP` has told it, or
@@ -65,6 +67,8 @@ impl Default for Client {
         Self {
             protocol: Protocol::Resp2,
             database: 0,
+            asked_in: 0,
+            is_no_touch: false,
             replies: Replies::On,
             splits: None,
             multi: None,
@@ -138,8 +142,8 @@ impl Client {
     /// Handles `RESET`: gives the client the state of a new connection, but keeps its commands and answers. A
     /// proxy that reuses the connection does not ask `GROUP` again, so `splits` stays too.
     pub fn reset(&mut self) {
-        let Self { outbox, is_held, arrived, splits, .. } = std::mem::take(self);
-        (self.outbox, self.is_held, self.arrived, self.splits) = (outbox, is_held, arrived, splits);
+        let Self { outbox, is_held, arrived, splits, asked_in, .. } = std::mem::take(self);
+        *self = Self { asked_in, splits, outbox, is_held, arrived, ..Self::default() };
     }
 
     /// Ends the transaction without running it.

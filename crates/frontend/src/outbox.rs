@@ -138,8 +138,13 @@ impl Outbox {
 
     /// Whether the command with this tag has no answer and goes through the log.
     pub(crate) fn awaits_write(&self, tag: u64) -> bool {
-        let slot = tag.checked_sub(self.first_tag).and_then(|at| self.slots.get(usize::try_from(at).ok()?));
-        matches!(slot, Some(Slot { content: Content::Expected(expected), .. }) if expected.is_write())
+        self.asked(tag).is_some_and(|asked| asked.is_write)
+    }
+
+    /// The command with this tag, if it has no answer yet and does not block.
+    pub fn asked(&self, tag: u64) -> Option<&Asked> {
+        let slot = self.slots.get(usize::try_from(tag.checked_sub(self.first_tag)?).ok()?)?;
+        if let Content::Expected(expected) = &slot.content { expected.asked.as_ref() } else { None }
     }
 
     /// The tag of the first unanswered command that goes through the log.

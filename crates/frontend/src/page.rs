@@ -219,6 +219,8 @@ impl Page {
             Data::OtherStatus(text) => encoder.simple_bytes(&text),
             Data::OtherError(text) => encoder.error_bytes(&text),
             Data::Bool(bit) => encoder.boolean(bit),
+            Data::Hits(hits) if self.protocol == Protocol::Resp3 => self.put_data(hits.in_resp3()),
+            Data::Hits(hits) => self.put_data(hits.in_resp2()),
             Data::ByProtocol(both) => {
                 let [in_resp2, in_resp3] = *both;
                 self.put_data(if self.protocol == Protocol::Resp3 { in_resp3 } else { in_resp2 });

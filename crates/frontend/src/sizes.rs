@@ -20,6 +20,7 @@ pub(crate) fn data_bytes(data: &Data) -> usize {
         | Data::Couples(items)
         | Data::Keyed(items) => items_bytes(items),
         Data::ByProtocol(both) => items_bytes(&both[..]),
+        Data::Hits(hits) => items_bytes(&hits.page),
         Data::Map(pairs) => {
             pairs.iter().map(|(name, item)| 2 * SLOT_BYTES + name.len() + data_bytes(item)).sum()
         }
@@ -45,6 +46,7 @@ pub(crate) fn shared_bytes(data: &Data) -> usize {
         | Data::Couples(items)
         | Data::Keyed(items) => items.iter().map(shared_bytes).sum(),
         Data::ByProtocol(both) => both.iter().map(shared_bytes).sum(),
+        Data::Hits(hits) => hits.page.iter().map(shared_bytes).sum(),
         Data::Map(pairs) => pairs.iter().map(|(_, item)| shared_bytes(item)).sum(),
         Data::Ok
         | Data::Nil

@@ -1,6 +1,7 @@
 //! The settings of one server, and their defaults.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use quorate_keyspace::Placement;
@@ -56,6 +57,11 @@ pub struct Config {
     /// Bytes of committed entries after which an apply slice ends. The work of an expensive command is
     /// converted into additional bytes.
     pub apply_bytes_max: u64,
+    /// The range of the bound for the estimated work of admitted requests that have not run yet. The bound
+    /// grows with the distance between the servers.
+    pub work_in_flight_ns: RangeInclusive<u64>,
+    /// Whether this server, as the leader, slows down writers while a new server loses ground.
+    pub paces_writes: bool,
     /// The limits in the founding entry, if this server proposes it.
     pub founding_limits: StateLimits,
     /// The group that this server belongs to. The server stops if its state names another group.
@@ -73,6 +79,9 @@ pub struct Config {
     pub directory: Box<str>,
     /// A read that needs more work than this limit runs on another thread ([`crate::long_read`]).
     pub quick_read_work_max: u64,
+    /// A monotonic clock in microseconds. With it, searches and scripts also move to that thread if they take
+    /// much longer than their work says. Without it, the replica is deterministic.
+    pub read_clock_us: Option<fn() -> u64>,
     /// Bytes of log entries after which a snapshot is taken.
     pub log_bytes_max: u64,
     /// Raises `log_bytes_max` to the size of the data, as far as the disk has room.
@@ -111,6 +120,10 @@ pub const ELECTION_TIMEOUT_MS: u64 = 250;
 /// Default for [`Config::apply_bytes_max`]. Applying this amount of small commands takes about 0.5 ms, or 50
 /// ms if each command copies a part of a large database because a snapshot is being taken.
 pub const APPLY_BYTES_MAX: u64 = 64 << 10;
+/// Default for [`Config::work_in_flight_ns`].
+pub const WORK_IN_FLIGHT_NS: RangeInclusive<u64> = 10_000_000..=250_000_000;
+/// A [`Config::work_in_flight_ns`] at which no request waits, as in a server of version 0.4.
+pub const ANY_WORK_IN_FLIGHT_NS: RangeInclusive<u64> = u64::MAX / 2..=u64::MAX / 2;
 /// Default for [`Config::log_bytes_max`].
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
 /// Default for [`Config::replay_work_max`]: about 10 seconds.
@@ -213,6 +226,8 @@ impl Config {
             is_preferred_leader: false,
             raft: Self::default_limits(),
             apply_bytes_max: APPLY_BYTES_MAX,
+            work_in_flight_ns: WORK_IN_FLIGHT_NS,
+            paces_writes: true,
             founding_limits: StateLimits::default(),
             placement: Placement::ALONE,
             level_max: LEVEL_MAX,
@@ -221,6 +236,7 @@ impl Config {
             disk_reserve_bytes: 0,
             directory: "".into(),
             quick_read_work_max: QUICK_READ_WORK_MAX,
+            read_clock_us: None,
             log_bytes_max: LOG_BYTES_MAX,
             replay_work_max: REPLAY_WORK_MAX,
             history_bytes_max: HISTORY_BYTES_MAX,

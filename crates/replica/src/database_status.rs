@@ -25,6 +25,8 @@ pub struct DatabaseStatus {
     pub evicted_keys: u64,
     /// How many commands with keys this server's clients have sent to it.
     pub commands: u64,
+    /// The build of a search index waits for memory that no eviction will free.
+    pub is_build_stuck: bool,
 }
 
 impl Group {
@@ -42,12 +44,14 @@ impl Group {
             limits: keyspace.limit_table().of(number),
             share_bytes: keyspace.share_of_limit(number),
             policy: self.eviction.policy_of(keyspace, number),
+            is_build_stuck: self.is_build_stuck(number),
             evicted_keys: keyspace.evicted_from(number),
-            commands: self.key_uses.commands[usize::from(number)],
+            commands: self.gateway.key_uses.commands[usize::from(number)],
         };
         let is_used = |number: u8| {
             let has_settings = keyspace.limit_table().of(number) != DatabaseLimits::default();
-            let was_used = self.key_uses.commands[usize::from(number)] + keyspace.evicted_from(number) > 0;
+            let was_used =
+                self.gateway.key_uses.commands[usize::from(number)] + keyspace.evicted_from(number) > 0;
             keyspace.own_keys(number) > 0
                 || keyspace.placement().has_database(number) && (has_settings || was_used)
         };

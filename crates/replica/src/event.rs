@@ -2,21 +2,20 @@
 //! data.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_keyspace::scripts::trace::Trace;
-use quorate_keyspace::{Published, Wanted};
+use quorate_keyspace::{DatabaseSet, Published, Wanted};
 use quorate_raft::{Entry, HardState, Index, NodeId, Position, WriteId};
 use quorate_storage::{Boot, ClusterId, Identity, Incarnation, KnownBoots, QuarantinedWrites, WritePlace};
 
-use crate::EvictionPolicy;
 use crate::cluster::member_info::MemberInfo;
 use crate::cluster::versions::Greeted;
 use crate::command::Reply;
-use crate::long_read::LongRead;
+use crate::long_read::{FinishedRead, LongRead};
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use crate::wire::{self, PeerEnvelope, PeerMessage};
+use crate::{EvictionPolicy, WorkSample};
 
 pub use crate::request::{Answer, ConnectionId, Request};
 
@@ -57,6 +56,9 @@ pub enum Event {
     },
     /// The connection to this server works again. Earlier messages may be lost.
     LinkUp(NodeId),
+    /// A client that lacks answers has closed its side of the connection. It has probably given up, but it
+    /// may still read.
+    InputEnded(ConnectionId),
     /// Another server has connected and has reported the version of its binary.
     Greeted(Greeted),
     /// The connection to this server is broken. Messages to it are lost until it works again.
@@ -90,7 +92,12 @@ pub enum Event {
     /// The result of one of the [`Actions::snapshot_jobs`].
     Snapshot(SnapshotNews),
     /// The result of one of the [`Actions::long_reads`].
-    Read(Answer),
+    Read(FinishedRead),
+    /// The microseconds that network and disk need for a write of this server's clients if nothing is queued.
+    /// Arrives about once per second.
+    CommitTime(u64),
+    /// Begins or ends the collection of [`Actions::samples`].
+    SampleWork(bool),
     /// The status report of another server, about once per second.
     Reported(PeerReport),
     /// A message from this server's frontend to the frontend of another server. It may be lost.
@@ -112,6 +119,11 @@ pub struct PeerReport {
     pub memory_left_bytes: Option<u64>,
     /// Whether the server has applied its log since its start. Until then, it should not lead.
     pub has_caught_up: bool,
+    /// Whether the server has not been up to date since its start, for example because it needs a snapshot.
+    /// False if its version does not report this.
+    pub is_starting: bool,
+    /// The last entry that it has applied.
+    pub applied: Index,
     /// Whether its disk is slow to sync.
     pub has_slow_disk: bool,
     /// Whether the server is in the zone in which the leader should be.
@@ -175,9 +187,11 @@ pub struct Actions {
     /// (the identifying number) of its request. Filled only if [`Event::Want`] asks for these commands. Pass
     /// them on before `changed`.
     pub scripted: Vec<(ConnectionId, u64, Trace)>,
-    /// Writes of this server's clients that have kept all servers busy: the connection, the duration, and the
-    /// write's number among all writes that this server has applied.
-    pub long_writes: Vec<(ConnectionId, Duration, u64)>,
+    /// Some of the requests in `answers`, after [`Event::SampleWork`].
+    pub samples: Vec<WorkSample>,
+    /// The databases in which many requests wait for their turn. A client of these databases must get its
+    /// answers before it sends another request.
+    pub crowded: DatabaseSet,
     /// News about the other servers for this server's frontend.
     pub heard: Vec<Heard>,
     /// Lines for the server's log output.

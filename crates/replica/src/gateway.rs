@@ -14,23 +14,31 @@
 //! opens a new one.
 
 mod applied;
+pub(crate) mod key_uses;
+mod long_reads;
 pub mod pending;
+pub(crate) mod read_time;
 mod reads;
+mod window;
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::Command;
 use quorate_keyspace::scripts::trace::Trace;
 use quorate_raft::NodeId;
 
-use crate::command::{Reply, ReplyError, Seq, SessionKey};
+use crate::admission::charge::{Charge, InFlight};
+use crate::admission::meter::Meter;
+use crate::command::{ReplyError, Seq, SessionKey};
 use crate::config::{BUNDLE_BYTES_MAX, Config};
-use crate::gateway::pending::read_bytes;
-use crate::long_read::LongRead;
+pub(crate) use crate::gateway::applied::LongWrite;
+use crate::gateway::key_uses::KeyUses;
+use crate::gateway::long_reads::LongReads;
+use crate::gateway::read_time::ReadTime;
+pub(crate) use crate::gateway::window::{AttachedRead, Retry};
+use crate::gateway::window::{Load, PendingWrite};
 use crate::machine::entry::{self, BundleHead, LoggedWrite};
 use crate::machine::users::Caller;
 use crate::request::{Answer, ConnectionId, Ticket};
@@ -57,60 +65,10 @@ const OPEN_AGAIN_MS: u64 = 200;
 /// An idle gateway keeps its session alive with a write after this fraction (1/n) of the session's TTL.
 const KEEP_ALIVE_PART: u64 = 10;
 
-/// The duration from which a write delays other clients noticeably.
-const LONG_WRITE: Duration = Duration::from_millis(20);
-
 /// Why a read that was attached to a write was not answered.
 const SNAPSHOT_INSTALLED: &str = "this server has just installed a snapshot; not executed, try again";
 
 const _: () = assert!(BUNDLE_BYTES_MAX <= SENT_BYTES_MAX && SENT_BYTES_MAX <= WINDOW_BYTES_MAX);
-
-/// A read that is answered while a write of the same connection is applied: just before it, or just after it.
-#[derive(Clone, Debug)]
-pub(crate) struct AttachedRead {
-    pub(crate) connection: ConnectionId,
-    pub(crate) tag: u64,
-    pub(crate) caller: Caller,
-    pub(crate) command: Command,
-    pub(crate) retry: Retry,
-}
-
-/// The session and the sequence number of a read that may be a retry. Boxed, because retries are rare.
-pub(crate) type Retry = Option<Box<(SessionKey, Seq)>>;
-
-#[derive(Debug)]
-struct PendingWrite {
-    ticket: Ticket,
-    /// The write, as encoded in the log.
-    write: Bytes,
-    /// The client that waits for the reply; `None` after it was answered.
-    waiter: Option<(ConnectionId, u64)>,
-    /// On the clock of [`Gateway::request_clock_ms`].
-    arrived_ms: u64,
-    /// Reads that are answered from the state before this write.
-    before: Vec<AttachedRead>,
-    /// Reads that are answered from the state after this write.
-    after: Vec<AttachedRead>,
-}
-
-/// What the window holds, compared with [`WINDOW_COMMANDS_MAX`] and [`WINDOW_BYTES_MAX`].
-#[derive(Debug, Default)]
-struct Load {
-    commands: usize,
-    bytes: usize,
-}
-
-impl Load {
-    fn add(&mut self, write: &PendingWrite) {
-        self.commands += write.commands();
-        self.bytes += write.bytes();
-    }
-
-    fn remove(&mut self, write: &PendingWrite) {
-        self.commands -= write.commands();
-        self.bytes -= write.bytes();
-    }
-}
 
 /// What the reply to a read may depend on besides the state.
 #[derive(Clone, Copy, Debug)]
@@ -185,6 +143,7 @@ pub(crate) struct Gateway {
     /// Replies for clients, in order. The caller takes them after each step.
     pub(crate) answers: Vec<Answer>,
     quick_read_work_max: u64,
+    pub(crate) read_time: ReadTime,
     /// The version of the keyspace before the write that is being applied.
     before: u64,
     /// The versions that the writes of this server's clients have produced, each with its request. Collected
@@ -194,13 +153,13 @@ pub(crate) struct Gateway {
     work_before: u64,
     /// The number of writes that this server has applied, from the clients of all servers.
     writes: u64,
-    /// Collects [`Actions::long_writes`](crate::event::Actions::long_writes).
-    pub(crate) long_writes: Vec<(ConnectionId, Duration, u64)>,
+    /// The caller takes these writes in each step.
+    pub(crate) long_writes: Vec<LongWrite>,
+    pub(crate) meter: Meter,
+    pub(crate) key_uses: KeyUses,
     /// Collects [`Actions::scripted`](crate::event::Actions::scripted).
     pub(crate) scripted: Vec<(ConnectionId, u64, Trace)>,
-    /// Reads that must run on another thread. The caller takes them after each step.
-    pub(crate) long_reads: Vec<LongRead>,
-    long_reads_running: usize,
+    pub(crate) long_reads: LongReads,
     pub(crate) marks: Arc<dyn WriteMarks>,
 }
 
@@ -240,10 +199,12 @@ impl Gateway {
             work_before: 0,
             writes: 0,
             long_writes: Vec::new(),
+            meter: Meter::new(*config.work_in_flight_ns.start()),
+            key_uses: KeyUses::default(),
             scripted: Vec::new(),
             quick_read_work_max,
-            long_reads: Vec::new(),
-            long_reads_running: 0,
+            read_time: ReadTime::new(config.read_clock_us),
+            long_reads: LongReads::default(),
             marks: Arc::clone(&config.marks),
         }
     }
@@ -290,6 +251,12 @@ impl Gateway {
         self.window.len()
     }
 
+    /// The work in the window. A write that has timed out still counts, because it will probably run.
+    #[inline]
+    pub(crate) fn in_flight(&self) -> &InFlight {
+        &self.load.in_flight
+    }
+
     /// The gateway's session, once it is open.
     pub(crate) fn session(&self) -> Option<SessionKey> {
         self.session
@@ -309,18 +276,33 @@ impl Gateway {
         is_first
     }
 
+    /// The form of a write in the log.
+    #[inline]
+    pub(crate) fn encode(&mut self, caller: &Caller, write: &LoggedWrite) -> Bytes {
+        entry::encode_write_in(&mut self.buffer, caller, write)
+    }
+
+    /// Adds a write of this server itself.
+    pub(crate) fn push_own(&mut self, caller: &Caller, write: &LoggedWrite) {
+        let write = self.encode(caller, write);
+        self.push(write, None, Vec::new(), Charge::default(), self.request_clock_ms());
+    }
+
     /// Adds a write. The reads in `before` came earlier on the same connection and must not see it.
+    #[inline]
     pub(crate) fn push(
         &mut self,
-        (caller, write): (&Caller, &LoggedWrite),
+        write: Bytes,
         waiter: Option<(ConnectionId, u64)>,
         before: Vec<AttachedRead>,
+        charge: Charge,
+        arrived_ms: u64,
     ) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        let write = entry::encode_write_in(&mut self.buffer, caller, write);
-        let arrived_ms = self.request_clock_ms();
-        let pending = PendingWrite { ticket, write, waiter, arrived_ms, before, after: Vec::new() };
+        let connection = waiter.map(|(connection, _)| connection);
+        let pending =
+            PendingWrite { ticket, write, charge, waiter, connection, arrived_ms, before, after: Vec::new() };
         self.load.add(&pending);
         self.window.push_back(pending);
         ticket
@@ -357,8 +339,7 @@ impl Gateway {
     /// window.
     pub(crate) fn attach_read(&mut self, ticket: Ticket, read: AttachedRead) {
         let at = self.find(ticket).expect("a ticket in the window");
-        self.load.bytes += read.bytes();
-        self.load.commands += 1;
+        self.load.add_read(&read);
         self.window[at].after.push(read);
     }
 
@@ -379,6 +360,9 @@ impl Gateway {
     /// has skipped, so the replies of this gateway's writes in those entries are unknown. `last` is the last
     /// sequence that ran, `None` if the session has expired.
     pub(crate) fn snapshot_installed(&mut self, last: Option<Seq>) {
+        let read_error = ReplyError::NotServing(SNAPSHOT_INSTALLED.to_owned());
+        // The snapshot may have later writes of their connections.
+        self.refuse_long_reads(&read_error);
         if self.session.is_none() {
             // One of the skipped entries may have opened the session that was asked for. Ask for another one.
             self.opening += 1;
@@ -394,7 +378,6 @@ impl Gateway {
             return;
         }
         for _ in 0..ran {
-            let read_error = ReplyError::NotServing(SNAPSHOT_INSTALLED.to_owned());
             self.pop_first().fail(&ReplyError::InDoubt, &read_error, &mut self.answers);
         }
         (self.has_fresh_entry, self.old_writes) = (false, self.ever_sent);
@@ -500,6 +483,8 @@ impl Gateway {
         let limit_ms = self.timeouts.request_timeout_ms;
         self.time_out_sent(limit_ms, &ReplyError::TooSlow { limit_ms });
         if !self.has_room() && self.ever_sent > 0 && self.timed_out == self.ever_sent {
+            // No read could be frozen just before a forgotten write.
+            self.refuse_long_reads(&ReplyError::TooSlow { limit_ms });
             self.forget_sent();
         }
         let resend_ms = self.resend_ms + (self.sent_bytes / RESEND_BYTES_PER_MS) as u64;
@@ -509,7 +494,7 @@ impl Gateway {
         }
         let is_idle = self.now_ms.saturating_sub(self.sent_ms) >= gateway_ttl_ms / KEEP_ALIVE_PART;
         if self.session.is_some() && self.window.is_empty() && (is_idle || !self.has_fresh_entry) {
-            self.push((&Caller::default(), &LoggedWrite::KeepAlive), None, Vec::new());
+            self.push_own(&Caller::default(), &LoggedWrite::KeepAlive);
         }
     }
 
@@ -553,6 +538,7 @@ impl Gateway {
     pub(crate) fn stop_serving(&mut self, why: &ReplyError) {
         self.refuse_unsent(0, why);
         self.time_out_sent(0, why);
+        self.refuse_long_reads(why);
     }
 }
 
@@ -560,33 +546,4 @@ impl Gateway {
 fn first_seq() -> u64 {
     sabotage!(first_seq());
     1
-}
-
-impl PendingWrite {
-    fn bytes(&self) -> usize {
-        self.write.len() + self.before.iter().chain(&self.after).map(AttachedRead::bytes).sum::<usize>()
-    }
-
-    fn commands(&self) -> usize {
-        1 + self.before.len() + self.after.len()
-    }
-
-    /// Answers the waiting client and the attached reads with errors.
-    fn fail(&mut self, write_error: &ReplyError, read_error: &ReplyError, answers: &mut Vec<Answer>) {
-        answers.extend(self.before.drain(..).map(|read| read.refused(read_error)));
-        if let Some((connection, tag)) = self.waiter.take() {
-            answers.push(Answer { connection, tag, reply: Reply::Error(write_error.clone()) });
-        }
-        answers.extend(self.after.drain(..).map(|read| read.refused(read_error)));
-    }
-}
-
-impl AttachedRead {
-    fn refused(self, error: &ReplyError) -> Answer {
-        Answer { connection: self.connection, tag: self.tag, reply: Reply::Error(error.clone()) }
-    }
-
-    fn bytes(&self) -> usize {
-        read_bytes(&self.command)
-    }
 }

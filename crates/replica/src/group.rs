@@ -1,10 +1,10 @@
 //! One Raft group, as this server takes part in it. This module connects consensus, the state machine, the
 //! gateway of this server's clients, and reads.
 //!
-//! A write takes this path: [`Group::queue_write`] gives it to the gateway. At the end of the step,
-//! [`Group::serve`] proposes all new writes together, or forwards them to the leader. Once the entry is
-//! committed, every server applies it, and the gateway of the server that has the client answers. Nothing
-//! here waits.
+//! A write takes this path: [`Group::queue_write`] gives it to the gateway, at once or when its turn has
+//! come. At the end of the step, [`Group::serve`] proposes all new writes together, or forwards them to the
+//! leader. Once the entry is committed, every server applies it, and the gateway of the server that has the
+//! client answers.
 
 use foldhash::fast::FixedState;
 use quorate_keyspace::view::FULL_DISK;
@@ -14,11 +14,12 @@ use quorate_raft::{
 };
 use quorate_storage::{ClusterId, Incarnation};
 
+use crate::admission::Admission;
 use crate::cluster::checks::{Checks, Report};
 use crate::cluster::member_info;
 use crate::command::ReplyError;
 use crate::config::Config;
-use crate::event::{ConnectionId, DiskWrite, Heard, Now, Outbox, TICK_MS};
+use crate::event::{DiskWrite, Heard, Now, Outbox, TICK_MS};
 use crate::gateway::Gateway;
 use crate::gateway::pending::{Connections, Reads};
 use crate::machine::Machine;
@@ -28,14 +29,15 @@ use crate::status::{LogDamage, Shortfall};
 use crate::transfer::backup::Backups;
 use crate::transfer::{Piece, SnapshotJob, Transfers};
 use crate::wire::{PeerMessage, ServiceMessage};
+use admission::Lanes;
 use apply_slice::ApplySlice;
 use catch_up::CatchUps;
 use eviction::Eviction;
 use founding::FoundingProposal;
-use key_uses::KeyUses;
 use log_retention::LogRetention;
 use log_room::LogRoom;
 use memory_limit::MemoryLimit;
+use pacing::Pacing;
 use proposals::Proposals;
 use quarantine::Quarantine;
 use reads::IndexRequests;
@@ -43,21 +45,23 @@ use replay::Replay;
 use replicated_clock::ReplicatedClock;
 use slow_links::SlowLinks;
 
-pub(crate) mod admission;
+mod admission;
 mod apply_slice;
 mod archivers;
 mod backups;
 mod catch_up;
 mod checks;
+pub(crate) mod disk_refusals;
 mod eviction;
 mod following;
 mod founding;
-mod key_uses;
+mod index_room;
 mod log_pieces;
 mod log_reads;
 mod log_retention;
 mod log_room;
 mod memory_limit;
+mod pacing;
 pub(crate) mod proposals;
 mod quarantine;
 mod reads;
@@ -79,6 +83,8 @@ pub(crate) struct Group {
     /// The newest format level that this binary supports.
     pub(crate) level_max: u16,
     // The requests of this server's clients.
+    pub(crate) admission: Admission,
+    pub(crate) lanes: Lanes,
     pub(crate) gateway: Gateway,
     connections: Connections,
     reads: Reads,
@@ -92,7 +98,6 @@ pub(crate) struct Group {
     index_requests: IndexRequests,
     pub(crate) memory_limit: MemoryLimit,
     pub(crate) eviction: Eviction,
-    pub(crate) key_uses: KeyUses,
     // How the log becomes the state, and how long it is kept.
     clock: ReplicatedClock,
     apply_slice: ApplySlice,
@@ -102,6 +107,7 @@ pub(crate) struct Group {
     retention: LogRetention,
     room: LogRoom,
     catch_ups: CatchUps,
+    pacing: Pacing,
     /// The latest damage that was found in the log, and the applied index at that time.
     log_damage: Option<(Index, LogDamage)>,
     scrub: scrubbing::Scrub,
@@ -146,12 +152,14 @@ impl Group {
             checks: Checks::new(config.check_interval_ms),
             memory_limit: MemoryLimit::new(config.memory_bytes_max),
             eviction: Eviction::new(config.eviction, config.seed),
-            key_uses: KeyUses::default(),
             retention,
             room: LogRoom::new(config),
             catch_ups: CatchUps::default(),
+            pacing: Pacing::new(config.paces_writes),
             log_damage: None,
             scrub: scrubbing::Scrub::new(config.scrub_interval_ms),
+            admission: Admission::new(*config.work_in_flight_ns.start()),
+            lanes: Lanes::new(config),
             gateway: Gateway::new(config),
             connections: Connections::with_hasher(FixedState::with_seed(config.seed)),
             reads: Reads::default(),
@@ -183,12 +191,16 @@ impl Group {
         self.gateway.has_room() && self.reads.has_room()
     }
 
+    pub(crate) fn has_nothing_in_flight(&self) -> bool {
+        self.gateway.waiting() == 0 && self.reads.is_empty()
+    }
+
     /// Whether all requests of this server's clients are answered.
     pub(crate) fn has_answered_all(&self) -> bool {
         sabotage!(is_settled());
-        self.gateway.waiting() == 0
-            && self.reads.is_empty()
-            && !self.gateway.has_long_reads()
+        self.has_nothing_in_flight()
+            && self.admission.waiting() == 0
+            && self.gateway.long_reads.is_empty()
             && !self.backups.is_awaited()
     }
 
@@ -201,17 +213,14 @@ impl Group {
         self.node.role() == Role::Leader
     }
 
-    pub(crate) fn disconnected(&mut self, connection: ConnectionId) {
-        self.connections.remove(&connection);
-    }
-
     // --- events ---
 
     /// Advances the clocks, and begins a new apply slice. Called at the beginning of each step.
     pub(crate) fn pass(&mut self, now: Now, out: &mut Outbox) {
         sabotage!(note_clock(now.wall_ms));
         self.clock.pass(now);
-        self.apply_slice.pass();
+        self.begin_slice(out);
+        self.gateway.read_time.begin_step();
         self.hold(out);
         sabotage!(pass());
         self.tell_time();
@@ -226,6 +235,7 @@ impl Group {
         self.correct_time();
         self.tick_held(out);
         self.tick_transit(out);
+        self.tick_admission();
         let (patience_ms, error) = self.patience(left_behind);
         let gateway_ttl_ms = self.limits().gateway_ttl_ms;
         if !self.has_diverged() {
@@ -233,6 +243,7 @@ impl Group {
         }
         if let Some(arrived_ms_max) = self.gateway.request_clock_ms().checked_sub(patience_ms) {
             self.refuse_reads(arrived_ms_max, &error, out);
+            self.refuse_waiting(arrived_ms_max, &error, out);
         }
         if !self.is_leader() {
             self.reads.renew(self.uptime_ms);
@@ -250,6 +261,7 @@ impl Group {
         self.tick_scrub(out);
         self.snapshot_after_damage();
         self.tick_catch_ups();
+        self.pacing.tick(self.is_leader(), self.uptime_ms);
         if !self.may_be_wrong() && self.transfers.is_due(self.uptime_ms, self.log_max()) {
             self.take_snapshot(out);
         }
@@ -305,7 +317,9 @@ impl Group {
             ServiceMessage::AskHeld { place } => self.asked_about_held(from, place, out),
             ServiceMessage::Held { place, answer } => self.told_about_held(from, place, answer, out),
             ServiceMessage::InTransit => self.note_transit(from),
-            ServiceMessage::KeysRead { hashes } => self.receive_key_uses(&hashes),
+            ServiceMessage::KeysRead { hashes } => {
+                self.gateway.key_uses.receive(self.machine.keyspace(), &hashes);
+            }
             ServiceMessage::Clients { message } => out.actions.heard.push(Heard::Message(from, message)),
             // This server does not lead, so the sender of a `ReadIndex` will ask the leader. The other two
             // messages do not concern the group.
@@ -433,6 +447,7 @@ impl Group {
     /// Proposes or forwards all writes of this step together, and answers reads. On a leader, `is_stuck`
     /// forbids all writes, and `shortage` forbids the writes that add data.
     pub(crate) fn serve(&mut self, is_stuck: bool, shortage: Option<&DiskShortage>, out: &mut Outbox) {
+        let has_left_writes = self.admit_waiting();
         match self.node.leader().filter(|_| !self.has_diverged()) {
             Some(leader) if leader == out.id => self.propose_all(is_stuck, shortage, out),
             Some(leader) => {
@@ -444,19 +459,21 @@ impl Group {
         }
         self.request_read_index(out);
         self.confirm_delayed_reads(out);
-        out.actions.has_more_work = self.answer_reads();
+        out.actions.has_more_work = self.answer_reads() || self.can_admit_reads() || has_left_writes;
         self.begin_backups(out);
     }
 
     /// Moves the answers and notifications for this server's clients into the actions of this step.
     pub(crate) fn hand_out(&mut self, out: &mut Outbox) {
+        self.serve_long_reads(out);
         out.actions.answers.append(&mut self.gateway.answers);
-        out.actions.long_reads.append(&mut self.gateway.long_reads);
         out.actions.scripted.append(&mut self.gateway.scripted);
-        out.actions.long_writes.append(&mut self.gateway.long_writes);
+        self.gateway.meter.samples.iter_mut().for_each(|samples| out.actions.samples.append(samples));
+        out.actions.crowded = self.admission.crowded();
         out.actions.published = self.machine.take_published();
         out.actions.changed = self.machine.take_changed().map(|changed| self.gateway.who_changed(changed));
-        let discarded = self.machine.take_discarded();
+        let mut discarded = self.machine.take_discarded();
+        discarded.append(&mut self.gateway.long_reads.discarded);
         if !discarded.is_empty() {
             out.actions.snapshot_jobs.push(SnapshotJob::Free(discarded));
         }

@@ -1,5 +1,5 @@
 //! The replicated key/value server as a deterministic state machine: events in, actions out. This crate uses
-//! no network, disk or clock.
+//! no network or disk, and no clock unless its caller passes one for the time of reads.
 //!
 //! [`Replica`] is one server. It combines consensus (`quorate-raft`) with the state machine ([`Machine`]),
 //! the table of client sessions, and the gateway that gives clients exactly-once writes.
@@ -14,6 +14,7 @@
 //! | `replica` | One server: the step function, founding and joining, the identities of the other servers |
 //! | `member` | A server while it belongs to a cluster: changes of members, upgrades, full disks, shutdown |
 //! | `group` | Connects Raft, the gateway and the state machine: proposals, reads, time, log retention |
+//! | `admission` | Bounds the work in flight, and lets databases and connections take turns |
 //! | `gateway` | Forwards the writes of this server's clients to the leader, and retries them |
 //! | `machine` | The state machine: the formats of entries and snapshots, sessions, users, migrations |
 //! | `transfer` | Writes snapshots, sends them to followers, and serves backups |
@@ -32,6 +33,7 @@
 #[macro_use(sabotage)]
 extern crate quorate_raft;
 
+mod admission;
 mod bytes_read;
 pub mod cluster;
 pub mod command;
@@ -54,6 +56,7 @@ pub mod transfer;
 pub mod wire;
 pub mod write_marks;
 
+pub use admission::meter::WorkSample;
 pub use bytes_read::Malformed;
 pub use cluster::checks::{Agreement, CheckStatus};
 pub use config::Config;
@@ -64,5 +67,5 @@ pub use machine::memory::Memory;
 pub use machine::snapshot::{Loader, MachineSnapshot};
 pub use quorate_keyspace::EvictionPolicy;
 pub use replica::{Replica, Standing};
-pub use status::{ArchiveStatus, LogDamage, Shortfall, Status};
+pub use status::{ArchiveStatus, LogDamage, Pace, Shortfall, Status};
 pub use transfer::SnapshotStatus;

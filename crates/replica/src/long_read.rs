@@ -1,15 +1,15 @@
 //! Reads that would block a leader for so long that its followers would start an election. Such a read runs
-//! on another thread, on a frozen view of the state from the time when the read was due.
+//! on another thread, on a frozen view of the state.
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_keyspace::{Command, Context, Keyspace, Limits, Permissions};
+use quorate_keyspace::scripts::trace;
+use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Permissions};
 
+use crate::admission::charge::Charge;
 use crate::request::{Answer, ConnectionId};
-
-/// The maximum number of long reads that one server runs at a time. Further long reads are refused.
-pub(crate) const LONG_READS_MAX: usize = 64;
 
 /// A read, with the frozen keyspace on which another thread runs it.
 pub struct LongRead {
@@ -20,17 +20,48 @@ pub struct LongRead {
     pub(crate) clock_ms: u64,
     pub(crate) seed: u64,
     pub(crate) permissions: Option<Arc<dyn Permissions>>,
+    pub(crate) charge: Charge,
+    /// Set when the client is gone.
+    pub(crate) is_abandoned: Arc<AtomicBool>,
+}
+
+/// The result of a [`LongRead`].
+#[derive(Debug)]
+pub struct FinishedRead {
+    pub(crate) answer: Answer,
+    pub(crate) charge: Charge,
+    pub(crate) work: u64,
+    /// The commands that its scripts have run, if their keys count for eviction.
+    pub(crate) calls: Vec<Call>,
 }
 
 impl LongRead {
     /// Runs the read. Pass the result to [`Event::Read`](crate::Event::Read).
     #[must_use]
-    pub fn run(self) -> Answer {
+    pub fn run(self) -> FinishedRead {
+        self.run_while(|| true)
+    }
+
+    /// Like [`Self::run`], but the read ends with an error soon after `has_time` returns false.
+    #[must_use]
+    pub fn run_while(self, has_time: impl Fn() -> bool + 'static) -> FinishedRead {
+        let is_abandoned = self.is_abandoned;
+        let may_go_on = Box::new(move || !is_abandoned.load(Ordering::Relaxed) && has_time());
         let context = Context::new(self.limits, self.clock_ms, self.seed)
             .in_group_at(self.keyspace.level())
             .permitted(self.permissions);
         let (connection, tag) = self.to;
-        Answer { connection, tag, reply: self.keyspace.read(&self.command, &context).into() }
+        if self.charge.follows_scripts {
+            trace::begin();
+        }
+        let reply = self.keyspace.read_while(&self.command, &context, may_go_on).into();
+        let calls = trace::take().map(|trace| trace.calls).unwrap_or_default();
+        FinishedRead {
+            answer: Answer { connection, tag, reply },
+            charge: self.charge,
+            work: context.done(),
+            calls,
+        }
     }
 }
 

@@ -16,13 +16,14 @@ pub mod migrations;
 mod news;
 mod once;
 mod order;
-mod past_work;
+pub(crate) mod past_work;
 mod permissions;
 mod places;
 pub(crate) mod replies;
 pub mod session;
 pub mod snapshot;
 pub mod splits;
+mod user_shares;
 pub mod users;
 
 use std::sync::Arc;
@@ -299,22 +300,46 @@ impl Machine {
         &self,
         caller: &Caller,
         command: &Command,
+        clock_and_seed: (u64, u64),
+        work_max: u64,
+    ) -> Option<Reply> {
+        self.answer_counting(caller, command, clock_and_seed, work_max, None, &mut 0)
+    }
+
+    /// Like [`Self::answer`], and stores the work of the command in `work`. Also `None` if `may_go_on` stops
+    /// the command.
+    pub(crate) fn answer_counting(
+        &self,
+        caller: &Caller,
+        command: &Command,
         (clock_ms, seed): (u64, u64),
         work_max: u64,
+        may_go_on: Option<Box<dyn Fn() -> bool>>,
+        work: &mut u64,
     ) -> Option<Reply> {
         sabotage!(answer(self, command));
         sabotage!(answer_at_once(self, caller, command, (clock_ms, seed), work_max));
-        if !self.may_read(caller, command) {
-            return Some(denied(caller));
+        if let Some(denial) = self.denial(caller, command) {
+            return Some(denial);
         }
         let clock_ms = clock_ms.max(self.now_ms());
         let context = Context::new(self.read_limits(), clock_ms, seed)
             .within(work_max)
             .in_group_at(self.level)
             .permitted(self.script_permissions(caller, command));
-        let reply = self.keyspace.read(command, &context);
+        let reply = match may_go_on {
+            Some(may_go_on) => self.keyspace.read_while(command, &context, may_go_on),
+            None => self.keyspace.read(command, &context),
+        };
+        *work = context.done();
         sabotage!(note_read(&context));
         self.missing_extension(command, &context).or_else(|| (!context.is_exhausted()).then(|| reply.into()))
+    }
+
+    /// The reply to a read that its user may no longer run.
+    #[inline]
+    pub(crate) fn denial(&self, caller: &Caller, command: &Command) -> Option<Reply> {
+        (!self.may_read(caller, command)).then(|| denied(caller))
     }
 
     /// The limits for commands that change nothing.

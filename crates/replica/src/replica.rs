@@ -17,6 +17,7 @@ use crate::cluster::checks::Agreement;
 use crate::cluster::founding::Founding;
 use crate::cluster::versions::Programs;
 use crate::group::Group;
+use crate::long_read::FinishedRead;
 use crate::machine::Machine;
 use crate::member::Member;
 use crate::status::{LogDamage, Status};
@@ -244,6 +245,9 @@ impl Replica {
                 Event::Disconnected(connection) => {
                     self.with_member(|member, _| member.group.disconnected(connection));
                 }
+                Event::InputEnded(connection) => {
+                    self.with_member(|member, _| member.group.input_ended(connection));
+                }
                 Event::Greeted(greeted) => self.greeted(greeted),
                 Event::LinkUp(node) => self.link_up(node),
                 Event::LinkDown(node) => self.link_down(node),
@@ -263,9 +267,10 @@ impl Replica {
                     self.refuse(to);
                 }
                 Event::Snapshot(news) => self.with_member(|member, out| member.snapshot_news(news, out)),
-                Event::Read(answer) => {
-                    self.with_member(|member, _| member.group.gateway.long_read_done());
-                    self.outbox.actions.answers.push(answer);
+                Event::Read(read) => self.finish_long_read(read),
+                Event::CommitTime(us) => self.with_member(|member, _| member.group.lanes.set_commit_time(us)),
+                Event::SampleWork(is_on) => {
+                    self.with_member(|member, _| member.group.gateway.meter.samples = is_on.then(Vec::new));
                 }
                 Event::Tell(to, message) => self.outbox.send(to, ServiceMessage::Clients { message }),
                 Event::Want(wanted) => self.with_member(|member, _| member.group.machine.want(wanted)),
@@ -275,6 +280,13 @@ impl Replica {
             }
         }
         self.finish_step()
+    }
+
+    fn finish_long_read(&mut self, read: FinishedRead) {
+        self.with_member(|Member { group, .. }, _| {
+            group.gateway.finish_long_read(&read, group.machine.keyspace());
+        });
+        self.outbox.actions.answers.push(read.answer);
     }
 
     /// Does what the events of a step have made necessary, and returns the actions of that step.
@@ -294,6 +306,24 @@ impl Replica {
     /// Whether more requests may be sent. While this is false, the server reads nothing from its clients.
     pub fn has_room(&self) -> bool {
         self.group().is_none_or(Group::has_room)
+    }
+
+    /// A fault in the count of the work in flight, after a step.
+    #[cfg(feature = "sabotage")]
+    pub fn admission_fault(&self) -> Option<&'static str> {
+        self.group().and_then(crate::sabotage::admission_fault)
+    }
+
+    /// [`Status::pace`], without the cost of the whole status.
+    #[cfg(feature = "sabotage")]
+    pub fn pace(&self) -> Option<crate::Pace> {
+        self.group()?.pace()
+    }
+
+    /// Whether this leader must propose a check of the states at its next tick.
+    #[cfg(feature = "sabotage")]
+    pub fn is_check_due(&self) -> bool {
+        self.group().is_some_and(Group::is_check_due)
     }
 
     /// The consensus node, if this server is a member.

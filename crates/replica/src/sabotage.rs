@@ -22,7 +22,7 @@ use crate::disk_queue::DiskQueue;
 use crate::event::{Compaction, ConnectionId, DiskWrite, Outbox};
 use crate::gateway::pending::Reads;
 use crate::group::proposals::Proposals;
-use crate::group::{Group, admission};
+use crate::group::{Group, disk_refusals};
 use crate::machine::Machine;
 use crate::machine::entry::{FoundingEntry, Item, LoggedWrite, StateLimits};
 use crate::machine::users::Caller;
@@ -34,9 +34,11 @@ use crate::transfer::backup::Backups;
 use crate::transfer::snapshot_worker::Worked;
 use crate::wire::{HeldAnswer, PeerEnvelope, ServiceMessage};
 
+mod admission;
 mod splits;
 mod state_machine;
 
+pub(crate) use admission::*;
 pub(crate) use splits::*;
 pub(crate) use state_machine::*;
 
@@ -378,7 +380,7 @@ pub(crate) fn lay_out(item: &Item) -> Option<Bytes> {
     is_on("refused-left-out").then(|| {
         let mut bundle = bundle.clone();
         bundle.writes.retain(|it| !matches!(it.write, LoggedWrite::Refused { .. }));
-        correctly(|| admission::lay_out(&Item::Bundle(bundle)))
+        correctly(|| disk_refusals::lay_out(&Item::Bundle(bundle)))
     })
 }
 
@@ -453,4 +455,8 @@ pub(crate) fn overtakes() -> Option<bool> {
 /// relay also sends writes behind reads that are not stored.
 pub(crate) fn answer_retry() -> Option<Option<crate::command::Reply>> {
     (is_on("retried-read-runs-again") || is_on("write-overtakes-read")).then_some(None)
+}
+
+pub(crate) fn freeze_early() -> Option<()> {
+    is_on("long-read-sees-later-write").then_some(())
 }

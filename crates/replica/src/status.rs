@@ -82,6 +82,8 @@ pub struct Status {
     pub log_damage: Option<LogDamage>,
     /// Why this server, or one of its followers, cannot catch up.
     pub shortfall: Option<Shortfall>,
+    /// Set while this leader slows down writers.
+    pub pace: Option<Pace>,
     /// Backups in progress.
     pub backups: u64,
     /// How far the archive reaches; `None` if no archive is expected.
@@ -98,6 +100,8 @@ pub struct Status {
     pub sessions: u64,
     /// Writes of the server's clients that are not answered yet.
     pub gateway_waiting: u64,
+    /// Requests that wait for their turn.
+    pub admission_waiting: u64,
     /// Replicated time, in milliseconds since 1970.
     pub time_ms: u64,
     /// The digest of the whole state at `applied`. The order in which the keys are stored does not affect the
@@ -122,6 +126,15 @@ pub struct LogDamage {
     pub file: Option<String>,
     /// A description of the damage.
     pub why: String,
+}
+
+/// A limit for the speed of writers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pace {
+    /// The server that must catch up.
+    pub server: NodeId,
+    /// Bytes of entries that clients may write in a second.
+    pub bytes_per_second: u64,
 }
 
 /// Why a server cannot catch up.
@@ -241,6 +254,7 @@ impl Status {
             log_start: node.map_or(0, |node| node.start().index.0),
             log_damage: group.and_then(Group::log_damage).cloned(),
             shortfall: group.and_then(Group::shortfall),
+            pace: group.and_then(Group::pace),
             backups: group.map_or(0, |group| group.backups.count() as u64),
             archive: group.and_then(Group::archive_status),
             backup_records: group.map(|group| group.machine.backup_records()).unwrap_or_default(),
@@ -250,6 +264,7 @@ impl Status {
             is_replaced: machine.is_some_and(crate::machine::Machine::is_replaced),
             sessions: machine.map_or(0, |machine| machine.sessions().clients()),
             gateway_waiting: group.map_or(0, |group| group.gateway.waiting() as u64),
+            admission_waiting: group.map_or(0, |group| group.admission.waiting() as u64),
             time_ms: machine.map_or(0, crate::machine::Machine::now_ms),
             digest: machine.map_or(0, crate::machine::Machine::digest),
             data_digest: machine.map_or(0, |machine| machine.keyspace().data_digest()),

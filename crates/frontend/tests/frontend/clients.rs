@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::{Backlog, ClientCommand, ClientRequest, Input, Kind, Look, Output, SentCommand};
-use quorate_keyspace::{Context, Limits, commands};
+use quorate_keyspace::{Context, DatabaseSet, Limits, commands};
 use quorate_raft::NodeId;
 use quorate_replica::command::{Operation, Seq};
 use quorate_replica::event::{ChangedKey, Heard};
@@ -120,8 +120,9 @@ fn clients_with_many_commands_take_turns_and_are_not_read_for_a_while() {
     let mut server = Server::new(2);
     for (client, commands) in [(1, 5_000), (2, 1)] {
         let id = ConnectionId(client);
-        server.clients.hold(id, None);
-        (0..commands).for_each(|_| assert!(!arrive(&mut server, client, "ping")));
+        let first = SentCommand { words: Ok(vec![Bytes::from_static(b"ping")]), arrived: Duration::ZERO };
+        server.clients.hold(id, first);
+        (1..commands).for_each(|_| assert!(!arrive(&mut server, client, "ping")));
         server.clients.release(id);
     }
     assert_eq!(server.clients.end_turn(ConnectionId(1)), Backlog::Large);
@@ -139,12 +140,26 @@ fn clients_with_many_commands_take_turns_and_are_not_read_for_a_while() {
 }
 
 #[test]
+fn a_client_of_a_crowded_database_sends_one_command_at_a_time() {
+    let mut server = Server::new(3);
+    server.do_all(2, "select 5");
+    let busy = server.send(1, "set k v");
+    server.send(2, "set k v");
+    server.clients.set_crowded(DatabaseSet::of(0));
+    assert_eq!([1, 2, 3].map(|client| arrive(&mut server, client, "ping")), [false, true, true]);
+    assert!(!server.clients.has_turns());
+    server.run(busy);
+    assert_eq!(server.reads(1), "+OK");
+    assert_eq!(server.clients.begin_turn(), Some(ConnectionId(1)));
+}
+
+#[test]
 fn a_command_that_the_server_cannot_finish_runs_again_before_the_next_one() {
     let mut server = Server::new(1);
     let id = ConnectionId(1);
     assert!(arrive(&mut server, 1, "auth"));
     let login = SentCommand { words: Ok(vec![Bytes::from_static(b"auth")]), arrived: Duration::ZERO };
-    server.clients.hold(id, Some(login));
+    server.clients.hold(id, login);
     assert!(!arrive(&mut server, 1, "get") && !arrive(&mut server, 1, "set"));
     assert!(server.clients.begin_turn().is_none() && server.clients.next_command(id).is_none());
     assert_eq!(server.clients.end_turn(id), Backlog::Small);

@@ -1,16 +1,28 @@
 //! What the gateway does when this server applies a write.
 
-use std::time::Duration;
-
 use quorate_keyspace::scripts::trace;
 use quorate_keyspace::view::WORK_NS;
 use quorate_raft::NodeId;
 use quorate_storage::WritePlace;
 
-use super::{AttachedRead, Gateway, LONG_WRITE, RESEND_MS, first_seq};
+use super::{Gateway, RESEND_MS, first_seq};
 use crate::command::{Reply, Seq, SessionKey};
 use crate::machine::{ApplyObserver, Machine};
-use crate::request::Answer;
+use crate::request::{Answer, ConnectionId};
+
+/// The units of work in a millisecond.
+const WORK_PER_MS: u64 = 1_000_000 / WORK_NS;
+/// The work from which a write delays other clients noticeably.
+const LONG_WRITE_MS: u64 = 20;
+
+/// A write of this server's clients that has kept all servers busy.
+#[derive(Debug)]
+pub(crate) struct LongWrite {
+    pub(crate) connection: ConnectionId,
+    pub(crate) work_ms: u64,
+    /// The write's number among all writes that this server has applied.
+    pub(crate) number: u64,
+}
 
 impl ApplyObserver for Gateway {
     fn runs(&mut self, place: WritePlace) {
@@ -36,13 +48,17 @@ impl ApplyObserver for Gateway {
             && self.expects(seq)
             && let Some(first) = self.window.front_mut()
         {
+            let connection = first.connection;
+            let follows_scripts = first.charge.follows_scripts;
             let reads = std::mem::take(&mut first.before);
-            self.load.bytes -= reads.iter().map(AttachedRead::bytes).sum::<usize>();
-            self.load.commands -= reads.len();
+            reads.iter().for_each(|read| self.load.remove_read(read));
             reads.into_iter().for_each(|read| self.answer(read, state));
+            if let Some(connection) = connection {
+                self.freeze_reads_of(connection, state);
+            }
             self.before = state.keyspace().version();
             self.work_before = state.work();
-            if state.keyspace().wanted().scripts {
+            if follows_scripts || state.keyspace().wanted().scripts {
                 trace::begin();
             }
         }
@@ -57,18 +73,26 @@ impl ApplyObserver for Gateway {
         self.old_writes = self.old_writes.saturating_sub(1);
         self.progress_ms = self.now_ms;
         self.resend_ms = RESEND_MS;
+        let work = state.work().saturating_sub(self.work_before);
+        self.meter.note_write(write.charge, work, reply);
+        if (write.charge.follows_scripts || state.keyspace().wanted().scripts)
+            && let Some(trace) = trace::take()
+        {
+            self.note_trace(write.waiter, write.charge.follows_scripts, trace, state);
+        }
         if let Some((connection, tag)) = write.waiter {
             let (version, wanted) = (state.keyspace().version(), state.keyspace().wanted());
             if wanted.changes && version > self.before {
                 self.own.push((version, (connection, tag)));
             }
-            if wanted.scripts {
-                self.scripted.extend(trace::take().map(|trace| (connection, tag, trace)));
+            if work >= LONG_WRITE_MS * WORK_PER_MS {
+                self.long_writes.push(LongWrite {
+                    connection,
+                    work_ms: work / WORK_PER_MS,
+                    number: self.writes,
+                });
             }
-            let work = Duration::from_nanos(state.work().saturating_sub(self.work_before) * WORK_NS);
-            if work >= LONG_WRITE {
-                self.long_writes.push((connection, work, self.writes));
-            }
+            self.meter.sample((connection, tag), write.charge, work, reply);
             self.answers.push(Answer { connection, tag, reply: reply.clone() });
         }
         write.after.into_iter().for_each(|read| self.answer(read, state));

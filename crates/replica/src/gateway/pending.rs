@@ -8,10 +8,10 @@ use hashbrown::HashMap;
 use quorate_keyspace::Command;
 use quorate_raft::{Index, ReadToken};
 
+use crate::admission::charge::InFlight;
 use crate::command::{Seq, SessionKey};
-use crate::gateway::{AttachedRead, Retry};
+use crate::gateway::AttachedRead;
 use crate::machine::entry::LoggedWrite;
-use crate::machine::users::Caller;
 use crate::request::{ConnectionId, Ticket};
 
 /// The most reads that wait at one server. At this limit, the server stops reading from its clients.
@@ -25,23 +25,12 @@ const ASK_AGAIN_DOUBLINGS_MAX: usize = 5;
 
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingRead {
-    pub(crate) connection: ConnectionId,
-    pub(crate) tag: u64,
-    pub(crate) caller: Caller,
-    pub(crate) command: Command,
-    pub(crate) retry: Retry,
+    pub(crate) read: AttachedRead,
     /// On the clock of [`Gateway::request_clock_ms`](super::Gateway::request_clock_ms).
     pub(crate) arrived_ms: u64,
     /// An earlier write of the same connection that was already sent and had no reply when the read came. The
     /// read is answered after that write.
     pub(crate) after: Option<Ticket>,
-}
-
-impl WaitingRead {
-    pub(crate) fn into_attached(self) -> AttachedRead {
-        let Self { connection, tag, caller, command, retry, .. } = self;
-        AttachedRead { connection, tag, caller, command, retry }
-    }
 }
 
 /// The memory that a waiting read takes, in bytes.
@@ -80,6 +69,7 @@ pub(crate) struct Reads {
     is_renewal_due: bool,
     /// Bytes of the waiting reads.
     bytes: usize,
+    pub(crate) in_flight: InFlight,
 }
 
 impl Reads {
@@ -91,10 +81,11 @@ impl Reads {
         !self.waiting.iter().any(Option::is_some)
     }
 
-    pub(crate) fn push(&mut self, read: WaitingRead) -> ReadId {
+    pub(crate) fn push(&mut self, waiting: WaitingRead) -> ReadId {
         let id = ReadId(self.end());
-        self.bytes += read_bytes(&read.command);
-        self.waiting.push_back(Some(read));
+        self.bytes += read_bytes(&waiting.read.command);
+        self.in_flight.add(waiting.read.charge);
+        self.waiting.push_back(Some(waiting));
         id
     }
 
@@ -106,9 +97,12 @@ impl Reads {
     /// Removes a read, if it still waits.
     pub(crate) fn take(&mut self, id: ReadId) -> Option<WaitingRead> {
         let offset = usize::try_from(id.0.checked_sub(self.front)?).ok()?;
-        let read = self.waiting.get_mut(offset)?.take()?;
+        self.waiting.get_mut(offset)?.take().inspect(|waiting| self.subtract(&waiting.read))
+    }
+
+    fn subtract(&mut self, read: &AttachedRead) {
         self.bytes -= read_bytes(&read.command);
-        Some(read)
+        self.in_flight.remove(read.charge);
     }
 
     /// Whether another request for a read index is due.
@@ -185,9 +179,7 @@ impl Reads {
 
     fn pop(&mut self) -> Option<WaitingRead> {
         self.front += 1;
-        let read = self.waiting.pop_front().expect("a read in the queue");
-        self.bytes -= read.as_ref().map_or(0, |read| read_bytes(&read.command));
-        read
+        self.waiting.pop_front().expect("a read in the queue").inspect(|waiting| self.subtract(&waiting.read))
     }
 
     fn end(&self) -> u64 {
@@ -202,6 +194,10 @@ pub(crate) struct ConnectionOrder {
     pub(crate) last_write: Option<Ticket>,
     /// The reads that came after the last write. Some may already be answered.
     pub(crate) reads: Vec<ReadId>,
+    /// [`LongWrite::number`](super::LongWrite::number) of its last long write.
+    pub(crate) last_long_write: Option<u64>,
+    /// The client has closed its side of the connection.
+    pub(crate) has_input_ended: bool,
     /// The last command for the log that a server has numbered, and that the client may have to retry.
     numbered: Option<(SessionKey, Seq)>,
 }
@@ -230,23 +226,19 @@ pub(crate) type Connections = HashMap<ConnectionId, ConnectionOrder, FixedState>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admission::charge::Charge;
+    use crate::machine::users::Caller;
 
     fn read(tag: u64) -> WaitingRead {
         let command = Command::of(&[&b"get"[..], b""]).unwrap();
         let caller = Caller::default();
-        WaitingRead {
-            connection: ConnectionId(1),
-            tag,
-            caller,
-            command,
-            retry: None,
-            arrived_ms: tag,
-            after: None,
-        }
+        let charge = Charge::default();
+        let read = AttachedRead { connection: ConnectionId(1), tag, caller, command, retry: None, charge };
+        WaitingRead { read, arrived_ms: tag, after: None }
     }
 
     fn tags(reads: &[WaitingRead]) -> Vec<u64> {
-        reads.iter().map(|read| read.tag).collect()
+        reads.iter().map(|it| it.read.tag).collect()
     }
 
     #[test]
@@ -313,7 +305,7 @@ mod tests {
     fn a_read_that_was_attached_to_a_write_no_longer_waits() {
         let mut reads = Reads::default();
         let id = reads.push(read(1));
-        assert_eq!(reads.take(id).map(|read| read.tag), Some(1));
+        assert_eq!(reads.take(id).map(|it| it.read.tag), Some(1));
         assert!(reads.take(id).is_none());
         assert!(!reads.has_uncovered());
         assert_eq!(tags(&reads.take_older(10)), [] as [u64; 0]);

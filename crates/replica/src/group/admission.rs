@@ -1,95 +1,174 @@
-//! Refuses writes that may add data while a disk is full. The leader decides this before it proposes a write:
-//! if each server decided when it applies the write, servers with different disks would get different states.
-//!
-//! A forwarded write already has a sequence number, and a gateway's sequence must not have gaps. So the
-//! leader replaces the write with [`LoggedWrite::Refused`]: the replacement uses up the number, and all
-//! servers give the same answer.
+//! Passes the requests of this server's clients to the gateway, as [`crate::admission`] allows.
+
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use quorate_keyspace::Command;
-use quorate_keyspace::levels::LEVEL_OF_RELEASE;
-use quorate_keyspace::view::FULL_DISK;
+use quorate_keyspace::view::WORK_NS;
 
 use super::Group;
-use crate::config::{BUNDLE_BYTES_MAX, ITEMS_BYTES_MAX};
-use crate::machine::disk_shortage::DiskShortage;
-use crate::machine::entry::{
-    self, Bundle, BundleHead, Item, LoggedWrite, REFUSED_PLAIN_BYTES_MAX, UserWrite,
-};
+use crate::admission::charge::{Charge, Lane};
+use crate::admission::{Waiting, WaitingRequest};
+use crate::command::{Reply, ReplyError};
+use crate::config::Config;
+use crate::event::{ConnectionId, Outbox};
+use crate::gateway::LongWrite;
 
-/// The smallest write that can be refused: an append to the empty key.
-const WRITE_BYTES_MIN: usize = 1 + 1 + 1 + 2 + 4 + 4 + 4;
-/// The largest size of a batch in which every write is refused. The second summand covers the names of the
-/// users, which stay in the batch.
-const REFUSED_BATCH_BYTES_MAX: usize =
-    BUNDLE_BYTES_MAX / WRITE_BYTES_MIN * REFUSED_PLAIN_BYTES_MAX + BUNDLE_BYTES_MAX;
+/// The bound is this multiple of the shortest possible time for a commit. With a fixed bound, distant servers
+/// would be idle for most of each round trip.
+const COMMIT_TIME_FACTOR: u64 = 2;
+/// One step admits waiting writes for at most this fraction (1/n) of the bound. The writes of a step share an
+/// entry, and with only one entry in flight, the servers would be idle until it is committed.
+const STEP_PART: u64 = 3;
 
-const _: () = assert!(REFUSED_BATCH_BYTES_MAX < ITEMS_BYTES_MAX);
+/// The bound for the work in flight in each lane, and whether the lanes advance.
+#[derive(Debug)]
+pub(crate) struct Lanes {
+    bound_ns: u64,
+    range_ns: RangeInclusive<u64>,
+    /// For each lane: when it last advanced or was idle, on the clock of requests. The time limit of a
+    /// waiting request counts from then, so a request that only waits for its turn gets no error.
+    advanced_ms: [u64; 2],
+}
 
-fn may_add_data(write: &LoggedWrite) -> bool {
-    write.command().is_some_and(Command::grows)
+impl Lanes {
+    pub(super) fn new(config: &Config) -> Self {
+        let range_ns = config.work_in_flight_ns.clone();
+        Self { bound_ns: *range_ns.start(), range_ns, advanced_ms: [0; 2] }
+    }
+
+    pub(crate) fn set_commit_time(&mut self, time_us: u64) {
+        let wanted_ns = time_us.saturating_mul(COMMIT_TIME_FACTOR * 1_000);
+        self.bound_ns = wanted_ns.clamp(*self.range_ns.start(), *self.range_ns.end());
+    }
+
+    /// The work from which a write is slow. Only a few such writes fit into the bound, so the servers have
+    /// nothing else to do while they wait for each other.
+    pub(super) fn slow_work(&self) -> u64 {
+        self.bound_ns / STEP_PART / WORK_NS
+    }
 }
 
 impl Group {
-    /// Replaces the writes that must be refused. Returns the items to propose.
-    pub(super) fn admitted(&self, items: Vec<Bytes>, shortage: Option<&DiskShortage>) -> Vec<Bytes> {
-        let Some(shortage) = shortage else { return items };
-        items.into_iter().filter_map(|items| self.admit_items(items, shortage)).collect()
+    #[inline]
+    pub(crate) fn in_flight_ns(&self, lane: Lane) -> u64 {
+        self.gateway.in_flight().total_ns(lane) + self.reads.in_flight.total_ns(lane)
     }
 
-    /// The memory limit for an entry with writes. The leader cannot know whether a script will add data, so
-    /// it cannot refuse the script itself. While a disk is full, the special limit `FULL_DISK` leaves that
-    /// decision to the state machine.
-    pub(super) fn limit_for_scripts(&self, shortage: Option<&DiskShortage>) -> u64 {
-        let is_known = self.machine.level() >= LEVEL_OF_RELEASE;
-        if is_known && shortage.is_some() { FULL_DISK } else { self.memory_limit.current }
+    #[inline]
+    fn room_ns(&self, lane: Lane) -> u64 {
+        self.lanes.bound_ns.saturating_sub(self.in_flight_ns(lane))
     }
 
-    fn admit_items(&self, bytes: Bytes, shortage: &DiskShortage) -> Option<Bytes> {
-        let items = entry::parse_items(&bytes).expect("items that were read before they were staged");
-        let mut has_refused = false;
-        let mut admitted = Vec::with_capacity(items.len());
-        for item in items {
-            admitted.push(match item {
-                Item::Bundle(bundle) => Item::Bundle(self.admit_bundle(bundle, shortage, &mut has_refused)),
-                other @ (Item::OpenGateway { .. } | Item::Evict(_) | Item::Check) => other,
-            });
+    /// Whether a new request is admitted at once.
+    #[inline]
+    pub(super) fn needs_no_turn(&self, connection: ConnectionId, charge: Charge) -> bool {
+        let is_below_bound = self.room_ns(charge.lane) > 0;
+        let database_ns = || self.gateway.in_flight().beside(charge) + self.reads.in_flight.beside(charge);
+        is_below_bound && self.admission.is_empty()
+            || self.admission.lets_pass(connection, charge, is_below_bound, database_ns())
+    }
+
+    /// Gives an admitted write to the gateway, with the earlier reads of its connection that still wait.
+    #[inline]
+    pub(super) fn start_write(
+        &mut self,
+        to: (ConnectionId, u64),
+        encoded: Bytes,
+        charge: Charge,
+        arrived_ms: u64,
+    ) {
+        self.proposals.has_long_writes |= charge.can_be_long();
+        let order = self.connections.entry(to.0).or_default();
+        let before = order.reads.drain(..).filter_map(|id| self.reads.take(id)).map(|it| it.read).collect();
+        order.last_write = Some(self.gateway.push(encoded, Some(to), before, charge, arrived_ms));
+    }
+
+    /// Admits the waiting requests for which there is room. Without a leader, they can as well wait here.
+    /// Returns whether writes were left to the next step because of [`STEP_PART`].
+    pub(super) fn admit_waiting(&mut self) -> bool {
+        while let Some(write) = self.gateway.long_writes.pop() {
+            self.rest_after(&write);
         }
-        if !has_refused {
-            return Some(bytes);
+        if self.admission.is_empty() || self.node.leader().is_none() {
+            return false;
         }
-        let laid_out: Vec<Bytes> = admitted.iter().map(lay_out).collect();
-        let laid_out = Bytes::from(laid_out.concat());
-        // A gateway never sends enough writes at once to reach this size.
-        (laid_out.len() <= ITEMS_BYTES_MAX).then_some(laid_out)
+        let kept_ns = self.room_ns(Lane::Write).saturating_sub(self.lanes.bound_ns.div_ceil(STEP_PART));
+        let mut admitted = Vec::new();
+        // A turn can move its connection to the other lane.
+        while self.has_room()
+            && Lane::BOTH.map(|lane| self.admit_turn(lane, kept_ns, &mut admitted)) != [false; 2]
+        {}
+        (1..=kept_ns).contains(&self.room_ns(Lane::Write)) && self.admission.has_turns(Lane::Write)
     }
 
-    fn admit_bundle(&self, mut bundle: Bundle, shortage: &DiskShortage, has_refused: &mut bool) -> Bundle {
-        let ran = self.machine.sessions().gateway_last(bundle.session).unwrap_or_default();
-        let mut seq = bundle.first;
-        for UserWrite { write, .. } in &mut bundle.writes {
-            // Duplicated writes need no refusal, because they are skipped when the entry is applied.
-            if seq > ran && may_add_data(write) {
-                *has_refused = true;
-                *write = write.refused(shortage.clone());
+    /// Returns whether there was a turn. `kept_ns` is the room for writes that is left to later steps, and
+    /// `admitted` is an empty buffer.
+    fn admit_turn(&mut self, lane: Lane, kept_ns: u64, admitted: &mut Vec<Waiting>) -> bool {
+        let room_ns = [self.room_ns(Lane::Write).saturating_sub(kept_ns), self.room_ns(Lane::Read)];
+        let Some(connection) = self.admission.take_turn(lane, room_ns, &self.gateway.meter, admitted) else {
+            return false;
+        };
+        for Waiting { arrived_ms, request } in admitted.drain(..) {
+            let arrived_ms = arrived_ms.max(self.lanes.advanced_ms[lane as usize]);
+            match request {
+                WaitingRequest::Read(read) => self.start_read(read, arrived_ms),
+                WaitingRequest::Write { tag, encoded, charge, .. } => {
+                    self.start_write((connection, tag), encoded, charge, arrived_ms);
+                    for backup in
+                        self.backups.asked.iter_mut().filter(|it| it.to.0 == connection && it.to.1 > tag)
+                    {
+                        backup.after = self.connections[&connection].last_write;
+                    }
+                }
             }
-            seq.0 += 1;
         }
-        bundle
+        true
     }
-}
 
-pub(crate) fn lay_out(item: &Item) -> Bytes {
-    sabotage!(lay_out(item));
-    match item {
-        Item::Check => entry::check(),
-        Item::Evict(victim) => victim.encode(),
-        Item::OpenGateway { node, boot_nonce, opening } => entry::open_gateway(*node, *boot_nonce, *opening),
-        Item::Bundle(Bundle { session, attempt, acknowledged, first, writes }) => {
-            let (session, attempt, acknowledged, first) = (*session, *attempt, *acknowledged, *first);
-            let encode = |UserWrite { caller, write }: &UserWrite| entry::encode_write_of(caller, write);
-            let writes: Vec<Bytes> = writes.iter().map(encode).collect();
-            entry::bundle(BundleHead { session, attempt, acknowledged, first }, writes.iter())
+    /// If other clients have written since the connection's previous long write, leaves them as much time as
+    /// this write has taken.
+    fn rest_after(&mut self, write: &LongWrite) {
+        let Some(order) = self.connections.get_mut(&write.connection) else { return };
+        if order.last_long_write.replace(write.number).is_some_and(|before| write.number > before + 1) {
+            self.admission.rest(write.connection, self.uptime_ms + write.work_ms);
         }
+    }
+
+    /// Whether the reads that this step has answered have made room for waiting ones.
+    pub(super) fn can_admit_reads(&self) -> bool {
+        self.admission.has_turns(Lane::Read)
+            && self.room_ns(Lane::Read) > 0
+            && self.has_room()
+            && self.node.leader().is_some()
+    }
+
+    pub(super) fn tick_admission(&mut self) {
+        for lane in Lane::BOTH {
+            let is_idle = self.in_flight_ns(lane) == 0 && self.node.leader().is_some() && self.has_room();
+            if std::mem::take(&mut self.gateway.meter.has_advanced[lane as usize]) || is_idle {
+                self.lanes.advanced_ms[lane as usize] = self.gateway.request_clock_ms();
+            }
+        }
+        self.gateway.meter.tick();
+        self.admission.tick(self.uptime_ms).into_iter().for_each(|connection| self.disconnected(connection));
+    }
+
+    /// Refuses the requests that have waited since this time, in a lane that has not advanced meanwhile.
+    pub(super) fn refuse_waiting(&mut self, arrived_ms_max: u64, error: &ReplyError, out: &mut Outbox) {
+        for lane in
+            Lane::BOTH.into_iter().filter(|lane| self.lanes.advanced_ms[*lane as usize] <= arrived_ms_max)
+        {
+            for to in self.admission.take_older(lane, arrived_ms_max) {
+                out.answer(to, Reply::Error(error.clone()));
+            }
+        }
+    }
+
+    pub(crate) fn disconnected(&mut self, connection: ConnectionId) {
+        // The remaining requests of the connection must keep their order.
+        if !self.admission.close(connection, self.uptime_ms) {
+            self.connections.remove(&connection);
+        }
+        self.gateway.long_reads.abandon(connection);
     }
 }

@@ -3,8 +3,11 @@
 //! Heartbeats and answers leave only between two steps, and a single write can take 0.6 s. So a step stops
 //! applying when its slice is full. After a long slice, the next step applies nothing, which lets ticks,
 //! messages and clients catch up.
+//!
+//! The commit index also leaves only between two steps. So a leader applies a slow write one step after it
+//! has committed the write. Otherwise, the followers could only begin when the leader has finished.
 
-use quorate_raft::{Entry, Input};
+use quorate_raft::{Entry, Index, Input};
 
 use super::Group;
 use crate::event::Outbox;
@@ -25,19 +28,17 @@ pub(super) struct ApplySlice {
     pub(super) has_more: bool,
     /// The bytes that this step has applied, plus their work converted to bytes.
     bytes: u64,
-    /// This step applies nothing, because the previous slice was long.
+    /// This step applies nothing more.
     rests: bool,
+    /// The latest entry that this server has proposed together with a slow write.
+    pub(super) slow_until: Index,
+    /// The commit index at the beginning of this step, if this leader may commit a slow write in it.
+    commit_before: Option<Index>,
 }
 
 impl ApplySlice {
     pub(super) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, has_more: false, bytes: 0, rests: false }
-    }
-
-    /// Begins the slice of the next step.
-    pub(super) fn pass(&mut self) {
-        self.rests = self.is_long();
-        self.bytes = 0;
+        Self { bytes_max, has_more: false, bytes: 0, rests: false, slow_until: Index(0), commit_before: None }
     }
 
     fn is_long(&self) -> bool {
@@ -55,10 +56,22 @@ impl ApplySlice {
 }
 
 impl Group {
+    /// Begins the slice of a step.
+    pub(super) fn begin_slice(&mut self, out: &mut Outbox) {
+        self.apply_slice.rests = self.apply_slice.is_long();
+        self.apply_slice.bytes = 0;
+        if self.node.commit() < self.apply_slice.slow_until && self.is_leader() {
+            self.apply_slice.commit_before = Some(self.node.commit());
+            self.step(Input::AnnounceCommit, out);
+        }
+    }
+
     /// Adds an applied entry and its work to the slice.
     pub(super) fn note_work(&mut self, entry: &Entry, out: &mut Outbox) {
         sabotage!(note_work());
-        self.apply_slice.bytes += entry.cost() as u64 + self.machine.take_work() * BYTES_PER_WORK;
+        let work = self.machine.take_work();
+        self.apply_slice.bytes += entry.cost() as u64 + work * BYTES_PER_WORK;
+        self.gateway.long_reads.note_applied(entry.cost() as u64, work);
         if self.apply_slice.is_long() {
             // Stop applying explicitly. Otherwise, the next event of this step could apply another entry.
             self.step(Input::ApplyLater, out);
@@ -67,6 +80,10 @@ impl Group {
 
     /// Applies committed entries until this step has done enough.
     pub(super) fn apply_more(&mut self, out: &mut Outbox) {
+        if self.apply_slice.commit_before.take().is_some_and(|before| before < self.node.commit()) {
+            self.apply_slice.rests = true;
+            self.step(Input::AnnounceCommit, out);
+        }
         while self.apply_slice.has_more && !self.apply_slice.is_over() && out.actions.halt.is_none() {
             self.step(Input::ApplyMore, out);
         }

@@ -33,7 +33,7 @@ impl Group {
         // If the write is lost, the next request causes a retry.
         if self.uptime_ms >= heard.next_note_ms && self.must_note_archive(stored_ms) {
             heard.next_note_ms = self.uptime_ms + NOTE_EVERY_MS;
-            self.gateway.push((&Caller::owner(), &LoggedWrite::NoteArchive { stored_ms }), None, Vec::new());
+            self.gateway.push_own(&Caller::owner(), &LoggedWrite::NoteArchive { stored_ms });
         }
         self.archiver = Some(heard);
     }

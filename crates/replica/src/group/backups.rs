@@ -5,8 +5,10 @@ use quorate_raft::Position;
 use quorate_storage::snapshot::BLOCK_BYTES_MAX;
 
 use super::Group;
+use crate::admission::charge::Charge;
 use crate::command::{Reply, ReplyError};
 use crate::event::{ConnectionId, Outbox};
+use crate::gateway::AttachedRead;
 use crate::gateway::pending::WaitingRead;
 use crate::machine::denied;
 use crate::machine::users::{Action, Caller, User};
@@ -100,15 +102,8 @@ impl Group {
         let arrived_ms = self.gateway.request_clock_ms();
         let command = Command::of(&[b"dbsize"]).expect("a valid command");
         let caller = Caller::default();
-        self.reads.push(WaitingRead {
-            connection,
-            tag,
-            caller,
-            command,
-            retry: None,
-            arrived_ms,
-            after: None,
-        });
+        let read = AttachedRead { connection, tag, caller, command, retry: None, charge: Charge::default() };
+        self.reads.push(WaitingRead { read, arrived_ms, after: None });
     }
 
     fn backup_state(&mut self, id: BackupId) -> Reply {
@@ -148,7 +143,7 @@ impl Group {
         let mut at = 0;
         while let Some(asked) = self.backups.asked.get(at).cloned() {
             let is_behind = asked.after.is_none_or(|ticket| !self.gateway.is_unresolved(ticket));
-            if !asked.is_confirmed || !is_behind {
+            if !asked.is_confirmed || !is_behind || self.admission.has_earlier(asked.to) {
                 at += 1;
                 continue;
             }

@@ -2,7 +2,7 @@
 //! through a backlog; otherwise, the follower would find that the entries after its snapshot are gone, and
 //! would start again.
 //!
-//! Clients are never slowed down for such a follower, because then one bad disk would slow down the cluster.
+//! Clients are slowed down only for a server that has just joined or started (`pacing.rs`).
 //! If a server cannot catch up, the reason is reported as a [`Shortfall`].
 
 use std::collections::BTreeMap;
@@ -95,6 +95,12 @@ impl CatchUps {
         served.filter_map(|follower| Some(follower.transfer?.snapshot))
     }
 
+    /// The index of the snapshot that this follower is receiving or loading.
+    pub(super) fn transfer_to(&self, id: NodeId) -> Option<Index> {
+        let follower = self.followers.get(&id)?;
+        follower.needed_after.and(follower.transfer).map(|transfer| transfer.snapshot)
+    }
+
     /// Why a server cannot catch up, if there is such a server.
     pub(super) fn shortfall(&self) -> Option<Shortfall> {
         self.own.shortfall.or_else(|| self.followers.values().find_map(|follower| follower.shortfall))
@@ -175,7 +181,7 @@ impl Group {
         }
     }
 
-    fn usual_backlog_bytes(&self) -> u64 {
+    pub(super) fn usual_backlog_bytes(&self) -> u64 {
         self.retention.memory_bytes
     }
 

@@ -44,11 +44,17 @@ impl Group {
         }
     }
 
-    /// If this server leads: starts a comparison when one is due.
+    /// Whether this server leads, and must start a comparison.
+    pub(crate) fn is_check_due(&self) -> bool {
+        let council = Voters { own: self.node.id(), membership: self.node.membership() };
+        self.is_leader()
+            && self.machine.limits().is_some()
+            && self.checks.is_due(self.uptime_ms, self.machine.applied(), council)
+    }
+
     pub(super) fn propose_check(&mut self, out: &mut Outbox) {
-        let council = Voters { own: out.id, membership: self.node.membership() };
-        let is_due = self.checks.is_due(self.uptime_ms, self.machine.applied(), council);
-        if !self.is_leader() || !is_due || self.machine.limits().is_none() {
+        sabotage!(propose_check(self));
+        if !self.is_check_due() {
             return;
         }
         let Some(stamp_ms) = self.next_stamp() else { return };
@@ -92,6 +98,7 @@ impl Group {
     pub(super) fn answer_all(&mut self, why: &ReplyError, out: &mut Outbox) {
         self.gateway.stop_serving(why);
         self.refuse_reads(u64::MAX, why, out);
+        self.refuse_waiting(u64::MAX, why, out);
     }
 
     /// Refuses all waiting requests, including backups, because this server leaves the cluster.

@@ -76,8 +76,7 @@ impl Group {
         is_backlog
             && self.transfers.taking().is_some()
             && self.log_disk_bytes() > self.log_room_bytes()
-            && self.gateway.waiting() == 0
-            && self.reads.is_empty()
+            && self.has_nothing_in_flight()
     }
 
     /// The size of all entries on disk.

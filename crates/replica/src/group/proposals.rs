@@ -3,16 +3,15 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_raft::{Input, NodeId, Refusal};
+use quorate_raft::{ENTRY_OVERHEAD_BYTES, Input, NodeId, Refusal};
 
-use super::eviction::items_of;
-use super::{Group, admission};
+use super::eviction::{Growth, items_of};
+use super::{Group, disk_refusals};
 use crate::command::Seq;
 use crate::config::{BUNDLE_BYTES_MAX, ITEMS_BYTES_MAX};
 use crate::event::Outbox;
-use crate::machine::Machine;
 use crate::machine::disk_shortage::DiskShortage;
-use crate::machine::entry::{self, Bundle, Item, LoggedWrite, UserWrite};
+use crate::machine::entry::{self, Bundle, Item, UserWrite};
 
 /// The most bytes of writes that wait at the leader to be proposed. The leader drops further writes from
 /// followers, and the followers send those writes again.
@@ -21,8 +20,10 @@ const STAGED_BYTES_MAX: usize = 128 << 20;
 /// The least time in milliseconds between two entries that only advance the replicated time.
 const TIME_ENTRY_MS: u64 = 1_000;
 
-/// The maximum number of extra entries that only evict keys, before the writes of one step.
-const EVICTION_ENTRIES_MAX: u32 = 4;
+/// The maximum number of extra entries that only evict keys, in one step and in a row. At the second
+/// limit, the waiting writes follow, and may get `OOM`.
+const EVICTION_ENTRIES_PER_STEP: u32 = 4;
+const EVICTION_ENTRIES_MAX: u32 = 32;
 
 /// Limits the potentially long writes, such as scripts, in one entry, because no heartbeat can leave while a
 /// server applies an entry. Such a write counts as 1 if it has always been short. If it has been long before,
@@ -44,11 +45,15 @@ pub(crate) struct Proposals {
     staged: VecDeque<Staged>,
     staged_bytes: usize,
     /// Whether the gateway may hold potentially long writes.
-    has_long_writes: bool,
+    pub(super) has_long_writes: bool,
+    /// Whether a slow write has been staged since all writes were last proposed.
+    has_slow_write: bool,
     /// Servers that have forwarded writes since all writes were last proposed: their clients wait for the
     /// commit.
     servers_waiting: BTreeSet<NodeId>,
     uncommitted_bytes_max: usize,
+    /// The entries that have only evicted keys since no writes were staged.
+    eviction_entries: u32,
     /// When this leader last proposed an entry that advances the replicated time.
     pub(super) latest_ms: u64,
     /// Whether this leader has confirmed reads since the last entry.
@@ -58,11 +63,6 @@ pub(crate) struct Proposals {
 impl Proposals {
     pub(super) fn new(uncommitted_bytes_max: usize) -> Self {
         Self { uncommitted_bytes_max, ..Self::default() }
-    }
-
-    /// Notes whether a write of a client of this server is potentially long.
-    pub(super) fn expect(&mut self, write: &LoggedWrite, machine: &Machine) {
-        self.has_long_writes |= write.command().is_some_and(|command| machine.can_be_long(command));
     }
 
     pub(crate) fn stage(&mut self, items: Bytes, long_writes: usize) {
@@ -127,6 +127,8 @@ impl Group {
             self.propose_staged(shortage, out);
         }
         if self.proposals.staged.is_empty() {
+            self.proposals.eviction_entries = 0;
+            self.proposals.has_slow_write = false;
             for to in std::mem::take(&mut self.proposals.servers_waiting) {
                 self.step(Input::ClientWaiting { to }, out);
             }
@@ -144,6 +146,15 @@ impl Group {
             }
         }
         self.proposals.has_long_writes &= self.gateway.waiting() > 0;
+    }
+
+    /// Whether the followers should apply this item at the same time as the leader (`apply_slice.rs`).
+    fn has_slow_write(&self, item: &Item) -> bool {
+        let Item::Bundle(bundle) = item else { return false };
+        let commands = bundle.writes.iter().filter_map(|write| write.write.command());
+        commands
+            .filter(|command| self.machine.can_be_long(command))
+            .any(|command| self.machine.past_work.most(command) >= Some(self.lanes.slow_work()))
     }
 
     /// What a write adds to [`Staged::long_writes`].
@@ -171,6 +182,8 @@ impl Group {
             Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => 0,
         });
         let long_writes = long_writes.sum::<usize>();
+        self.proposals.has_slow_write |=
+            long_writes >= LONG_WRITES_MAX && parsed.iter().any(|item| self.has_slow_write(item));
         if long_writes <= LONG_WRITES_MAX {
             return self.proposals.stage(items, long_writes);
         }
@@ -178,7 +191,7 @@ impl Group {
             match item {
                 Item::Bundle(bundle) => self.stage_bundle(bundle),
                 Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => {
-                    self.proposals.stage(admission::lay_out(&item), 0);
+                    self.proposals.stage(disk_refusals::lay_out(&item), 0);
                 }
             }
         }
@@ -196,7 +209,7 @@ impl Group {
             }
             let rest = bundle.writes.split_off(count);
             let next = Bundle { first: Seq(bundle.first.0 + count as u64), writes: rest, ..bundle };
-            self.proposals.stage(admission::lay_out(&Item::Bundle(bundle)), long_writes);
+            self.proposals.stage(disk_refusals::lay_out(&Item::Bundle(bundle)), long_writes);
             bundle = next;
         }
     }
@@ -207,8 +220,9 @@ impl Group {
             return;
         }
         let Some(stamp_ms) = self.next_stamp() else { return };
-        let mut extra_entries = EVICTION_ENTRIES_MAX;
-        while !self.proposals.staged.is_empty() {
+        while !self.proposals.staged.is_empty()
+            && !self.pacing.holds(self.proposals.staged_bytes, self.uptime_ms)
+        {
             let items = self.proposals.next();
             let count = items.len();
             let in_progress = self.node.uncommitted_bytes();
@@ -218,13 +232,18 @@ impl Group {
                 return;
             }
             let mut plan = self.plan_evictions(&items);
-            if let Some(mut plan) = plan.take_if(|plan| plan.victims.is_full && extra_entries > 0) {
+            if let Some(mut plan) =
+                plan.take_if(|plan| plan.is_short && self.proposals.eviction_entries < EVICTION_ENTRIES_MAX)
+            {
                 // To make room for these writes, more keys must be evicted than fit into one entry.
-                extra_entries -= 1;
-                plan.added_bytes.fill(0);
+                self.proposals.eviction_entries += 1;
+                plan.growth = Growth::default();
                 let payload = entry::batch(stamp_ms, self.memory_limit.current, &plan.victims.items);
                 let Some(Ok(position)) = self.step(Input::Propose { payload }, out) else { return };
                 self.note_evictions(position.index, Some(plan));
+                if self.proposals.eviction_entries.is_multiple_of(EVICTION_ENTRIES_PER_STEP) {
+                    return;
+                }
                 continue;
             }
             let items = [items_of(plan.as_deref()), &self.admitted(items, shortage)].concat();
@@ -237,6 +256,10 @@ impl Group {
                     unreachable!("batches are not refused for these reasons")
                 }
             }
+            if self.proposals.has_slow_write {
+                self.apply_slice.slow_until = self.node.last().index;
+            }
+            self.pacing.spend(batch_bytes + ENTRY_OVERHEAD_BYTES, self.uptime_ms);
             self.proposals.staged.drain(..count);
             self.proposals.staged_bytes -= batch_bytes;
             self.proposals.latest_ms = self.uptime_ms;

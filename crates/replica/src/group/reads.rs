@@ -8,20 +8,22 @@ use quorate_keyspace::keyspace::PREFETCHED_MAX;
 use quorate_raft::{Index, Input, NodeId, ReadOutcome, ReadToken, Reader, Term};
 
 use super::Group;
+use crate::admission::charge::Lane;
+use crate::admission::{Waiting, WaitingRequest};
 use crate::cluster::member_info::{incarnation_of, prefix};
 use crate::command::{Reply, ReplyError};
 use crate::event::{ConnectionId, Outbox, TICK_MS};
 use crate::gateway::pending::WaitingRead;
-use crate::gateway::{Retry, Timeouts};
+use crate::gateway::{AttachedRead, Retry, Timeouts};
 use crate::machine::users::Caller;
 use crate::wire::ServiceMessage;
 
 /// For how many milliseconds after the deadline of a key a read may still show that key. After that, reads
 /// wait until the replicated time has passed the deadline.
 const EXPIRY_DELAY_MS: u64 = 2 * TICK_MS;
-/// Bytes of answers to reads after which a step answers no more reads. Between two steps, the server must
-/// notice how much memory its clients use.
-const READ_BYTES_PER_STEP: usize = 16 << 20;
+/// The work of reads after which a step answers no more of them. Between two steps, the server sends its
+/// heartbeats, and notices how much memory its clients use. Each byte of a reply counts one nanosecond.
+const READ_NS_PER_STEP: u64 = 16_000_000;
 /// The most requests for a read index from other servers that wait until the replicated time advances.
 /// Further requests are dropped, and the servers ask again.
 const DELAYED_READS_MAX: usize = 4_096;
@@ -83,9 +85,23 @@ impl Group {
         command: Command,
         retry: Retry,
     ) {
-        self.key_uses.note_command(self.machine.keyspace(), &command);
-        let ((connection, tag), arrived_ms) = (to, self.gateway.request_clock_ms());
-        let mut read = WaitingRead { connection, tag, caller, command, retry, arrived_ms, after: None };
+        let can_be_long = command.calls().iter().any(|call| call.spec.can_be_long());
+        let mut charge = self.gateway.meter.charge(Lane::Read, Some(&command), command.bytes(), can_be_long);
+        charge.follows_scripts =
+            self.gateway.key_uses.note_command(self.machine.keyspace(), &caller, &command);
+        let read = AttachedRead { connection: to.0, tag: to.1, caller, command, retry, charge };
+        let arrived_ms = self.gateway.request_clock_ms();
+        if self.needs_no_turn(to.0, charge) {
+            self.start_read(read, arrived_ms);
+        } else {
+            self.admission.push(to.0, Waiting { arrived_ms, request: WaitingRequest::Read(read) });
+        }
+    }
+
+    /// Lets an admitted read wait for a write of its connection, or for a read index.
+    #[inline(always)]
+    pub(super) fn start_read(&mut self, read: AttachedRead, arrived_ms: u64) {
+        let connection = read.connection;
         let order = self.connections.entry(connection).or_default();
         // A read is normally attached to the connection's last write if that write is unsent. But it must not
         // overtake an earlier read that still waits. Such a read can exist, because a new gateway session
@@ -94,16 +110,15 @@ impl Group {
         order.last_write = order.last_write.and_then(|last| self.gateway.last_awaited(connection, last));
         match order.last_write {
             Some(ticket) if !is_behind_read && self.gateway.is_unsent(ticket) => {
-                self.gateway.attach_read(ticket, read.into_attached());
+                self.gateway.attach_read(ticket, read);
             }
             unresolved => {
-                read.after = unresolved;
                 if unresolved.is_none() && order.reads.first().is_some_and(|first| !self.reads.holds(*first))
                 {
                     // Reads are answered in order, so all before the first waiting one are done.
                     order.reads.retain(|id| self.reads.holds(*id));
                 }
-                order.reads.push(self.reads.push(read));
+                order.reads.push(self.reads.push(WaitingRead { read, arrived_ms, after: unresolved }));
             }
         }
     }
@@ -126,7 +141,9 @@ impl Group {
     /// Refuses the reads that arrived up to `arrived_ms_max`. A read has no effect, so the error can say "not
     /// executed".
     pub(super) fn refuse_reads(&mut self, arrived_ms_max: u64, error: &ReplyError, out: &mut Outbox) {
-        for WaitingRead { connection, tag, .. } in self.reads.take_older(arrived_ms_max) {
+        for WaitingRead { read: AttachedRead { connection, tag, .. }, .. } in
+            self.reads.take_older(arrived_ms_max)
+        {
             self.backups.forget((connection, tag));
             out.answer((connection, tag), Reply::Error(error.clone()));
         }
@@ -251,33 +268,45 @@ impl Group {
 
     /// Answers the reads that are ready. Returns whether some are left for the next step.
     pub(super) fn answer_reads(&mut self) -> bool {
-        let mut bytes = 0;
-        loop {
+        let end_ns = self.gateway.meter.read_ns + READ_NS_PER_STEP;
+        while self.gateway.meter.read_ns <= end_ns && !self.gateway.read_time.is_used_up() {
             let ready = self.reads.ready(self.machine.applied(), PREFETCHED_MAX);
             if ready.is_empty() {
                 return false;
             }
-            let commands = ready.iter().map(|read| &read.command);
+            let commands = ready.iter().map(|waiting| &waiting.read.command);
             self.machine.keyspace().prefetch(commands.flat_map(Command::calls));
-            let answered = self.gateway.answers.len();
             ready.into_iter().for_each(|read| self.answer_read(read));
-            bytes += self.gateway.answers[answered..]
-                .iter()
-                .map(|answer| answer.reply.value_bytes())
-                .sum::<usize>();
-            if bytes > READ_BYTES_PER_STEP {
-                return true;
-            }
         }
+        true
     }
 
-    fn answer_read(&mut self, read: WaitingRead) {
+    pub(crate) fn input_ended(&mut self, connection: ConnectionId) {
+        self.connections.entry(connection).or_default().has_input_ended = true;
+        self.gateway.input_ended(connection);
+    }
+
+    pub(super) fn serve_long_reads(&mut self, out: &mut Outbox) {
+        // A client may have left while its read waited for its turn or for the read index.
+        let mut ended = Vec::new();
+        for connection in self.gateway.long_reads.take_newcomers() {
+            match self.connections.get(&connection) {
+                Some(order) => ended.extend(order.has_input_ended.then_some(connection)),
+                None => self.gateway.long_reads.abandon(connection),
+            }
+        }
+        self.gateway.serve_long_reads(&self.machine);
+        ended.into_iter().for_each(|connection| self.gateway.input_ended(connection));
+        out.actions.long_reads.append(&mut self.gateway.long_reads.to_run);
+    }
+
+    fn answer_read(&mut self, WaitingRead { read, after, .. }: WaitingRead) {
         if self.backups.confirm((read.connection, read.tag)) {
             return;
         }
-        match read.after.filter(|ticket| self.gateway.is_unresolved(*ticket)) {
-            Some(ticket) => self.gateway.attach_read(ticket, read.into_attached()),
-            None => self.gateway.answer(read.into_attached(), &self.machine),
+        match after.filter(|ticket| self.gateway.is_unresolved(*ticket)) {
+            Some(ticket) => self.gateway.attach_read(ticket, read),
+            None => self.gateway.answer(read, &self.machine),
         }
     }
 }

@@ -9,10 +9,11 @@ use quorate_keyspace::{Command, CommandError, Context, Keyspace, Reply as Data};
 use quorate_storage::ClusterId;
 
 use super::Group;
+use crate::admission::charge::Lane;
+use crate::admission::{Waiting, WaitingRequest};
 use crate::command::{Operation, Reply, ReplyError, Reread, SessionId};
 use crate::config::{OLD_WRITE_BYTES_MAX, WRITE_BYTES_MAX};
 use crate::event::ConnectionId;
-use crate::gateway::pending::WaitingRead;
 use crate::machine::entry::{LoggedWrite, StateLimits};
 use crate::machine::migrations::MigrationStep;
 use crate::machine::session::check_ttl;
@@ -25,20 +26,33 @@ impl Group {
     }
 
     pub(crate) fn queue_write(&mut self, to: (ConnectionId, u64), caller: &Caller, write: &mut LoggedWrite) {
-        self.proposals.expect(write, &self.machine);
-        if let Some(command) = write.command() {
-            self.key_uses.note_command(self.machine.keyspace(), command);
+        if matches!(write, LoggedWrite::Once { .. } | LoggedWrite::DiscardOnce { .. }) {
+            self.number_in_order(to.0, write);
         }
-        let order = self.connections.entry(to.0).or_default();
-        let distance = order.follow(write);
+        let command = write.command();
+        let encoded = self.gateway.encode(caller, write);
+        let can_be_long = command.is_some_and(|command| self.machine.can_be_long(command));
+        let mut charge = self.gateway.meter.charge(Lane::Write, command, encoded.len(), can_be_long);
+        charge.follows_scripts =
+            command.is_some_and(|it| self.gateway.key_uses.note_command(self.machine.keyspace(), caller, it));
+        let arrived_ms = self.gateway.request_clock_ms();
+        if self.needs_no_turn(to.0, charge) {
+            self.start_write(to, encoded, charge, arrived_ms);
+        } else {
+            let is_blocking = command.is_some_and(Command::may_wait);
+            let request = WaitingRequest::Write { tag: to.1, encoded, charge, is_blocking };
+            self.admission.push(to.0, Waiting { arrived_ms, request });
+        }
+    }
+
+    /// Makes a command of a session depend on the previous command of its connection.
+    fn number_in_order(&mut self, connection: ConnectionId, write: &mut LoggedWrite) {
+        let distance = self.connections.entry(connection).or_default().follow(write);
         if let LoggedWrite::Once { follows, .. } | LoggedWrite::DiscardOnce { follows, .. } = write
             && self.machine.orders_retries()
         {
             *follows = distance;
         }
-        let earlier = order.reads.drain(..).filter_map(|id| self.reads.take(id));
-        let before = earlier.map(WaitingRead::into_attached).collect();
-        order.last_write = Some(self.gateway.push((caller, write), Some(to), before));
     }
 
     /// Records that this server has refused a request for the moment, so that no later command overtakes it.

@@ -7,8 +7,8 @@ use std::vec;
 use bytes::Bytes;
 use quorate_keyspace::{DATABASES, DatabaseSet, EvictionPolicy, Keyspace, Record, mix};
 
-use super::eviction::Eviction;
-use super::key_uses::KeyUses;
+use super::eviction::{Eviction, EvictionPlan};
+use crate::gateway::key_uses::KeyUses;
 use crate::machine::entry::Victim;
 
 /// The most bytes of eviction items in one entry. Each such item removes one key. A single longer item is
@@ -19,7 +19,7 @@ const INDEX_BYTES_MAX: u64 = 1 << 20;
 /// The number of random keys from which the least used one is picked, as in Redis.
 const SAMPLES: usize = 5;
 /// The maximum number of random keys that are examined for one limit in one entry, so that the search takes
-/// only a few milliseconds.
+/// only a few milliseconds. A larger eviction takes several entries.
 const SAMPLES_PER_ENTRY: usize = 20_000;
 /// The maximum number of random picks in a row that may hit already chosen keys. At this limit the search
 /// stops, because few keys are left.
@@ -59,25 +59,27 @@ impl Eviction {
         (keyspace, uses): (&Keyspace, &KeyUses),
         among: DatabaseSet,
         mut bytes: u64,
-        victims: &mut Victims,
+        EvictionPlan { victims, growth, .. }: &mut EvictionPlan,
     ) {
         let used: u64 = among.numbers().map(|database| keyspace.bytes_of(database)).sum();
         let keys: u64 = among.numbers().map(|database| keyspace.own_keys(database)).sum();
         let wanted = usize::try_from(bytes / (used / keys.max(1)).max(1)).unwrap_or(usize::MAX);
-        let taken = self.proposed_keys.len() + victims.keys.len();
+        let taken =
+            self.proposed_keys.len() + victims.keys.len() + self.overwritten.len() + growth.overwritten.len();
         // Take twice the estimated number of keys, because values differ in size.
         let mut pools =
             self.pools(keyspace, among, wanted.saturating_mul(2).min(SAMPLES_PER_ENTRY) + 1 + taken);
-        // If many keys must go, the choice is less exact.
-        let samples = (SAMPLES_PER_ENTRY / wanted.max(1)).clamp(1, SAMPLES);
         let (mut examined, mut repeats) = (0, 0);
-        while bytes > 0 && !victims.is_full && examined < SAMPLES_PER_ENTRY && repeats < REPEATS_MAX {
+        while bytes > 0 && !victims.is_full && repeats < REPEATS_MAX {
             let Some(pool) = pick(&mut pools, self.draw()) else { return };
             let is_taken = |(database, value): &(u8, Record<'_>), own: &Self| {
                 let key = (*database, keyspace.hash(value.key()));
-                own.proposed_keys.contains(&key) || victims.keys.contains(&key)
+                own.proposed_keys.contains(&key)
+                    || victims.keys.contains(&key)
+                    || own.overwritten.contains_key(&key)
+                    || growth.overwritten.contains(&key)
             };
-            let samples = if pool.policy.is_lru() || pool.policy.is_lfu() { samples } else { 1 };
+            let samples = if pool.policy.is_lru() || pool.policy.is_lfu() { SAMPLES } else { 1 };
             let candidate = if pool.policy == EvictionPolicy::VolatileTtl {
                 pool.next.find(|candidate| !is_taken(candidate, self))
             } else {
@@ -91,6 +93,7 @@ impl Eviction {
                     (bytes, repeats) = (bytes.saturating_sub(victims.add(keyspace, database, value)), 0);
                 }
             }
+            victims.is_full |= bytes > 0 && examined >= SAMPLES_PER_ENTRY;
         }
     }
 

@@ -35,6 +35,37 @@ pub(crate) struct Client {
     pub(crate) replies: Replies,
 }
 
+/// The bytes of the stored replies, by the owners of their sessions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReplyBytes {
+    pub(crate) all: u64,
+    of_default_user: u64,
+    /// Only the users who have replies.
+    of_others: BTreeMap<Box<[u8]>, u64>,
+}
+
+impl ReplyBytes {
+    pub(crate) fn of_owner(&self, client: &Client) -> u64 {
+        let of_other = |owner: &Arc<Owner>| self.of_others.get(&owner.0).copied().unwrap_or(0);
+        client.owner.as_ref().map_or(self.of_default_user, of_other)
+    }
+
+    /// Records that the bytes of this session's replies have changed.
+    #[inline]
+    pub(crate) fn change(&mut self, client: &Client, before: u64, after: u64) {
+        self.all = self.all - before + after;
+        match &client.owner {
+            None => self.of_default_user = self.of_default_user - before + after,
+            Some(_) if before == after => {}
+            Some(owner) => match self.of_others.get_mut(&owner.0) {
+                Some(bytes) if *bytes + after > before => *bytes = *bytes - before + after,
+                Some(_) => _ = self.of_others.remove(&owner.0),
+                None => _ = self.of_others.insert(owner.0.clone(), after),
+            },
+        }
+    }
+}
+
 /// One table of sessions. The sessions are boxed, because the nodes of a B-tree are half empty if keys are
 /// inserted in order.
 pub(crate) type ClientTable = BTreeMap<SessionKey, Box<Client>>;

@@ -7,6 +7,7 @@ use quorate_raft::Index;
 
 use super::entry::{self, DISCARDED, LoggedWrite, OnceName, StateLimits, UserWrite};
 use super::migrations::MigrationStep;
+use super::user_shares::script_owner;
 use super::users::Caller;
 use super::{Batch, Machine, denied};
 use crate::command::{Reply, ReplyError, SessionId};
@@ -119,6 +120,9 @@ impl Machine {
             .importing(batch.is_import)
             .wrapped(batch.is_wrapped)
             .permitted(self.script_permissions(caller, command));
+        if self.has_user_shares(batch) {
+            context.script_owner = script_owner(caller, command);
+        }
         if let Some(work_max) = batch.work_max {
             context = context.within(work_max);
         }

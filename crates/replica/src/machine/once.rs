@@ -61,7 +61,10 @@ impl Machine {
         }
         batch.is_import = self.is_import(name.session) || self.writes_for_run(name.session);
         (batch.reply_bytes_max, batch.is_wrapped) = (Some(limits.reply_bytes_max()), !name.is_counted);
-        let reply = self.run(batch, caller, command, limits);
+        let reply = match self.has_user_shares(batch) {
+            true => self.run_within_share(batch, name, (caller, command), limits),
+            false => self.run(batch, caller, command, limits),
+        };
         (batch.room, batch.reply_bytes_max) = (None, None);
         (batch.is_import, batch.is_wrapped) = (false, false);
         reply

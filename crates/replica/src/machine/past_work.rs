@@ -20,19 +20,19 @@ impl PastWork {
         if self.0.len() >= NAMES_MAX {
             self.0.clear();
         }
-        let most = self.0.entry(name(command)).or_default();
+        let most = self.0.entry(kind_of(command)).or_default();
         *most = work.max(*most);
     }
 
     /// The most work that this command has needed; `None` if unknown.
     pub(crate) fn most(&self, command: &Command) -> Option<u64> {
-        self.0.get(&name(command)).copied()
+        self.0.get(&kind_of(command)).copied()
     }
 }
 
 /// The key in the table: a hash of the script, or of the command's name if it runs no script. Commands
 /// that are long only because they change an index share one key.
-fn name(command: &Command) -> u64 {
+pub(crate) fn kind_of(command: &Command) -> u64 {
     let mut hasher = FixedState::default().build_hasher();
     for call in command.calls().iter().filter(|call| call.spec.can_be_long()) {
         call.spec.number.hash(&mut hasher);

@@ -20,7 +20,7 @@ use quorate_raft::NodeId;
 use siphasher::sip::SipHasher13;
 
 use crate::command::{ReplyError, Seq, SessionKey};
-use crate::machine::clients::{Client, Clients, Owner};
+use crate::machine::clients::{Client, Clients, Owner, ReplyBytes};
 use crate::machine::entry::{DISCARDED, StateLimits};
 use crate::machine::replies::{REPLY_OVERHEAD_BYTES, Recorded, Replies};
 use crate::machine::users::DEFAULT_USER;
@@ -54,8 +54,7 @@ pub struct Sessions {
     gateways: BTreeMap<SessionKey, GatewaySession>,
     gateway_of: BTreeMap<NodeId, SessionKey>,
     deadlines: BTreeSet<(u64, SessionKey)>,
-    /// Bytes of all stored replies of clients.
-    reply_bytes: u64,
+    reply_bytes: ReplyBytes,
     /// Bytes of the small stored replies.
     small_reply_bytes: u64,
     digest: u64,
@@ -82,7 +81,12 @@ impl Sessions {
 
     /// Bytes of all stored replies of clients.
     pub fn reply_bytes(&self) -> u64 {
-        self.reply_bytes
+        self.reply_bytes.all
+    }
+
+    /// Bytes of the stored replies of the user who owns this session.
+    pub(crate) fn reply_bytes_of_owner(&self, key: SessionKey) -> u64 {
+        self.clients.get(key).map_or(0, |client| self.reply_bytes.of_owner(client))
     }
 
     /// Bytes of the small stored replies of clients.
@@ -157,7 +161,7 @@ impl Sessions {
         let Some(client) = self.clients.remove(key) else { return false };
         self.deadlines.remove(&(client.deadline_ms, key));
         self.digest = self.digest.wrapping_sub(client.digest(key));
-        self.reply_bytes -= client.replies.bytes();
+        self.reply_bytes.change(&client, client.replies.bytes(), 0);
         for (seq, recorded) in client.replies.iter() {
             self.small_reply_bytes -= recorded.small_bytes();
             self.digest = self.digest.wrapping_sub(reply_digest(key, seq, recorded));
@@ -236,7 +240,7 @@ impl Sessions {
         if is_changed {
             self.digest = self.digest.wrapping_sub(client.digest(key));
         }
-        self.reply_bytes -= client.replies.bytes();
+        let bytes_before = client.replies.bytes();
         client.floor = client.floor.max(acknowledged);
         while let Some((seq, recorded)) = client.replies.take_first(client.floor) {
             self.small_reply_bytes -= recorded.small_bytes();
@@ -249,7 +253,7 @@ impl Sessions {
         self.digest = self.digest.wrapping_add(reply_digest(key, seq, &recorded));
         self.small_reply_bytes += recorded.small_bytes();
         client.replies.insert(seq, recorded);
-        self.reply_bytes += client.replies.bytes();
+        self.reply_bytes.change(client, bytes_before, client.replies.bytes());
         if is_changed {
             client.extend(now_ms, key, &mut self.deadlines);
             self.digest = self.digest.wrapping_add(client.digest(key));
@@ -405,7 +409,7 @@ impl Sessions {
     pub(crate) fn load_client(&mut self, key: SessionKey, client: Client) -> Result<(), &'static str> {
         self.check_is_new(key)?;
         self.digest = self.digest.wrapping_add(client.digest(key));
-        self.reply_bytes += client.replies.bytes();
+        self.reply_bytes.change(&client, 0, client.replies.bytes());
         for (seq, recorded) in client.replies.iter() {
             self.small_reply_bytes += recorded.small_bytes();
             self.digest = self.digest.wrapping_add(reply_digest(key, seq, recorded));

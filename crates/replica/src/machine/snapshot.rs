@@ -40,8 +40,8 @@
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
 //!
 //! The head is followed by all gateway sessions, all client sessions with their replies, all databases from
-//! which keys were removed, the last changes, and all keys. The last changes keep their order. Within each
-//! other kind, the records can have any order:
+//! which keys were removed, the last changes, the marks of the search indexes, and all keys. The last changes
+//! and the marks keep their order. Within each other kind, the records can have any order:
 //!
 //! | record | fields |
 //! |---|---|
@@ -50,6 +50,7 @@
 //! | its replies, ascending | n sequence minus the previous one (or minus *acknowledged*); 4 checksum of the command; n length, reply ([`quorate_keyspace::Reply::encode`]) |
 //! | database | 1 number; n last write command that emptied it; n number of key tables from which keys were removed; for each: n number of the key table minus the previous one, n highest version of a removed key |
 //! | changes | n length, a part of the last changes ([`quorate_keyspace::history::Chunk::encode`]) |
+//! | mark | 9 for each entry of each index ([`quorate_keyspace::indexes::EntryMark`]); missing below level 14 |
 //! | key | 1 number of the database, plus 16 if it expires, plus 32 times the type; n version; n deadline in ms if it expires; n length, key; n length, value |
 //!
 //! The types are 0 string, 1 hash, 2 set, 3 sorted set, 4 list, 5 stream, and from level 12 on 6 JSON

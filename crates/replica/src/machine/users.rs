@@ -71,6 +71,8 @@ pub struct Caller {
     /// The number of splits that the sender knew when it chose this group for the command. `None` if the
     /// sender does not route commands. In the log, `None` stands for 0.
     splits: Option<u8>,
+    /// `CLIENT NO-TOUCH`. Not part of the log.
+    is_no_touch: bool,
 }
 
 /// The content of a [`Caller`]: the user, the password, and the version of the permissions with which the
@@ -299,7 +301,7 @@ impl Caller {
     /// The caller with this login.
     pub fn new(login: Login) -> Self {
         let is_first = login == **FIRST;
-        Self { login: (!is_first).then(|| Arc::new(login)), splits: None }
+        Self { login: (!is_first).then(|| Arc::new(login)), ..Self::default() }
     }
 
     /// This caller, for a command that was routed by this number of splits.
@@ -307,6 +309,18 @@ impl Caller {
     #[inline]
     pub fn routed_by(self, splits: Option<u8>) -> Self {
         Self { splits, ..self }
+    }
+
+    /// This caller, for a client with this mode of `CLIENT NO-TOUCH`.
+    #[must_use]
+    #[inline]
+    pub fn with_no_touch(self, is_no_touch: bool) -> Self {
+        Self { is_no_touch, ..self }
+    }
+
+    /// Whether the command counts as a use of its keys.
+    pub(crate) fn touches(&self) -> bool {
+        !self.is_no_touch
     }
 
     /// The number of splits by which the command was routed.

@@ -133,6 +133,7 @@ impl Fitness {
 impl Member {
     /// Stores the status report of another server.
     pub(crate) fn reported(&mut self, report: PeerReport) {
+        self.group.pace_for(&report);
         self.group.note_memory_left(report.node, report.memory_left_bytes);
         if self.group.node().voters().contains(&report.node) {
             self.group.memory_limit.others.insert(report.node, report.memory_bytes_max);

@@ -8,6 +8,7 @@ use quorate_keyspace::{Command, Reply as Data};
 use quorate_raft::{Entry, Index, Load, NodeId, Payload, Restored, Role};
 use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::command::{Operation, Reply, ReplyError, Seq, SessionId};
+use quorate_replica::long_read::LongRead;
 use quorate_replica::machine::entry::{self, EntryPayload, Item, LoggedWrite, StateLimits};
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::{Compaction, DiskSpace, DiskWrite, Notice, Now};
@@ -30,6 +31,8 @@ struct Server {
     /// Work on snapshots that has not started.
     jobs: VecDeque<SnapshotJob>,
     snapshot_worker: SnapshotWorker,
+    /// The long reads at the thread, if the test decides when they run.
+    long_reads: Option<VecDeque<LongRead>>,
     /// The disk with the snapshots.
     files: SimDisk,
     /// The disk cannot return the entries up to this index.
@@ -165,6 +168,7 @@ impl Cluster {
             answers: Vec::new(),
             notices: Vec::new(),
             jobs: VecDeque::new(),
+            long_reads: None,
             snapshot_worker: crate::worker::worker_on(Arc::new(files.clone())),
             files,
             damaged: Index::ZERO,
@@ -221,7 +225,10 @@ impl Cluster {
             self.reset_to.insert(node, identity);
         }
         for read in actions.long_reads {
-            self.step(node, Event::Read(read.run()));
+            match &mut self.servers.get_mut(&node).unwrap().long_reads {
+                Some(held) => held.push_back(read),
+                None => self.step(node, Event::Read(read.run())),
+            }
         }
         log_reads.into_iter().for_each(|news| self.step(node, Event::Snapshot(news)));
         if actions.has_more_work && !self.busy.contains(&node) {
@@ -439,6 +446,16 @@ fn plain(command: Command) -> Operation {
     Operation::Write(LoggedWrite::Plain(command))
 }
 
+fn command_in(database: u8, words: &[&str]) -> Command {
+    let spec = quorate_keyspace::commands::find(words).unwrap();
+    Command::Single(quorate_keyspace::Call::new(database, spec, &words[spec.names()..]))
+}
+
+fn operation_in(database: u8, words: &[&str]) -> Operation {
+    let command = command_in(database, words);
+    if command.is_write() { plain(command) } else { Operation::Read(command) }
+}
+
 fn get(key: &str) -> Operation {
     read(&[b"get", key.as_bytes()])
 }
@@ -497,17 +514,20 @@ fn founded_with(size: u64, configure: fn(&mut Config)) -> Cluster {
     cluster
 }
 
+mod admission;
 mod backups;
 mod basics;
 mod bounds;
 mod checks;
 mod clocks;
+mod eviction;
 mod expiry;
 mod gateways;
 mod impostors;
 mod joining;
 mod limits;
 mod log_memory;
+mod long_reads;
 mod notices;
 mod older_directories;
 mod replay;
@@ -515,3 +535,4 @@ mod slow_links;
 mod snapshots;
 mod succession;
 mod upgrades;
+mod user_shares;

@@ -36,6 +36,7 @@ use std::vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use quorate_keyspace::history::Chunk;
+use quorate_keyspace::indexes::EntriesSnapshot;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_RELEASE};
 use quorate_keyspace::load::DatabaseHead;
 
@@ -60,6 +61,7 @@ pub struct Blocks {
     clients: Walk<Arc<ClientTable>>,
     databases: Walk<DatabaseHead>,
     changes: Walk<Arc<Chunk>>,
+    marks: Walk<EntriesSnapshot>,
     keys: KeyWalk,
 }
 
@@ -80,8 +82,9 @@ impl Blocks {
         let databases = Walk::new(snapshot.keyspace.heads, put_database);
         let changes = if has_changes(snapshot.level) { snapshot.keyspace.changes } else { Vec::new() };
         let changes = Walk::new(changes, put_changes);
+        let marks = Walk::new(snapshot.keyspace.entries, put_marks);
         let keys = KeyWalk::new(snapshot.keyspace.key_tables);
-        Self { buffer, block_bytes, clients, databases, changes, keys }
+        Self { buffer, block_bytes, clients, databases, changes, marks, keys }
     }
 }
 
@@ -92,6 +95,7 @@ impl Iterator for Blocks {
         self.clients.fill(&mut self.buffer, self.block_bytes);
         self.databases.fill(&mut self.buffer, self.block_bytes);
         self.changes.fill(&mut self.buffer, self.block_bytes);
+        self.marks.fill(&mut self.buffer, self.block_bytes);
         self.keys.fill(&mut self.buffer, self.block_bytes);
         let length = self.block_bytes.min(self.buffer.len());
         (length > 0).then(|| self.buffer.split_to(length).freeze())
@@ -184,6 +188,18 @@ fn put_changes(changes: &Arc<Chunk>, skip: usize, out: &mut BytesMut, _: usize) 
     put_number(out, bytes.len() as u64);
     out.put_slice(&bytes);
     1
+}
+
+fn put_marks(entries: &EntriesSnapshot, skip: usize, out: &mut BytesMut, enough: usize) -> usize {
+    let mut count = 0;
+    for mark in entries.marks(skip) {
+        out.put_slice(&mark.0);
+        count += 1;
+        if out.len() >= enough {
+            break;
+        }
+    }
+    count
 }
 
 fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {

@@ -32,7 +32,7 @@ use crate::machine::session::Sessions;
 use crate::machine::splits::LineageRecord;
 use crate::machine::users::Users;
 use quorate_keyspace::LimitTable;
-use quorate_keyspace::indexes::IndexHeads;
+use quorate_keyspace::indexes::{EntryMark, IndexHeads};
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MIGRATIONS};
 
 /// The most bytes of one chunk of the change feed. A chunk ends as soon as it is full, so a larger chunk is
@@ -182,7 +182,7 @@ impl Splitter {
     }
 
     fn has_only_keys(&self) -> bool {
-        self.head.is_some()
+        self.head.as_ref().is_some_and(|head| !head.indexes.expects_marks())
             && self.client.is_none()
             && (self.gateways, self.clients, self.databases, self.changes) == (0, 0, 0, 0)
     }
@@ -278,9 +278,7 @@ impl Splitter {
     /// # Errors
     /// If a block is missing, or the digest is wrong.
     pub fn finish(self, workers: Vec<LoadWorker>) -> Result<Machine, LoadError> {
-        let is_complete = self.carry.is_empty()
-            && self.client.is_none()
-            && (self.gateways, self.clients, self.databases, self.changes, self.keys) == (0, 0, 0, 0, 0);
+        let is_complete = self.carry.is_empty() && self.has_only_keys() && self.keys == 0;
         let Some(head) = self.head.filter(|_| is_complete) else {
             return Err(LoadError::Malformed {
                 block: self.blocks,
@@ -334,6 +332,8 @@ impl Splitter {
             open.client.replies.insert(seq, recorded);
             (open.last, open.replies) = (seq, open.replies - 1);
             self.close_client()?;
+        } else if let (0, 0, 0, Some(head)) = (self.clients, self.databases, self.changes, &mut self.head) {
+            head.indexes.add_mark(EntryMark(cursor.array()?));
         } else if (self.clients, self.databases) == (0, 0) {
             let bytes = cursor.bytes(CHANGES_BYTES_MAX, "a part of the changes is too large")?;
             self.history.push(Chunk::decode(bytes).ok_or(Stop::Wrong("the changes are malformed"))?);

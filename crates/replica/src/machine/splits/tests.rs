@@ -386,7 +386,10 @@ fn the_child_continues_the_build_of_an_index() {
     let (restored, search) =
         (child.machine.into_new_cluster(cluster(9)), in_database("ft.search i @n<=10 limit 0 0"));
     let found = restored.answer(&Caller::owner(), search.command().unwrap(), (0, 0), u64::MAX);
-    assert!(format!("{found:?}").contains("Array([Integer(7)])"), "{found:?}");
+    assert!(
+        matches!(&found, Some(Reply::Data(quorate_keyspace::Reply::Hits(hits))) if hits.total == 7),
+        "{found:?}"
+    );
 }
 
 #[test]

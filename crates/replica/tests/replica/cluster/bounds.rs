@@ -2,10 +2,16 @@
 //! more from its clients, loses none of the accepted requests, and answers all of them in time, with or
 //! without a leader.
 
+use quorate_replica::config::ANY_WORK_IN_FLIGHT_NS;
 use quorate_replica::gateway::pending::READS_BYTES_MAX;
 use quorate_replica::gateway::{WINDOW_BYTES_MAX, WINDOW_COMMANDS_MAX};
 
 use super::*;
+
+/// Only at a great distance does admission control let requests reach these limits.
+fn distant() -> Cluster {
+    founded_with(3, |config| config.work_in_flight_ns = ANY_WORK_IN_FLIGHT_NS)
+}
 
 /// Gives a server all these requests in one step.
 fn offer(cluster: &mut Cluster, node: NodeId, requests: impl IntoIterator<Item = Request>) {
@@ -28,7 +34,7 @@ fn has_room(cluster: &Cluster, node: NodeId) -> bool {
 
 /// A cluster without any connections, in which every server knows that there is no leader.
 fn leaderless() -> Cluster {
-    let mut cluster = founded(3);
+    let mut cluster = distant();
     cluster.cut.extend([1, 2, 3].map(id));
     cluster.run(100);
     for server in cluster.servers.values() {
@@ -102,7 +108,7 @@ fn a_queue_at_its_limit_of_bytes_drains_without_a_leader() {
 /// they must not keep out new ones.
 #[test]
 fn a_full_queue_of_sent_writes_drains_without_a_leader() {
-    let mut cluster = founded(3);
+    let mut cluster = distant();
     let (node, _) = cluster.follower_and_leader();
     cluster.cut.extend([1, 2, 3].map(id));
     offer(&mut cluster, node, many(WINDOW_COMMANDS_MAX, &append("k", "x")));
@@ -118,7 +124,7 @@ fn a_full_queue_of_sent_writes_drains_without_a_leader() {
 /// The writes have run, but this server learns that too late.
 #[test]
 fn a_full_queue_of_writes_in_doubt_runs_nothing_twice() {
-    let mut cluster = founded(3);
+    let mut cluster = distant();
     let (node, leader) = cluster.follower_and_leader();
     offer(&mut cluster, node, many(WINDOW_COMMANDS_MAX, &append("k", "x")));
     let forwards: Vec<PeerEnvelope> = cluster.network.drain(..).collect();
@@ -147,7 +153,7 @@ fn large_key() -> Vec<u8> {
 
 #[test]
 fn waiting_reads_are_limited_in_bytes_and_none_is_lost() {
-    let mut cluster = founded(3);
+    let mut cluster = distant();
     let (node, _) = cluster.follower_and_leader();
     let (read, bytes) = large_read();
     let count = READS_BYTES_MAX.div_ceil(bytes);

@@ -12,6 +12,8 @@ pub(super) fn healthy(node: NodeId) -> PeerReport {
         memory_left_bytes: None,
         has_caught_up: true,
         has_slow_disk: false,
+        is_starting: false,
+        applied: Index::ZERO,
         is_preferred_leader: false,
         reaches: Some(nodes().collect()),
     }

@@ -7,11 +7,10 @@
 //! Both tables store no keys, so keys share cells. Each key has several cells, and the cell that shows the
 //! least use is closest to the truth, as in a count-min sketch.
 
-use quorate_keyspace::{Call, Command, DATABASES, DatabaseSet, Keys, Keyspace, Record, mix};
+use quorate_keyspace::{Call, Command, DATABASES, DatabaseSet, Flags, Keys, Keyspace, Record, mix};
 
-use super::Group;
-use crate::event::Outbox;
-use crate::wire::{READS_REPORTED_MAX, ServiceMessage};
+use crate::machine::users::Caller;
+use crate::wire::READS_REPORTED_MAX;
 
 /// Milliseconds between two reports of a server.
 const REPORT_EVERY_MS: u64 = 100;
@@ -34,6 +33,8 @@ const USES_PER_HALVING: u64 = 4;
 pub(crate) struct KeyUses {
     /// The databases with an LRU or LFU policy.
     tracked: DatabaseSet,
+    /// The databases with an LFU policy.
+    by_count: DatabaseSet,
     /// The last use, as the version of the keyspace, which counts writes. Empty without an LRU policy.
     times: Vec<u32>,
     /// Empty without an LFU policy.
@@ -41,7 +42,7 @@ pub(crate) struct KeyUses {
     counted: u64,
     unreported: Vec<u64>,
     reported_ms: u64,
-    /// For each database: the number of commands with keys that this server's clients have sent.
+    /// For each database: the number of commands on keys or indexes that this server's clients have sent.
     pub(crate) commands: [u64; DATABASES],
 }
 
@@ -75,19 +76,69 @@ fn fit<T: Copy + Default>(table: &mut Vec<T>, keyspace: &Keyspace, databases: Da
 }
 
 impl KeyUses {
-    /// Records a command of a client of this server.
+    /// Adapts the tables to the data, and to the databases with an LRU and an LFU policy.
+    pub(crate) fn adapt(&mut self, keyspace: &Keyspace, by_time: DatabaseSet, by_count: DatabaseSet) {
+        self.tracked = by_time.and(by_count);
+        self.by_count = by_count;
+        fit(&mut self.times, keyspace, by_time, 1);
+        fit(&mut self.counts, keyspace, by_count, COUNT_CELLS_FACTOR);
+    }
+
+    /// Takes the hashes for the other servers, if a report is due.
+    pub(crate) fn take_report(&mut self, now_ms: u64) -> Vec<u64> {
+        if self.unreported.is_empty() || now_ms.saturating_sub(self.reported_ms) < REPORT_EVERY_MS {
+            return Vec::new();
+        }
+        self.reported_ms = now_ms;
+        std::mem::take(&mut self.unreported)
+    }
+
+    /// Records that the clients of another server have used the keys with these hashes.
+    pub(crate) fn receive(&mut self, keyspace: &Keyspace, hashes: &[u64]) {
+        hashes.iter().for_each(|hash| self.note(*hash, keyspace.version()));
+    }
+
+    /// Records a command of a client of this server. Returns whether [`Self::note_calls`] must get the
+    /// commands that its scripts run.
     #[inline]
-    pub(super) fn note_command(&mut self, keyspace: &Keyspace, command: &Command) {
-        for call in command.calls().iter().filter(|call| call.spec.keys != Keys::NONE) {
+    pub(crate) fn note_command(&mut self, keyspace: &Keyspace, caller: &Caller, command: &Command) -> bool {
+        let mut follows_scripts = false;
+        for call in
+            command.calls().iter().filter(|it| it.spec.keys != Keys::NONE || it.spec.has(Flags::USES_INDEXES))
+        {
             self.commands[usize::from(call.database)] += 1;
-            if self.tracked.contains(call.database) {
+            // As in Redis, `TOUCH` counts in spite of `CLIENT NO-TOUCH`.
+            if self.tracked.contains(call.database) && (caller.touches() || call.spec.name == "touch") {
+                follows_scripts |= call.spec.runs_script();
                 self.note_keys(keyspace, call);
             }
         }
+        follows_scripts
+    }
+
+    /// Records the commands that a script of this server's clients has run.
+    pub(super) fn note_calls(&mut self, keyspace: &Keyspace, calls: &[Call]) {
+        let tracked = self.tracked;
+        calls
+            .iter()
+            .filter(|call| tracked.contains(call.database))
+            .for_each(|call| self.note_keys(keyspace, call));
+    }
+
+    /// The reply to `OBJECT FREQ`, if its database has an LFU policy.
+    #[cold]
+    pub(super) fn frequency(&self, keyspace: &Keyspace, command: &Command) -> Option<u8> {
+        let Command::Single(call) = command else { return None };
+        let value = keyspace.get(call.database, call.first_argument()?)?;
+        let is_known = self.by_count.contains(call.database) && !call.spec.runs_script();
+        is_known.then(|| self.count(keyspace, call.database, value))
     }
 
     #[inline(never)]
     fn note_keys(&mut self, keyspace: &Keyspace, call: &Call) {
+        if call.spec.has(Flags::INSPECTS.and(Flags::RUNS_SCRIPT)) {
+            return;
+        }
         for key in call.spec.keys_in(&call.arguments()) {
             let hash = hash_of(keyspace, call.database, key);
             self.note(hash, keyspace.version());
@@ -111,7 +162,7 @@ impl KeyUses {
     }
 
     /// How many writes ago the key was last used. A write of the key also shows in its version.
-    pub(super) fn age(&self, keyspace: &Keyspace, database: u8, value: Record<'_>) -> u64 {
+    pub(crate) fn age(&self, keyspace: &Keyspace, database: u8, value: Record<'_>) -> u64 {
         let now = keyspace.version();
         let times = cells(hash_of(keyspace, database, value.key()), TIMES_PER_KEY, self.times.len());
         let since = |time: u32| if time == 0 { u64::MAX } else { (now as u32).wrapping_sub(time).into() };
@@ -120,37 +171,8 @@ impl KeyUses {
     }
 
     /// How often the key was used recently.
-    pub(super) fn count(&self, keyspace: &Keyspace, database: u8, value: Record<'_>) -> u8 {
+    pub(crate) fn count(&self, keyspace: &Keyspace, database: u8, value: Record<'_>) -> u8 {
         let counts = cells(hash_of(keyspace, database, value.key()), COUNTS_PER_KEY, self.counts.len());
         counts.map(|cell| self.counts[cell]).min().unwrap_or(0)
-    }
-}
-
-impl Group {
-    /// Adapts the tables to the policies and the data, and reports the uses on this server.
-    pub(super) fn tick_key_uses(&mut self, out: &mut Outbox) {
-        let (keyspace, uses) = (self.machine.keyspace(), &mut self.key_uses);
-        let policy = |database| self.eviction.policy_of(keyspace, database);
-        let by_time = DatabaseSet::ALL.filter(|database| policy(database).is_lru());
-        let by_count = DatabaseSet::ALL.filter(|database| policy(database).is_lfu());
-        uses.tracked = by_time.and(by_count);
-        fit(&mut uses.times, keyspace, by_time, 1);
-        fit(&mut uses.counts, keyspace, by_count, COUNT_CELLS_FACTOR);
-        if uses.unreported.is_empty() || self.uptime_ms.saturating_sub(uses.reported_ms) < REPORT_EVERY_MS {
-            return;
-        }
-        uses.reported_ms = self.uptime_ms;
-        let (hashes, own) = (std::mem::take(&mut uses.unreported), out.id);
-        for voter in self.node.voters().iter().filter(|voter| **voter != own) {
-            for part in hashes.chunks(READS_REPORTED_MAX) {
-                out.send(*voter, ServiceMessage::KeysRead { hashes: part.to_vec() });
-            }
-        }
-    }
-
-    /// Records that the clients of another server have used the keys with these hashes.
-    pub(super) fn receive_key_uses(&mut self, hashes: &[u64]) {
-        let version = self.machine.keyspace().version();
-        hashes.iter().for_each(|hash| self.key_uses.note(*hash, version));
     }
 }

@@ -1,0 +1,233 @@
+//! Slows down the writers while a server that has just joined or started loses ground. Under full load, such
+//! a server could never catch up, because it must do all the work of the others, and its backlog besides.
+//!
+//! One bad server must not slow the cluster for good. So the leader never paces for a standby, a silent
+//! server, or a voter that has caught up since its start. Writers keep a part of their speed, and the leader
+//! gives up on a server that gains nothing. Only the writes of gateways are paced, and no entry that the
+//! leader makes itself, such as a promotion.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::{Index, NodeId, ProgressState};
+
+use super::Group;
+use crate::event::{PeerReport, TICK_MS};
+use crate::status::Pace;
+
+/// Writers get this percentage of the speed at which the server applies the log.
+const TAKEN_PERCENT: u64 = 80;
+/// Writers keep this fraction (1/n) of the speed that they had before.
+const KEPT_PART: u64 = 3;
+/// Writers that need longer than this many seconds for a usual backlog are too slow to be the cause.
+const USUAL_BACKLOG_S: u64 = 32;
+/// The shortest time between two reports from which speeds are computed.
+const MEASURED_MS_MIN: u64 = 800;
+/// A server is silent after this time without a report.
+const SILENT_MS: u64 = 2_500;
+/// The leader gives up on a server that has gained no ground for this time, and then ignores that server for
+/// `BACKOFF_MS`.
+const PATIENCE_MS: u64 = 30_000;
+const BACKOFF_MS: u64 = 300_000;
+/// For this time, the transfer of a snapshot counts as a gain. A transfer is given the speed to end within
+/// ten minutes.
+const TRANSFER_MS_MAX: u64 = 900_000;
+/// The most time for which unused speed is saved, or for which one large entry delays the next one.
+const CREDIT_MS_MAX: u64 = 100;
+
+/// What the leader has seen when a report of a server arrived.
+#[derive(Clone, Copy, Debug)]
+struct Sighting {
+    at_ms: u64,
+    applied: Index,
+    last: Index,
+}
+
+/// How a server has fared between two reports. The speeds are in bytes of the log per second.
+#[derive(Clone, Copy, Debug)]
+struct Race {
+    written: u64,
+    taken: u64,
+    behind_bytes: u64,
+    /// The server is receiving a snapshot, and the log that is kept for it may outgrow its room.
+    is_transferring: bool,
+}
+
+#[derive(Debug)]
+struct Paced {
+    pace: Pace,
+    bytes_per_second_min: u64,
+    since_ms: u64,
+    least_behind_bytes: u64,
+    gained_ms: u64,
+    heard_ms: u64,
+}
+
+/// The leader's decision about pacing. It paces for one server at a time.
+#[derive(Debug, Default)]
+pub(super) struct Pacing {
+    is_allowed: bool,
+    sightings: BTreeMap<NodeId, Sighting>,
+    ignored_until_ms: BTreeMap<NodeId, u64>,
+    paced: Option<Paced>,
+    /// When the speed allows the next entry, in microseconds of uptime.
+    free_at_us: u64,
+}
+
+impl Pacing {
+    pub(super) fn new(is_allowed: bool) -> Self {
+        Self { is_allowed, ..Self::default() }
+    }
+
+    /// The current limit, if there is one.
+    pub(super) fn pace(&self, now_ms: u64) -> Option<Pace> {
+        sabotage!(pace(self.paced.as_ref().map(|paced| paced.pace)));
+        self.paced.as_ref().filter(|paced| now_ms - paced.heard_ms < SILENT_MS).map(|paced| paced.pace)
+    }
+
+    /// Whether the staged writes must wait. They never wait for more than a second, so none times out.
+    pub(super) fn holds(&self, staged_bytes: usize, now_ms: u64) -> bool {
+        self.pace(now_ms).is_some_and(|pace| {
+            self.free_at_us > (now_ms + TICK_MS) * 1_000 && staged_bytes as u64 <= pace.bytes_per_second
+        })
+    }
+
+    /// Records an entry with writes.
+    pub(super) fn spend(&mut self, bytes: usize, now_ms: u64) {
+        let Some(pace) = self.pace(now_ms) else { return };
+        let from_us = self.free_at_us.max(now_ms.saturating_sub(CREDIT_MS_MAX) * 1_000);
+        let until_us = from_us + bytes as u64 * 1_000_000 / pace.bytes_per_second;
+        self.free_at_us = until_us.min((now_ms + CREDIT_MS_MAX) * 1_000);
+    }
+
+    fn is_for(&self, server: NodeId) -> bool {
+        self.paced.as_ref().is_some_and(|paced| paced.pace.server == server)
+    }
+
+    fn begin(&mut self, server: NodeId, written: u64, now_ms: u64) {
+        if self.paced.is_none() && !self.ignored_until_ms.contains_key(&server) {
+            self.paced = Some(Paced {
+                pace: Pace { server, bytes_per_second: written },
+                bytes_per_second_min: written.div_ceil(KEPT_PART),
+                since_ms: now_ms,
+                least_behind_bytes: u64::MAX,
+                gained_ms: now_ms,
+                heard_ms: now_ms,
+            });
+        }
+    }
+
+    fn adjust(&mut self, server: NodeId, race: Race, now_ms: u64) {
+        let Some(paced) = self.paced.as_mut().filter(|paced| paced.pace.server == server) else { return };
+        paced.heard_ms = now_ms;
+        paced.pace.bytes_per_second = (race.taken * TAKEN_PERCENT / 100).max(paced.bytes_per_second_min);
+        if race.is_transferring && now_ms - paced.since_ms < TRANSFER_MS_MAX {
+            paced.gained_ms = now_ms;
+        } else if race.behind_bytes < paced.least_behind_bytes {
+            paced.least_behind_bytes = race.behind_bytes;
+            paced.gained_ms = now_ms;
+        }
+    }
+
+    pub(super) fn tick(&mut self, is_leader: bool, now_ms: u64) {
+        if !is_leader {
+            self.sightings.clear();
+            self.paced = None;
+        }
+        if let Some(hopeless) = self.paced.take_if(|paced| now_ms - paced.gained_ms > PATIENCE_MS) {
+            self.ignored_until_ms.insert(hopeless.pace.server, now_ms + BACKOFF_MS);
+        }
+        self.ignored_until_ms.retain(|_, until_ms| now_ms < *until_ms);
+        self.sightings.retain(|_, seen| now_ms - seen.at_ms < SILENT_MS);
+    }
+}
+
+impl Group {
+    /// The limit for the speed of writers, if this leader has one.
+    pub(crate) fn pace(&self) -> Option<Pace> {
+        self.pacing.pace(self.uptime_ms)
+    }
+
+    /// Begins, adjusts or ends the pacing for the server of this report.
+    pub(crate) fn pace_for(&mut self, report: &PeerReport) {
+        let Some(race) = self.measure_race(report).filter(|_| self.pacing.is_allowed) else { return };
+        let server = report.node;
+        let usual_bytes = self.usual_backlog_bytes();
+        let is_joining = self.node.membership().joining().contains_key(&server);
+        let is_voter = self.node.membership().is_voter(server);
+        let is_behind = race.behind_bytes > usual_bytes;
+        let loses = race.is_transferring || race.taken > 0 && race.written * 100 > race.taken * TAKEN_PERCENT;
+        if self.pacing.is_for(server) && !is_joining && !(is_voter && is_behind) {
+            self.pacing.paced = None;
+        } else if (is_joining || is_voter && report.is_starting)
+            && is_behind
+            && loses
+            && race.written > usual_bytes / USUAL_BACKLOG_S
+        {
+            self.pacing.begin(server, race.written, self.uptime_ms);
+        }
+        self.pacing.adjust(server, race, self.uptime_ms);
+    }
+
+    fn measure_race(&mut self, report: &PeerReport) -> Option<Race> {
+        let progress = self.node.progress()?.get(&report.node)?;
+        let now = Sighting { at_ms: self.uptime_ms, applied: report.applied, last: self.node.last().index };
+        let before = *self.pacing.sightings.entry(report.node).or_insert(now);
+        let elapsed_ms = Some(now.at_ms - before.at_ms).filter(|ms| *ms >= MEASURED_MS_MIN)?;
+        self.pacing.sightings.insert(report.node, now);
+        let outline = self.node.outline();
+        let behind_bytes = outline.bytes_after(now.applied);
+        let kept_bytes =
+            self.catch_ups.transfer_to(report.node).map_or(0, |index| outline.bytes_after(index));
+        Some(Race {
+            written: outline.bytes_after(before.last) * 1_000 / elapsed_ms,
+            taken: outline.bytes_after(before.applied).saturating_sub(behind_bytes) * 1_000 / elapsed_ms,
+            behind_bytes,
+            is_transferring: progress.state() == ProgressState::Snapshot
+                && kept_bytes > self.log_room_bytes() / 2,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writers that want 90,000 bytes a second, beside a server that takes this much. Returns what they write
+    /// in each second.
+    fn written_beside(taken: u64, seconds: u64, silent_from_s: u64) -> Vec<u64> {
+        let server = NodeId::new(4).unwrap();
+        let mut pacing = Pacing::new(true);
+        let mut race = Race { written: 90_000, taken, behind_bytes: 10_000_000, is_transferring: false };
+        let second = |number: u64| {
+            if number < silent_from_s {
+                pacing.begin(server, race.written, number * 1_000);
+                pacing.adjust(server, race, number * 1_000);
+            }
+            race.written = 0;
+            for now_ms in (0..100).map(|tick| number * 1_000 + tick * TICK_MS) {
+                pacing.tick(true, now_ms);
+                if !pacing.holds(900, now_ms) {
+                    pacing.spend(900, now_ms);
+                    race.written += 900;
+                }
+            }
+            race.behind_bytes = race.behind_bytes + race.written - taken;
+            race.written
+        };
+        (0..seconds).map(second).collect()
+    }
+
+    #[test]
+    fn writers_stay_below_a_server_for_as_long_as_it_gains_and_reports() {
+        let written = written_beside(50_000, 110, 100);
+        assert!(written[1..100].iter().all(|bytes| bytes.abs_diff(40_000) <= 900), "{written:?}");
+        assert_eq!(written[102..], [90_000; 8]);
+    }
+
+    #[test]
+    fn a_hopeless_server_leaves_writers_a_third_and_is_given_up() {
+        let written = written_beside(1_000, 300, u64::MAX);
+        assert!(written[1..30].iter().all(|bytes| bytes.abs_diff(30_000) <= 900), "{written:?}");
+        assert_eq!(written[31..], [90_000; 269]);
+    }
+}
