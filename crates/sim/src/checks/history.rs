@@ -129,6 +129,7 @@ impl Outcome {
                 | Data::OtherError(_)
                 | Data::Bool(_)
                 | Data::ByProtocol(_)
+                | Data::Hits(_)
                 | Data::Map(_),
             )
             | Reply::Session(_)

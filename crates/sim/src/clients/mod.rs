@@ -10,6 +10,7 @@
 //! | `followers` | a copy of all keys, built from the change feed |
 //! | `guests` | a user whose permissions are granted and revoked |
 //! | `tenants` | applications whose databases have their own limits and eviction policies |
+//! | `hoarder` | a client whose stored replies use up the share of its user |
 //! | `searches` | an application that searches while its index is built again and again |
 //! | `visitors` | a Redis client without a session: blocking reads, subscriptions, caching and streams |
 //! | `regulars` | a Redis client with a session, which retries on other servers |
@@ -29,6 +30,7 @@ pub mod clerks;
 mod extensions;
 mod followers;
 pub mod guests;
+pub mod hoarder;
 pub mod known_replies;
 mod messages;
 mod mirrors;
@@ -51,6 +53,7 @@ use crate::clients::archivers::Archiver;
 use crate::clients::backups::BackupTaker;
 use crate::clients::clerks::ClerkClient;
 use crate::clients::guests::GuestClient;
+use crate::clients::hoarder::Hoarder;
 use crate::clients::known_replies::KnownReplies;
 use crate::clients::movers::Mover;
 use crate::clients::passers_by::PassersBy;
@@ -86,6 +89,7 @@ pub enum Client {
     Mover(Mover),
     Archiver(Archiver),
     Tenants(Box<Tenants>),
+    Hoarder(Box<Hoarder>),
     Searcher(Box<Searcher>),
     Probe(ProbeClient),
     /// A placeholder while the client acts on the world.
@@ -134,6 +138,9 @@ impl Client {
         if options.workload.tenants {
             clients.push(Self::Tenants(Box::new(Tenants::new(clients.len(), prng.fork()))));
         }
+        if options.workload.hoarder {
+            clients.push(Self::Hoarder(Box::new(Hoarder::new(clients.len(), prng.fork()))));
+        }
         if options.workload.searches {
             clients.push(Self::Searcher(Box::new(Searcher::new(clients.len(), prng.fork()))));
         }
@@ -158,6 +165,7 @@ impl Client {
             Self::Mover(client) => client.wake(world),
             Self::Archiver(client) => client.wake(world),
             Self::Tenants(client) => client.wake(world),
+            Self::Hoarder(client) => client.wake(world),
             Self::Searcher(client) => client.wake(world),
             Self::Probe(client) => client.wake(world),
             Self::Acting => {}
@@ -181,6 +189,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Hoarder(_)
             | Self::Searcher(_)
             | Self::Probe(_)
             | Self::Acting => {}
@@ -206,6 +215,7 @@ impl Client {
             Self::Mover(client) => client.answered(connection, tag, reply),
             Self::Archiver(client) => client.answered(world, connection, tag, reply),
             Self::Tenants(client) => client.answered(world, connection, tag, reply),
+            Self::Hoarder(client) => client.answered(connection, tag, reply),
             Self::Searcher(client) => client.answered(connection, tag, reply),
             Self::Probe(client) => {
                 client.answered(world, connection, reply);
@@ -237,6 +247,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Hoarder(_)
             | Self::Searcher(_)
             | Self::Probe(_)
             | Self::Acting => Ok(()),
@@ -259,6 +270,7 @@ impl Client {
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
+            Self::Hoarder(client) => client.lost(connection),
             Self::Searcher(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
@@ -280,6 +292,7 @@ impl Client {
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
+            Self::Hoarder(client) => client.lost(connection),
             Self::Searcher(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
             Self::Acting => {}
@@ -299,6 +312,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Hoarder(_)
             | Self::Searcher(_)
             | Self::Probe(_) => true,
             Self::Regular(client) => client.is_idle(),

@@ -77,7 +77,7 @@ enum Question {
     Look,
 }
 
-fn call_in(database: u8, words: &[&str]) -> Call {
+pub(super) fn call_in(database: u8, words: &[&str]) -> Call {
     let mut call = call(words);
     call.database = database;
     call

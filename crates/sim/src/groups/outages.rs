@@ -82,6 +82,8 @@ struct Settings {
     ends_quietly: bool,
     /// At the commit of the last split, the supervisor beside the child's leader hangs forever.
     has_hung_supervisor: bool,
+    /// Most applications use database 1 and search in it, and each search counts as a long read.
+    has_searches: bool,
     /// `--whole-database-0` of the servers.
     is_whole: bool,
     /// A proxy knows the sharding only after a group has served, as a real proxy does.
@@ -199,6 +201,7 @@ impl Scenario {
             is_calm,
             ends_quietly,
             has_hung_supervisor: !is_calm && seed % 7 == 5,
+            has_searches: splits > 0 && seed % 11 == 4,
             is_whole,
             learns_sharding: matches!(setup, Setup::WholeDatabase0 | Setup::Splits),
             wait: prng.between(4, 12) * SECOND,

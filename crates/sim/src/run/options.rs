@@ -241,8 +241,13 @@ pub struct WorkloadOptions {
     pub archives: bool,
     /// Three databases have their own memory limits and eviction policies.
     pub tenants: bool,
+    /// A client lets its stored replies pile up.
+    pub hoarder: bool,
     /// A client searches documents that change.
     pub searches: bool,
+    /// A busy and a quiet application share the servers, which admit very little work at once, and pace
+    /// writers. Without this option, the servers do neither, like those of version 0.4.
+    pub neighbours: bool,
     /// The most commands that a pipelined client has in flight.
     pub pipeline_depth: u32,
     /// The most operations in the fault phase. Afterwards, clients continue until one operation is served.

@@ -101,3 +101,36 @@ pub(super) fn slow_links(options: &mut Options, prng: &mut Prng) {
     options.nodes = options.nodes.clamp(3, 5);
     options.slow_down_links(prng);
 }
+
+/// A busy application, while servers are cut off for longer than the time limit of a request.
+pub(super) fn neighbours(options: &mut Options, prng: &mut Prng) {
+    *options = options.without_faults();
+    options.nodes = 3;
+    options.faults_last = 12 * SECOND;
+    options.faults.partition = Some(3 * SECOND);
+    options.faults.lasts_max = 7 * SECOND;
+    options.faults.lasts_min = prng.between(1, 6) * SECOND;
+    options.workload.neighbours = true;
+    options.workload.pipelined_clients = 3;
+    options.workload.pipeline_depth = 24;
+}
+
+/// The bound for the work in flight is so low that every script counts as slow.
+pub(super) fn slow_scripts(options: &mut Options, prng: &mut Prng) {
+    neighbours(options, prng);
+    options.host.script_lasts = MS;
+    options.workload.transactions = 6;
+}
+
+/// Slow servers that crash, and then have a backlog.
+pub(super) fn slow_starters(options: &mut Options, prng: &mut Prng) {
+    neighbours(options, prng);
+    options.faults_last = 30 * SECOND;
+    options.faults.partition = Some(6 * SECOND);
+    options.faults.process_crash = Some(6 * SECOND);
+    options.faults.flags.append_bytes_max = Some(1);
+    options.faults.slow_node = Some(2 * SECOND);
+    options.host.log_bytes_max = NO_SNAPSHOTS;
+    options.host.log_memory_bytes = 2_000;
+    options.host.script_lasts = MS;
+}

@@ -15,6 +15,7 @@ use quorate_storage::{DirectoryLock, Identity, Incarnation, KnownBoots, ProcessR
 
 use crate::checks::ledger::HostLedger;
 use crate::world::client_side::ClientSide;
+use crate::world::neighbours::Neighbours;
 use crate::world::network::HostIndex;
 use crate::world::poison::Life;
 use crate::world::schedule::{MS, Micros};
@@ -111,6 +112,7 @@ pub struct Process {
     pub accepted: BTreeMap<u64, Accepted>,
     /// The frontend, with the connections that send Redis commands.
     pub client_side: ClientSide,
+    pub(super) neighbours: Neighbours,
     /// What the process knows about its own crash, and about the crashes of earlier processes.
     pub(crate) lives: Life,
 }

@@ -24,6 +24,10 @@ impl World {
     ) {
         let process = self.hosts[host].process.as_mut().expect("it has just been stepped");
         let running = process.replica.machine().map_or(Position::ZERO, Machine::applied_position);
+        // An entry has the time at which its step began, although it is written later.
+        for write in &actions.persist {
+            self.invariants.replicated_time.wrote(&write.entries, self.schedule.now());
+        }
         process.lives.finished = Some(Box::new(actions));
         self.schedule_in_process(host, busy, ProcessEvent::Finished);
         if quorate_raft::sabotage::is_on("silent-while-busy") {

@@ -7,6 +7,7 @@
 //! | `schedule`, `prng` | the virtual clock with its event queue, and the random numbers |
 //! | `host`, `settings`, `shell` | the state of a server, its settings, and the loop that runs its replica |
 //! | `disk`, `snapshots` | a server's log writes and snapshot work |
+//! | `neighbours` | a busy application, and the checks of admission control |
 //! | `network`, `links`, `slow_links` | messages and connections between servers |
 //! | `client_links`, `client_side`, `socket_thread` | connections of clients, and a server's frontend |
 //! | `faults`, `damage`, `bad_memory`, `corruption` | crashes, partitions, lost data and wrong values |
@@ -26,6 +27,7 @@ pub mod host;
 mod inspection;
 mod links;
 mod long_write;
+mod neighbours;
 pub mod network;
 pub mod operator;
 pub mod poison;
@@ -102,6 +104,8 @@ pub enum SimEvent {
     },
     /// A client may begin a large write.
     LargeWrite,
+    /// The busy application sends many writes at once.
+    Burst,
     /// A server notices that its link to a peer works.
     LinkUp {
         host: HostIndex,
@@ -346,6 +350,9 @@ impl World {
         if world.options.faults.flags.link_bytes_per_second.is_some() {
             world.schedule.after(LARGE_WRITE_EVERY, SimEvent::LargeWrite);
         }
+        if world.options.workload.neighbours {
+            world.schedule.after(neighbours::BURST_EVERY, SimEvent::Burst);
+        }
         world.schedule_faults();
         world
     }
@@ -388,6 +395,7 @@ impl World {
             SimEvent::Process { host, life, what } => self.dispatch_in_process(host, life, what)?,
             SimEvent::Arrival(flight) => self.arrival(&flight)?,
             SimEvent::Arriving { from, to, message_ms } => self.bytes_arrive(from, to, message_ms),
+            SimEvent::Burst => self.send_burst(),
             SimEvent::LargeWrite => self.write_large(),
             SimEvent::LinkUp { host, peer } => self.link_up(host, peer),
             SimEvent::LinkDown { host, peer, life } if self.hosts[peer].life == life => {

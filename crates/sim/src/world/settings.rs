@@ -3,7 +3,7 @@
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_raft::Index;
 use quorate_replica::EvictionPolicy;
-use quorate_replica::config::QUICK_READ_WORK_MAX;
+use quorate_replica::config::{ANY_WORK_IN_FLIGHT_NS, QUICK_READ_WORK_MAX};
 use quorate_replica::replica::Config;
 use quorate_storage::{DirectoryConfig, Incarnation};
 
@@ -11,6 +11,7 @@ use crate::checks::degraded_servers::Degradation;
 use crate::run::options::HostOptions;
 use crate::world::World;
 use crate::world::host::node_id;
+use crate::world::neighbours::BOUND_NS;
 use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
 
@@ -59,6 +60,9 @@ impl World {
             // step must pause.
             config.apply_bytes_max = 64;
         }
+        config.paces_writes = self.options.workload.neighbours;
+        config.work_in_flight_ns =
+            if self.options.workload.neighbours { BOUND_NS..=BOUND_NS } else { ANY_WORK_IN_FLIGHT_NS };
         self.apply_flags(host, &mut config);
         config
     }

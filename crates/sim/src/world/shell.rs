@@ -9,6 +9,7 @@ use quorate_frontend::Input;
 use quorate_keyspace::Published;
 use quorate_raft::Role;
 use quorate_raft::sabotage::correctly;
+use quorate_replica::Machine;
 use quorate_replica::event::{ChangedKey, Heard};
 use quorate_replica::replica::{Actions, Answer, Event, Notice, PeerReport, Replica, Request, TICK_MS};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
@@ -106,6 +107,7 @@ impl World {
             named: Default::default(),
             accepted: Default::default(),
             client_side: Default::default(),
+            neighbours: Default::default(),
             lives,
         };
         self.hosts[host].life += 1;
@@ -113,8 +115,7 @@ impl World {
         self.timeline.end(Kind::Down, Some(host), self.schedule.now());
         self.shown[host] = None;
         self.schedule_in_process(host, 0, ProcessEvent::Tick);
-        let others = (0..self.hosts.len()).filter(|peer| *peer != host);
-        others.for_each(|peer| self.announce_link(host, peer));
+        (0..self.hosts.len()).filter(|peer| *peer != host).for_each(|peer| self.announce_link(host, peer));
         self.may_crash_again(host);
         self.perform(host, actions)
     }
@@ -226,6 +227,8 @@ impl World {
         reached.retain(|other| self.network.is_open(host, *other) && self.network.is_open(*other, host));
         let process = self.hosts[host].process.as_ref();
         let has_caught_up = process.is_some_and(|process| process.replica.status().replay_percent.is_none());
+        let is_starting = process.is_some_and(|process| !process.replica.has_caught_up());
+        let applied = process.and_then(|it| it.replica.machine()).map(Machine::applied).unwrap_or_default();
         let memory_left_bytes = self.hosts[host].memory_left_bytes;
         if memory_left_bytes.is_some() {
             self.give(host, Event::MemoryLeft(memory_left_bytes));
@@ -235,12 +238,17 @@ impl World {
             memory_bytes_max: self.hosts[host].memory_bytes_max,
             memory_left_bytes,
             has_caught_up,
+            is_starting,
+            applied,
             has_slow_disk: now < self.hosts[host].slow_until,
             is_preferred_leader: self.options.faults.flags.is_preferred_leader(host),
             reaches: Some(reached.into_iter().map(node_id).collect()),
         };
         for other in running {
-            if self.network.is_open(host, other) {
+            if self.network.is_open(host, other)
+                && let Some(process) = &mut self.hosts[other].process
+            {
+                process.neighbours.reported_ticks.insert(host, process.ticks);
                 self.give(other, Event::Reported(report.clone()));
             }
         }
@@ -309,6 +317,7 @@ impl World {
         }
         replicated_time.stepped(host, now.wall_ms);
         replicated_time.knows(host, knows, self.schedule.now(), members);
+        self.check_admission(host)?;
         if more {
             self.wake_soon(host);
         }
@@ -336,7 +345,8 @@ impl World {
             announce,
             routes: _,
             scripted: _,
-            long_writes: _,
+            samples: _,
+            crowded: _,
             persist,
             compact,
             snapshot_jobs,
@@ -483,6 +493,7 @@ impl World {
             if connection == LARGE_WRITER {
                 self.large_write_answered(&reply)?;
             }
+            self.burst_answered(host, connection, &reply)?;
             self.count_error(&reply);
             let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
             if process.client_side.clients.get(connection).is_some() {
@@ -506,6 +517,10 @@ impl World {
             {
                 accepted.answered += 1;
                 accepted.asked_ticks.pop_front();
+                if self.options.workload.neighbours {
+                    // A pipeline may wait for its turns for as long as it advances.
+                    accepted.asked_ticks.iter_mut().take(1).for_each(|next| *next = process.ticks);
+                }
                 leaving.push(first.remove_entry());
             }
             for (tag, reply) in leaving {

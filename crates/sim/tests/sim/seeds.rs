@@ -498,6 +498,16 @@ fn servers_scrub_their_files_while_tools_report_backups() {
 }
 
 #[test]
+fn quiet_clients_wait_for_a_bounded_amount_of_work() {
+    for seed in numbered(1..=20) {
+        passed(seed, |options| {
+            options.workload.neighbours = true;
+            options.faults_last = 8 * SECOND;
+        });
+    }
+}
+
+#[test]
 fn searches_are_complete_and_linearizable() {
     for seed in numbered(1..=20) {
         passed(seed, |options| {

@@ -10,6 +10,7 @@ use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
 use quorate_raft::{Limits, NodeId};
 use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::command::{Operation, Reply, ReplyError};
+use quorate_replica::config::ANY_WORK_IN_FLIGHT_NS;
 use quorate_replica::event::ChangedKey;
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::{DiskWrite, Now, TICK_MS};
@@ -37,6 +38,8 @@ pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
 /// In runs without faults, the wall clocks jump ahead at this time. The replicated time must not follow them.
 const CLOCKS_JUMP_AT: Micros = 4 * SECOND;
 const JUMP_MS: u64 = 3_600_000;
+/// A bound for the work in flight at which most pipelines wait for turns.
+const FEW_REQUESTS_NS: u64 = 20_000;
 /// The connection of the operator who splits groups.
 const OPERATOR: ConnectionId = ConnectionId(u64::MAX);
 
@@ -177,6 +180,12 @@ impl Server {
             (config.log_bytes_max, config.log_tail_bytes) =
                 (1_000 << network.prng.below(5), network.prng.below(1_000));
             (config.log_grows, config.log_tail_grows) = (false, false);
+        }
+        if self.settings.has_searches {
+            config.quick_read_work_max = 0;
+            config.work_in_flight_ns = FEW_REQUESTS_NS..=FEW_REQUESTS_NS;
+        } else {
+            config.work_in_flight_ns = ANY_WORK_IN_FLIGHT_NS;
         }
         if self.settings.is_calm && self.identity.origin.is_some() {
             // A child needs several steps for one piece of its parent's log, as it does under real load.

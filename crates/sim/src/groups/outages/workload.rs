@@ -2,6 +2,7 @@
 //! end.
 
 mod across_splits;
+mod searches;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +57,7 @@ pub(super) enum Expected {
     Removed(usize),
     /// An answer that is checked only in runs with splits.
     AcrossSplits(across_splits::Check),
+    Search(searches::Step),
 }
 
 /// What the application knows about a write.
@@ -112,12 +114,15 @@ pub(super) struct Workload {
     sharding: Option<Sharding>,
     /// The lists that the current `KEYS` or `SCAN` must still return.
     unlisted: BTreeSet<String>,
+    /// Only for an application that searches.
+    document: Option<searches::Document>,
 }
 
 impl Workload {
     pub(super) fn new(application: usize, settings: Settings, has_package: bool, prng: &mut Prng) -> Self {
         let Settings { groups, is_parallel, is_whole, .. } = settings;
-        let (database, is_worker) = (prng.chance(0.25).into(), prng.chance(0.2));
+        let database = prng.chance(if settings.has_searches { 0.75 } else { 0.25 }).into();
+        let is_worker = prng.chance(0.2);
         let keys = (0..40).map(|at| format!("list{application}.{at}"));
         let by_group: BTreeMap<u8, String> =
             keys.map(|key| (settings.sharding().group_of(database, key.as_bytes()), key)).collect();
@@ -132,6 +137,7 @@ impl Workload {
             is_worker,
             is_parallel,
             is_whole,
+            document: (settings.has_searches && database == 1).then(|| searches::Document::of(application)),
             ..Self::default()
         }
     }
@@ -171,6 +177,12 @@ impl Workload {
         let key = self.lists[list].0.clone();
         if let Some(sequel) = self.sequel.take() {
             return self.go_on(sequel, list, prng);
+        }
+        if let Some(document) = self.document.as_mut().filter(|_| prng.chance(0.6)) {
+            let steps = document.next(prng).into_iter();
+            return steps
+                .map(|(command, step)| self.request(list, command, Expected::Search(step)))
+                .collect();
         }
         if self.sharding.is_some() && prng.chance(0.3) {
             return self.next_across_splits(list, prng);
@@ -333,6 +345,8 @@ impl Workload {
             }
             _ if is_among(&NOT_EXECUTED) || is_among(&IN_DOUBT) => return Ok(false),
             (Expected::AcrossSplits(check), _) => self.check_across_splits(check, request, answer)?,
+            (Expected::Search(step), _)
+                if self.document.as_mut().is_some_and(|it| it.accepts(step, answer)) => {}
             // The session was not closed, because of an outage.
             (Expected::Expired(_), Frame::Integer(_)) => return Ok(false),
             (Expected::Written(number), Frame::Integer(_) | Frame::Array(_)) => {

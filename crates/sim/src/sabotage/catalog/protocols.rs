@@ -137,6 +137,12 @@ bugs! {
     "search-finds-expired-key": Clusters(conditions::searches), seed 1;
     /// the build of a search index skips the key between two slices
     "index-build-skips-key": Clusters(conditions::searches), seed 1;
+    /// a new TTL moves a document to the end of the hits
+    "ttl-reorders-hits": Clusters(conditions::searches), seed 1;
+    /// a starting server computes the entries of search indexes from the keys alone
+    "start-ignores-index-marks": Clusters(conditions::searches), seed 1;
+    /// a long read that waits for its thread sees a later write of its own connection
+    "long-read-sees-later-write": Clusters(conditions::searches), seed 1;
     /// each server has its own seed for the hashes of the keys
     "own-hash-seed": Clusters(conditions::light);
     /// each server chooses the members that SPOP removes
@@ -206,7 +212,7 @@ bugs! {
     /// a relay says that a command has not run, although it has not made sure of that
     "stopped-commands-not-settled": Clusters(conditions::relayed), seed 3;
     /// after two crashes, a relay stops a WATCH, and retries its transaction without it
-    "watch-stopped-alone": Clusters(conditions::short_connections), seed 36;
+    "watch-stopped-alone": Clusters(conditions::short_connections), seed 4;
     /// a relay believes that a command has made servers close the connection, although they have died
     "dead-servers-blamed": Clusters(conditions::relayed), seed 3;
     /// a client that has sent a command is believed to have all earlier answers
@@ -256,7 +262,7 @@ bugs! {
     /// WATCH compares log indexes, although an entry holds commands of many clients
     "watch-by-index": Clusters(conditions::crowded_entries);
     /// scripts of many clients run without a pause between them, and the leader is silent meanwhile
-    "long-writes-together": Clusters(costly_writes::long_scripts), seed 40;
+    "long-writes-together": Clusters(costly_writes::long_scripts), seed 88;
     /// a server sends no keepalives during a long write, so it loses its leadership
     "silent-while-busy": Clusters(costly_writes::very_long_scripts), seed 2;
     /// the bytes of a large entry on a slow link are no keepalive, so an election begins
@@ -265,6 +271,20 @@ bugs! {
     "timeout-in-transit": Clusters(costly_writes::slow_links), seed 1;
     /// a write is sent again while its bytes arrive
     "resend-in-transit": Clusters(costly_writes::slow_links), seed 1;
+    /// all writes go into the log at once, so a quiet client waits for a whole burst
+    "work-unbounded": Clusters(costly_writes::neighbours), seed 1;
+    /// a read overtakes a write of its connection that waits for its turn
+    "waiting-write-overtaken": Clusters(costly_writes::neighbours), seed 1;
+    /// a write with more work than the bound never gets its turn
+    "large-write-starves": Clusters(costly_writes::neighbours), seed 1;
+    /// a write that has timed out counts as in flight for good
+    "timed-out-work-leaks": Clusters(costly_writes::neighbours), seed 1;
+    /// the leader announces the commit of a slow write before a majority has it
+    "commit-announced-early": Clusters(costly_writes::slow_scripts), seed 1;
+    /// the leader slows down writers for a server that has gone silent
+    "paced-for-the-silent": Clusters(costly_writes::slow_starters), seed 3;
+    /// pacing also holds back the leader's own entries
+    "checks-paced": Clusters(costly_writes::slow_starters), seed 3;
     /// a resent transaction ignores its WATCH
     "resent-without-watch": Clusters(conditions::transactions);
     /// a write runs although its user has lost the permission since it was checked
