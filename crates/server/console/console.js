@@ -2,15 +2,10 @@
 "use strict";
 
 const POLL_MS = 2000;
+const REPORT_AGE_MS_MAX = 1500;
 const HISTORY_POLL_MS = 10000;
 // More than the time after which a server without a leader gives up.
 const ANSWER_MS_MAX = 9000;
-const HOUR_MS = 3600000;
-// A server that has just started gets a shorter time axis.
-const AXIS_MS_MIN = 600000;
-const KEYS_PER_PAGE = 50;
-// Longer keys are listed without their type, because they would not fit into an address.
-const KEY_LETTERS_MAX = 500;
 
 // What this port serves: "server" is /data, "machines" is /machines, and "groups" is the /data of each server of each group.
 const CONTENTS = document.body.dataset.contents.split(" ");
@@ -19,6 +14,7 @@ const HAS_GROUPS = CONTENTS.includes("groups");
 
 const VIEWS = [
   ["", "Overview", overview],
+  ["top", "Top", work],
   ["activity", "Activity", activity],
   ["slow", "Slow commands", slow],
   ["clients", "Clients", clients],
@@ -28,6 +24,8 @@ const VIEWS = [
 // The latest answer to SERVERS, and when it came.
 let cluster = null;
 let clusterAt = 0;
+// The highest commit index in each of the latest answers.
+let commits = [];
 let failure = "";
 // Why the user may not run SERVERS, if that user may still see the machines.
 let denial = "";
@@ -78,9 +76,13 @@ async function get(path) {
 }
 
 /** Runs commands on the server that is shown. Each result is a value, or an Error. */
-async function run(...commands) {
+function run(...commands) {
+  return runOn(route().base, ...commands);
+}
+
+async function runOn(base, ...commands) {
   const query = commands.map((words) => words.map((word) => word?.encoded ?? encodeURIComponent(word)).join("+")).join("&");
-  const replies = await get(`${route().base}/data?${query}`);
+  const replies = await get(`${base}/data?${query}`);
   return replies.map((reply) => ("error" in reply ? new Error(reply.error) : reply.ok));
 }
 
@@ -89,7 +91,7 @@ function route() {
   const [address, query] = location.hash.replace(/^#\/?/, "/").split("?");
   const [base = "", group, server] = (HAS_GROUPS && address.match(/^\/groups\/(\d+)\/servers\/(\d+)/)) || [];
   const showsServer = !HAS_GROUPS || base !== "";
-  const path = showsServer ? address.slice(base.length + 1) : "";
+  const path = showsServer || address === "/top" ? address.slice(base.length + 1) : "";
   return { base, group, server: Number(server), showsServer, path, query: new URLSearchParams(query) };
 }
 
@@ -207,7 +209,8 @@ function overview() {
 function overviewOfServers() {
   if (denial) return [card("Servers", null, problem(new Error(denial))), loginForm()];
   if (!cluster) return failure && showsMachines() ? [card("Servers", null, problem(new Error(failure)))] : [];
-  const commit = Math.max(...cluster.servers.map(({ report }) => report?.commit ?? 0));
+  // The reports are up to a second old, so each is compared with what was committed some seconds ago.
+  const settled = commits.findLast(({ at }) => at <= clusterAt - REPORT_AGE_MS_MAX)?.commit ?? 0;
   const place = ({ id }) => machines?.machines.findIndex((machine) => machine.id === id) ?? 0;
   const rows = [...cluster.servers].sort((one, other) => place(one) - place(other)).map((server) => {
     const { id, report, heard_ms: heard } = server;
@@ -219,7 +222,7 @@ function overviewOfServers() {
       name,
       state(server),
       [role, h("small", {}, `term ${report.term}`)],
-      counted(Math.max(0, commit - report.applied), "entry", "entries"),
+      counted(Math.max(0, (isGone ? commits.at(-1).commit : settled) - report.applied), "entry", "entries"),
       report.disk_free_bytes ? bytes(report.disk_free_bytes) : "–",
       [bytes(report.memory_bytes), report.memory_bytes_max > 0 && h("small", {}, `of ${bytes(report.memory_bytes_max)}`)],
       whole.format(report.clients),
@@ -228,10 +231,13 @@ function overviewOfServers() {
     ];
   });
   const columns = [["Server"], ["State"], ["Role"], ["Behind", true], ["Disk free", true], ["Memory", true], ["Clients", true], ["Version"], ["Last contact"]];
+  // With one group, the table of the machines stands above this one.
+  const isShown = (_, at) => !(machines && !HAS_GROUPS && ["Disk free", "Memory", "Version"].includes(columns[at][0]));
   const own = cluster.servers.find(({ id }) => id === cluster.id)?.report;
   return [
-    card("Servers", counted(own?.keys ?? 0, "key", "keys"), table("Servers", columns, rows)),
+    card("Servers", counted(own?.keys ?? 0, "key", "keys"), table("Servers", columns.filter(isShown), rows.map((row) => row.filter(isShown)))),
     databasesCard(cluster.databases, cluster.placement && `in group ${cluster.placement.group}`),
+    indexesCard(cluster.search),
     !HAS_MACHINES && backupsCard(cluster.backups),
     HAS_MACHINES
       ? commandsOfMachines()
@@ -260,8 +266,6 @@ function actions() {
   return h("ul", { class: "commands" }, list.filter(Boolean).map(([title, text]) => h("li", {}, title, command(text))));
 }
 
-const CALM = ["started", "problem-ended", "leader-changed"];
-
 function activity() {
   if (historyError) return [card("The last hour", null, problem(historyError))];
   if (samples.length === 0) return [card("The last hour", null, h("p", {}, "The first measurement comes 10 seconds after the start of the server."))];
@@ -273,173 +277,6 @@ function activity() {
       : h("ul", { class: "events" }, latest.map(({ time_ms: at, event, text }) =>
         h("li", {}, h("span", { class: "quiet" }, `${time(at)}  `), h("strong", {}, event.replace("-", " ")), h("br"), text)))),
   ];
-}
-
-const CHARTS = [
-  ["Commands per second", (value) => whole.format(value), [["commands_per_s", ""]]],
-  ["Time until the answer", (value) => duration(value / 1000), [["p99_us", "99 %:"], ["median_us", "50 %:"]]],
-  ["Time to sync the log", (value) => duration(value / 1000), [["sync_p99_us", "99 %:"]]],
-  ["Free disk space", bytes, [["disk_free_bytes", ""]]],
-];
-
-// The time under the pointer.
-let pointed = null;
-
-function charts() {
-  const width = Math.max(280, (document.getElementById("view").clientWidth || 800) - 42);
-  const [height, gap, top] = [72, 46, 30];
-  const now = Math.max(Date.now(), samples.at(-1).time_ms);
-  const span = Math.min(HOUR_MS, Math.max(AXIS_MS_MIN, now - samples[0].time_ms));
-  const x = (at) => ((at - (now - span)) / span) * width;
-  const total = top + CHARTS.length * (height + gap);
-  const shown = events.filter(({ time_ms: at }) => at > now - span);
-  const nearest = pointed === null ? samples.at(-1)
-    : samples.reduce((best, sample) => (Math.abs(x(sample.time_ms) - pointed) < Math.abs(x(best.time_ms) - pointed) ? sample : best));
-  const drawn = CHARTS.map(([title, format, lines], number) => {
-    const base = top + number * (height + gap) + height;
-    const high = Math.max(1, ...samples.flatMap((sample) => lines.map(([field]) => sample[field]))) * 1.1;
-    const y = (value) => base - (value / high) * height;
-    const points = (field) => samples.map((sample) => `${x(sample.time_ms).toFixed(1)},${y(sample[field]).toFixed(1)}`);
-    // Both values do not fit on a phone.
-    const values = lines.slice(0, width < 500 ? 1 : 2).map(([field, label]) => `${label} ${format(nearest[field])}`.trim()).join(", ");
-    const area = points(lines[0][0]);
-    return h("g", {},
-      h("text", { class: "title", x: 0, y: base - height - 10 }, title),
-      h("text", { class: "value", x: width, y: base - height - 10, "text-anchor": "end" }, values),
-      h("line", { class: "grid", x1: 0, x2: width, y1: base, y2: base }),
-      h("line", { class: "grid", x1: 0, x2: width, y1: base - height, y2: base - height }),
-      h("path", { class: "area", d: `M${x(samples[0].time_ms).toFixed(1)},${base}L${area.join("L")}L${x(samples.at(-1).time_ms).toFixed(1)},${base}Z` }),
-      lines.map(([field], at) => h("path", { class: at ? "line second" : "line", d: `M${points(field).join("L")}` })));
-  });
-  const bottom = total - gap;
-  const isCalm = ({ event }) => CALM.includes(event);
-  const marks = shown.sort((one, other) => isCalm(other) - isCalm(one)).map(({ time_ms: at, event, text }) => {
-    const calm = CALM.includes(event) ? " calm" : "";
-    const shape = event === "leader-changed" ? `${x(at)},4 ${x(at) + 5},9 ${x(at)},14 ${x(at) - 5},9` : `${x(at) - 5},13 ${x(at) + 5},13 ${x(at)},4`;
-    return h("g", {}, h("title", {}, `${time(at)} ${event}: ${text}`),
-      h("line", { class: `event${calm}`, x1: x(at), x2: x(at), y1: 14, y2: bottom }), h("polygon", { class: `mark${calm}`, points: shape }));
-  });
-  const minutes = [2, 5, 10, 20].find((step) => span / step / 60000 <= width / 90) ?? 30;
-  const step = minutes * 60000;
-  const ticks = [];
-  for (let at = Math.ceil((now - span) / step) * step; at <= now; at += step) {
-    const label = new Date(at).toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" });
-    if (x(at) > 18 && x(at) < width - 18) ticks.push(h("text", { x: x(at), y: bottom + 18, "text-anchor": "middle" }, label));
-  }
-  const move = (event) => {
-    pointed = event.clientX - event.currentTarget.getBoundingClientRect().left;
-    render();
-  };
-  const leave = () => {
-    pointed = null;
-    render();
-  };
-  const summary = CHARTS.map(([title, format, [[field]]]) => `${title}: ${format(samples.at(-1)[field])}`).join("; ");
-  return h("div", { class: "charts" },
-    h("svg", { viewBox: `0 0 ${width} ${bottom + 26}`, role: "img", "aria-label": summary, onpointermove: move, onpointerleave: leave },
-      marks, drawn, ticks,
-      pointed !== null && h("line", { class: "cursor", x1: x(nearest.time_ms), x2: x(nearest.time_ms), y1: 14, y2: bottom })),
-    h("p", { class: "quiet small" }, pointed === null ? "▲ a problem or a start, ◆ a new leader" : `at ${time(nearest.time_ms)}`));
-}
-
-const PARTS = ["queue", "disk", "replication", "execution"];
-
-async function slow() {
-  const [commands] = await run(["SLOWLOG", "GET", "50"]);
-  if (commands instanceof Error) return [card("Slow commands", null, problem(commands))];
-  const rows = commands.map(([, seconds, took, words, address, name]) => {
-    const parts = String(words[2] ?? "").match(/\d+/g)?.map(Number);
-    const total = parts?.reduce((sum, part) => sum + part, 0) || 1;
-    const bar = parts && h("div", { class: "parts", "aria-hidden": "true" }, parts.map((part) => {
-      const piece = h("span");
-      piece.style.flexGrow = part / total;
-      return piece;
-    }));
-    return [
-      h("code", {}, `${label(words[0]).toUpperCase()} ${label(words[1] ?? "")}`),
-      duration(took / 1000),
-      parts ? [bar, h("small", {}, PARTS.map((part, at) => `${part} ${duration(parts[at])}`).join(", "))] : "a read",
-      new Date(seconds * 1000).toLocaleString("en-GB"),
-      label(name) || address,
-    ];
-  });
-  return [card("Slow commands", `the latest of ${ownId()}`, rows.length === 0
-    ? h("p", {}, "No command was slow since the server has started.")
-    : table("Slow commands", [["Command"], ["Time", true], ["Spent on"], ["Answered"], ["Client"]], rows))];
-}
-
-async function clients() {
-  const [text] = await run(["CLIENT", "LIST"]);
-  if (text instanceof Error) return [card("Clients", null, problem(text))];
-  const all = text.trim().split("\n").map((line) => Object.fromEntries(line.split(" ").map((field) => {
-    const at = field.indexOf("=");
-    return [field.slice(0, at), field.slice(at + 1)];
-  })));
-  const rows = all.map((client) => [
-    client.name || client.addr,
-    client.name ? client.addr : "",
-    client.user ?? "",
-    client.cmd,
-    duration(Number(client.idle) * 1000),
-    duration(Number(client.age) * 1000),
-    bytes(Number(client["tot-mem"] ?? 0)),
-  ]);
-  const columns = [["Client"], ["Address"], ["User"], ["Last command"], ["Idle for", true], ["Connected for", true], ["Memory", true]];
-  return [card("Clients", `${whole.format(all.length)} connected to ${ownId()}`, table("Clients", columns, rows))];
-}
-
-/** A name that may contain any bytes. */
-function label(name) {
-  return typeof name === "object" ? name.encoded : String(name);
-}
-
-/** The pattern for keys that begin with these letters. */
-function beginsWith(prefix) {
-  return `${prefix.replace(/[\\*?[\]]/g, "\\$&")}*`;
-}
-
-async function keys() {
-  const { base, query } = route();
-  const [prefix, database, cursor] = [query.get("prefix") ?? "", query.get("db") ?? "0", query.get("from") ?? "0"];
-  const submit = (event) => {
-    event.preventDefault();
-    const form = new FormData(event.currentTarget);
-    location.hash = `#${base}/keys?${new URLSearchParams({ prefix: form.get("prefix"), db: form.get("db") })}`;
-  };
-  const form = h("form", { onsubmit: submit, role: "search" },
-    h("label", {}, "Keys that begin with", h("input", { name: "prefix", value: prefix, autocomplete: "off", spellcheck: "false" })),
-    h("label", {}, "Database", h("select", { name: "db" }, Array.from({ length: 16 }, (_, at) => h("option", { value: at, selected: String(at) === database }, at)))),
-    h("button", {}, "Show"));
-  const [selected, page] = await run(["SELECT", database], ["SCAN", cursor, "MATCH", beginsWith(prefix), "COUNT", KEYS_PER_PAGE]);
-  const wrong = [selected, page].find((reply) => reply instanceof Error);
-  if (wrong) return [card("Keys", null, form, problem(wrong))];
-  const [next, found] = page;
-  const rows = await describeKeys(database, found);
-  const link = (from) => `#${base}/keys?${new URLSearchParams({ prefix, db: database, from })}`;
-  return [card("Keys", "without their values", form,
-    rows.length === 0
-      ? h("p", {}, next === "0" ? "There are no such keys." : "There are no such keys in this part.")
-      : table("Keys", [["Key"], ["Type"], ["Expires"], ["Memory", true]], rows),
-    (next !== "0" || cursor !== "0") && h("nav", { class: "pages", "aria-label": "Pages" },
-      cursor !== "0" && h("a", { href: link("0") }, "First page"),
-      next !== "0" && h("a", { href: link(next) }, "Next page")))];
-}
-
-async function describeKeys(database, found) {
-  const rows = [];
-  for (let at = 0; at < found.length; at += 20) {
-    const part = found.slice(at, at + 20);
-    const short = part.filter((key) => label(key).length <= KEY_LETTERS_MAX);
-    const [, ...replies] = await run(["SELECT", database],
-      ...short.flatMap((key) => [["TYPE", key], ["PTTL", key], ["MEMORY", "USAGE", key]]));
-    const shown = (reply, format) => (reply instanceof Error || reply === null ? "–" : format(reply));
-    for (const key of part) {
-      const place = short.indexOf(key) * 3;
-      const [type, left, size] = place < 0 ? [null, null, null] : replies.slice(place, place + 3);
-      rows.push([h("code", {}, label(key)), shown(type, String), shown(left, (ms) => (ms < 0 ? "never" : `in ${duration(ms)}`)), shown(size, bytes)]);
-    }
-  }
-  return rows;
 }
 
 function problem(error) {
@@ -457,7 +294,8 @@ function renderFrame() {
   document.title = `${group ? `Group ${group}: ` : ""}${title} – Quorate`;
   const link = (href, text, isCurrent) => h("a", { href, "aria-current": isCurrent ? "page" : null }, text);
   show("views",
-    HAS_GROUPS && link("#/", "Cluster", !base),
+    HAS_GROUPS && link("#/", "Cluster", !base && !name),
+    !showsServer && link("#/top", "Top", name === "top"),
     showsServer && VIEWS.map(([path, text]) => link(`#${base}/${path}`, group && !path ? `Group ${group}` : text, path === name)));
   showCards("verdict", ...verdict());
   const [seer, at] = showsMachines() ? [machineName(machines?.id), machinesAt] : [cluster && ownId(), clusterAt];
@@ -486,8 +324,8 @@ async function render() {
 
 function addHistory(page) {
   if (page.last < last) {
-    // The server has started again.
-    [last, samples, events] = [0, [], []];
+    // The server has started again. What it has said before stays in the charts.
+    last = 0;
     return;
   }
   samples = [...samples, ...page.samples].slice(-360);
@@ -524,6 +362,7 @@ async function askServer() {
     if (history && !historyError) addHistory(JSON.parse(history));
     if (servers instanceof Error) throw servers;
     [cluster, clusterAt, failure] = [JSON.parse(servers), Date.now(), ""];
+    commits = [...commits.slice(-3), { at: clusterAt, commit: Math.max(...cluster.servers.map(({ report }) => report?.commit ?? 0)) }];
     store(login);
   } catch (error) {
     if (asked !== source) return;
@@ -547,12 +386,13 @@ async function ask() {
   if (isPressed) return;
   // The other views would run commands each time. They are loaded when they are opened.
   const [name] = current();
-  if (name === "" || name === "activity" || refusal) await render();
+  if (["", "top", "activity"].includes(name) || refusal) await render();
   else renderFrame();
 }
 
 /** Forgets what a server has said. */
 function forgetServer() {
+  commits = [];
   [cluster, failure, denial, samples, events, last, historyAt, historyError] = [null, "", "", [], [], 0, 0, null];
 }
 

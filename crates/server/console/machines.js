@@ -123,6 +123,24 @@ function databasesCard(databases, aside) {
   return databases?.length > 0 && card("Databases", aside, table("Databases", columns, databases.map(row)));
 }
 
+/** Nothing if there is no search index, or if the servers are too old to report them. */
+function indexesCard(search) {
+  if (!search?.indexes.length) return false;
+  const columns = [["Index"], ["Database"], ["State"], ["Memory", true], ["Documents", true], ["Oversized", true], ["Never found", true]];
+  const row = (index) => [
+    index.name,
+    String(index.database),
+    index.built_percent < 100 ? tag("warn", `${index.built_percent} % built`) : tag("good", "built"),
+    bytes(index.memory_bytes),
+    whole.format(index.documents),
+    whole.format(index.oversized_documents),
+    h("span", { class: index.indexing_failures > 0 ? "warn" : "" }, whole.format(index.indexing_failures)),
+  ];
+  return card("Search indexes", "no search finds a key with a value of the wrong type",
+    table("Search indexes", columns, search.indexes.map(row)),
+    search.unlisted > 0 && h("p", {}, `and ${whole.format(search.unlisted)} more`));
+}
+
 /** Nothing if the server is too old to report its backups. */
 function backupsCard(ages) {
   return Boolean(ages) && card("Backups", null, h("p", {}, ages));
@@ -139,6 +157,7 @@ function overviewOfMachines() {
       table("Machines", ofMachines, machines.machines.map(machineRow))),
     HAS_GROUPS && card("Groups", "the leader is bold; each link opens the details", table("Groups", ofGroups, machines.groups.map(groupRow))),
     HAS_GROUPS && databasesCard(machines.databases, "in all groups"),
+    HAS_GROUPS && indexesCard(machines.search),
     backupsCard(machines.backups),
   ];
 }

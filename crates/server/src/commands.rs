@@ -29,6 +29,7 @@ pub(crate) mod supervision;
 mod syntax;
 pub(crate) mod table;
 mod tips;
+mod top;
 mod tracking;
 mod transaction;
 pub(crate) mod unsupported;

@@ -238,6 +238,10 @@ pub struct ServeConfig {
     /// damage from memory. 0: never
     #[arg(long, value_name = "DURATION", env = "QUORATE_SCRUB_INTERVAL", value_parser = parse_delay, default_value = "24h")]
     pub(crate) scrub_interval: Duration,
+    /// Slows down writers, at most to a third of their speed, while a server that has just joined or started
+    /// cannot catch up otherwise. The setting of the leader applies
+    #[arg(long, env = "QUORATE_PACE_WRITES", switch = true)]
+    pub(crate) pace_writes: bool,
     /// Size of the Raft log at which a snapshot replaces the log; at least 1MiB. With much data, a low value
     /// causes many writes to the disk [default: a 16th of this machine's memory, at most 1GiB; or the size of
     /// the data, if that is more and the disk has room]

@@ -9,6 +9,7 @@ pub(crate) mod history;
 pub(crate) mod latencies;
 pub(crate) mod log_times;
 pub(crate) mod slow_commands;
+pub(crate) mod work;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use history::History;
 use latencies::Latencies;
 use log_times::LogTimes;
 use slow_commands::SlowCommands;
+use work::WorkFigures;
 
 /// All statistics of this server.
 #[derive(Default)]
@@ -34,6 +36,7 @@ pub(crate) struct Figures {
     pub(crate) log_times: LogTimes,
     pub(crate) disk: Arc<DiskWatch>,
     pub(crate) history: History,
+    pub(crate) work: WorkFigures,
     /// When an exporter has last reported that it cannot follow the changes.
     pub(crate) export_stopped_at: Cell<Option<Instant>>,
 }

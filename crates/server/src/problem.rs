@@ -56,11 +56,13 @@ kinds! {
     ServersMissing = "servers-missing", true;
     ServersApart = "servers-apart", true;
     CannotCatchUp = "cannot-catch-up", true;
+    WritesPaced = "writes-paced", true;
     LogDamaged = "log-damaged", true;
     DiskFull = "disk-full", true;
     DiskLow = "disk-low", false;
     DiskSlow = "disk-slow", true;
     ProxyDown = "proxy-down", false;
+    IndexStuck = "index-stuck", false;
     MemoryFull = "memory-full", false;
     DatabaseFull = "database-full", false;
     LimitsDiffer = "limits-differ", false;

@@ -30,7 +30,7 @@ use crate::config::{PortKind, ServeConfig};
 use crate::dispatch::{self, announcements, owner_socket};
 use crate::main_loop::disk_thread::DiskThread;
 use crate::main_loop::read_thread::ReadThread;
-use crate::main_loop::replica_loop::{Ended, ReplicaLoop, now};
+use crate::main_loop::replica_loop::{Ended, ReplicaLoop, now, steady_us};
 use crate::main_loop::shutdown::{self, StopRequests};
 use crate::main_loop::snapshot_thread::SnapshotThread;
 use crate::replica::loading::{self, Loaded};
@@ -287,6 +287,8 @@ fn replica_config(server: &Server, seed: u64) -> Config {
         Config::new(config.id, config.peers.keys().copied().collect(), server.process.number, seed);
     replica.set_election_timeout(milliseconds(config.election_timeout));
     replica.is_preferred_leader = config.is_preferred_leader();
+    replica.paces_writes = config.pace_writes;
+    replica.read_clock_us = Some(steady_us);
     replica.scrub_interval_ms = milliseconds(config.scrub_interval);
     replica.election_hold_ms = milliseconds(config.election_hold);
     replica.request_timeout_ms = milliseconds(config.request_timeout);

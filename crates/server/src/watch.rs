@@ -3,8 +3,10 @@
 
 mod archive_age;
 pub(crate) mod backups;
+mod commit_time;
 pub(crate) mod diagnosis;
 pub(crate) mod host_names;
+pub(crate) mod indexes;
 mod log_problems;
 pub(crate) mod memory;
 mod memory_problems;
@@ -12,4 +14,5 @@ pub(crate) mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod own_report;
 pub(crate) mod reach;
+pub(crate) mod top;
 mod zones;

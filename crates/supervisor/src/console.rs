@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use quorate_basis::backup_ages::BackupAges;
 use quorate_basis::database_figures::{DatabaseFigures, of_cluster, of_group};
+use quorate_basis::index_figures::IndexReport;
 use std::rc::Rc;
 
 use quorate_basis::address::Address;
@@ -47,12 +48,14 @@ pub(crate) fn overview(supervisor: &Supervisor) -> String {
     });
     let verdict = view.verdict();
     let backups = layout.groups.keys().filter_map(|group| Some(view.leader(*group)?.report.backups));
+    let indexes = layout.groups.keys().filter_map(|group| Some(view.leader(*group)?.report.search.clone()));
     let overview = json!({
         "id": own,
         "verdict": verdict.to_string(),
         "tone": verdict.condition.tone(),
         "backups": BackupAges::of_cluster(backups).to_string(),
         "problems": problems,
+        "search": IndexReport::of_groups(indexes),
         "machines": Vec::from_iter(rows.iter().map(|row| machine(row, own_http))),
         "groups": Vec::from_iter(groups),
         "databases": of_cluster(layout.groups.keys().flat_map(|group| databases(&view, *group))),

@@ -1,6 +1,6 @@
 //! The identity and the attributes of a client. The state of its commands is in `quorate-frontend`.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,9 @@ pub(crate) struct Client {
     /// The id of its connection, unique in this process.
     pub(crate) id: ConnectionId,
     pub(crate) address: SocketAddr,
+    /// `GROUP FOR`: the address of the client behind a proxy. The server cannot verify it, so it is shown
+    /// only beside `address`, and grants nothing.
+    pub(crate) forwarded: Option<SocketAddr>,
     /// The user that the client is logged in as.
     pub(crate) identity: Identity,
     /// The user that the client's certificate names. `RESET` returns to that user.
@@ -83,6 +86,7 @@ impl Client {
             certified_user: identity.certified_user().cloned(),
             identity,
             address,
+            forwarded: None,
             local_address,
             name: Bytes::new(),
             library: Bytes::new(),
@@ -120,6 +124,17 @@ impl Client {
         self.hears.clear();
     }
 
+    pub(crate) fn host(&self) -> IpAddr {
+        self.forwarded.unwrap_or(self.address).ip()
+    }
+
+    /// The address and the name of the client, for operators.
+    pub(crate) fn label(&self) -> String {
+        let proxy = self.forwarded.map(|_| format!(" via {}", self.address.ip())).unwrap_or_default();
+        let label = format!("{}{proxy} {}", self.forwarded.unwrap_or(self.address), self.name.escape_ascii());
+        label.trim_end().to_owned()
+    }
+
     /// The client's line in `CLIENT LIST`.
     pub(crate) fn describe(&self, now: Instant, memory_bytes: usize, clients: &Clients) -> String {
         let count = |kind| clients.channels().of_client(self.id).map_or(0, |all| all.count_of(kind));
@@ -132,7 +147,7 @@ impl Client {
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shards} multi={} \
              watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={memory_bytes} \
-             events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
+             events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}{}",
             self.id.0,
             self.address,
             self.local_address,
@@ -155,6 +170,7 @@ impl Client {
             state.map(|state| state.protocol).unwrap_or_default().number(),
             text(&self.library),
             text(&self.library_version),
+            self.forwarded.map(|address| format!(" forwarded-for={address}")).unwrap_or_default(),
         )
     }
 }

@@ -26,9 +26,6 @@ pub(crate) struct Connection {
     reading: Cell<Reading>,
     /// The connection is being closed, and none of its commands runs any more.
     is_killed: Cell<bool>,
-    /// The number of the client's last long write, among all writes that this server has applied. A long
-    /// write is a write that kept all servers busy.
-    pub(crate) last_long: Cell<Option<u64>>,
     /// Memory of commands that wait, and of subscriptions.
     state_bytes: Cell<usize>,
     /// Memory at the last [`Connection::take_growth`].
@@ -65,7 +62,6 @@ impl Connection {
             known: RefCell::default(),
             reading: Cell::new(reading),
             is_killed: Cell::default(),
-            last_long: Cell::default(),
             state_bytes: Cell::default(),
             reported_bytes: Cell::default(),
         }

@@ -334,10 +334,16 @@ pub(super) fn client_capa(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
     call.ok()
 }
 
-/// `CLIENT NO-TOUCH`: both modes have the same effect, because a read never changes a key.
+/// `CLIENT NO-TOUCH`: the client's commands do not count for the LRU and LFU policies.
 pub(super) fn client_no_touch(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let mode = call.argument(2);
-    if is_word(mode, "on") || is_word(mode, "off") { call.ok() } else { Err(CommandError::Syntax) }
+    if !is_word(mode, "on") && !is_word(mode, "off") {
+        return Err(CommandError::Syntax);
+    }
+    if let Some(state) = call.server.clients.states().get_mut(call.client.id) {
+        state.is_no_touch = is_word(mode, "on");
+    }
+    call.ok()
 }
 
 /// `CLIENT NO-EVICT`: the connection is not closed when all clients together use too much memory.

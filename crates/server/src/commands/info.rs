@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorate_basis::address::Address;
+use quorate_basis::index_figures::IndexReport;
 use quorate_basis::wording::Bytes;
 use quorate_keyspace::levels::LEVEL_MIN;
 use quorate_raft::{NodeId, Role};
@@ -20,11 +21,12 @@ use crate::problem::Kind;
 use crate::server::{REDIS_VERSION, Server};
 use crate::system_memory::resident_bytes;
 use crate::watch::diagnosis::diagnose;
+use crate::watch::indexes::{self, notes_on_readers};
 use crate::watch::reach::Reach;
 
 type Section = fn(&Server, &Status, &mut String);
 
-const SECTIONS: [(&str, Section); 15] = [
+const SECTIONS: [(&str, Section); 16] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -40,6 +42,7 @@ const SECTIONS: [(&str, Section); 15] = [
     ("Raft", raft),
     ("Quorate", quorate),
     (MACHINES, machines),
+    (INDEXES, indexes),
 ];
 
 /// The variant of a section for this client, which depends on the client's port.
@@ -55,8 +58,9 @@ fn for_client(name: &str, section: Section, server: &Server, client: &Client) ->
 
 /// This section is not among the default sections, as in Redis.
 const COMMAND_STATS: &str = "Commandstats";
-/// This section must be asked for by its name, because the parsers of client libraries may fail on its JSON.
+/// These sections must be asked for by their names, because the parsers of client libraries may fail on JSON.
 const MACHINES: &str = "Machines";
+const INDEXES: &str = "Indexes";
 
 /// `INFO [section …]`.
 pub(super) fn info(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -64,13 +68,18 @@ pub(super) fn info(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let status = call.server.replica.status();
     let mut text = String::with_capacity(4 << 10);
     for (name, section) in SECTIONS {
-        let is_default = name != COMMAND_STATS && name != MACHINES;
+        let has_json = name == MACHINES || name == INDEXES;
+        let is_default = name != COMMAND_STATS && !has_json;
         let is_wanted = |word: &bytes::Bytes| {
             is_word(word, &name.to_ascii_lowercase())
-                || ["all", "everything"].iter().any(|all| is_word(word, all)) && name != MACHINES
+                || ["all", "everything"].iter().any(|all| is_word(word, all)) && !has_json
                 || is_word(word, "default") && is_default
         };
         if !wanted.iter().any(is_wanted) && (!wanted.is_empty() || !is_default) {
+            continue;
+        }
+        // Applications may run `INFO`, and must not learn the names of each other's indexes and users.
+        if name == INDEXES && !may_see_servers(call) {
             continue;
         }
         if !text.is_empty() {
@@ -82,6 +91,11 @@ pub(super) fn info(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
     call.reply().verbatim(*b"txt", text.as_bytes());
     Ok(Outcome::Answered)
+}
+
+fn may_see_servers(call: &mut Call<'_>) -> bool {
+    let servers = super::table::command(b"servers").expect("the table has this command");
+    super::identity::still_allows(call, servers.spec, &[])
 }
 
 pub(super) fn line(text: &mut String, field: &str, value: impl std::fmt::Display) {
@@ -323,6 +337,11 @@ fn databases(server: &Server, status: &Status, text: &mut String) {
     }
 }
 
+fn indexes(server: &Server, _: &Status, text: &mut String) {
+    let report = IndexReport { notes: notes_on_readers(server), ..indexes::report(server) };
+    line(text, "quorate_indexes", serde_json::json!(report));
+}
+
 fn raft(_: &Server, status: &Status, text: &mut String) {
     let members: Vec<String> = status.members.iter().map(|member| member.get().to_string()).collect();
     line(text, "raft_id", status.id.get());
@@ -405,6 +424,7 @@ fn quorate(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_verification_time_ms", verification.time_ms);
     line(text, "quorate_verification_age_max_ms", verification.age_ms_max);
     line(text, "quorate_gateway_waiting", status.gateway_waiting);
+    line(text, "quorate_admission_waiting", status.admission_waiting);
     line(text, "quorate_time_ms", status.time_ms);
     line(text, "quorate_dropped_messages", status.dropped_messages);
     line(text, "quorate_peers_connected", server.peers.connected());

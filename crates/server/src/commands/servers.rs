@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use quorate_basis::clock::now_ms;
 use quorate_basis::database_figures::{DatabaseFigures, of_group};
 use quorate_basis::groups::GROUP_PORT_STEP;
+use quorate_basis::index_figures::IndexReport;
 use quorate_basis::log_output;
 use quorate_basis::verdict::Condition;
 use quorate_keyspace::slots::GROUPS_MAX;
@@ -18,6 +19,7 @@ use super::{Call, CommandError, Outcome, is_word, supervision};
 use crate::peers::reports::Report;
 use crate::watch::backups;
 use crate::watch::diagnosis::{diagnose, verdict};
+use crate::watch::indexes;
 use crate::watch::own_report;
 
 /// The answer to `SERVERS`.
@@ -43,6 +45,7 @@ struct View {
     servers: Vec<ServerView>,
     /// The databases of the group. Their commands are those of all servers that have just reported.
     databases: Vec<DatabaseFigures>,
+    search: IndexReport,
 }
 
 #[derive(Serialize)]
@@ -68,10 +71,16 @@ struct ServerView {
     report: Option<Report>,
 }
 
-/// `GROUP [VERDICT | MAP | EXPECT splits]`, and the subcommands for the supervisor.
+/// `GROUP [VERDICT | MAP | EXPECT splits | FOR address]`, and the subcommands for the supervisor.
 pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     match &call.arguments[1..] {
         [] => claim(call),
+        // A proxy begins each connection with `GROUP`, so its client cannot name another address afterwards.
+        [word, address] if is_word(word, "for") && !has_asked_for_group(call) => {
+            let address = str::from_utf8(address).ok().and_then(|text| text.parse().ok());
+            call.client.forwarded = Some(address.ok_or(CommandError::Syntax)?);
+            claim(call)
+        }
         [word] if is_word(word, "verdict") => Ok(short_verdict(call)),
         [word] if is_word(word, "map") => {
             let groups =
@@ -127,6 +136,10 @@ fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     reply.integer(status.level.unwrap_or_default().into());
     server.config.zone.iter().for_each(|zone| reply.bulk(zone.as_bytes()));
     Ok(Outcome::Answered)
+}
+
+fn has_asked_for_group(call: &Call<'_>) -> bool {
+    call.server.clients.states().get(call.client.id).is_some_and(|client| client.splits.is_some())
 }
 
 /// Makes this group refuse the client's commands once there are more than this number of splits.
@@ -188,6 +201,7 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         sentence: verdict.to_string(),
         is_serving: verdict.condition != Condition::NotServing,
         tone: verdict.condition.tone(),
+        search: indexes::report(server),
         backups: backups::ages(&status).to_string(),
         servers,
     };

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use quorate_basis::backup_ages::BackupAges;
 use quorate_basis::database_figures::DatabaseFigures;
+use quorate_basis::index_figures::IndexReport;
 use quorate_layout::map::{GroupMap, Place};
 use quorate_layout::service::Progress;
 use quorate_layout::splitting::SplitState;
@@ -22,6 +23,7 @@ use crate::problem::Kind;
 use crate::server::Server;
 use crate::watch::backups;
 use crate::watch::diagnosis::{diagnose, missing, verdict};
+use crate::watch::indexes;
 use crate::watch::{metrics, monitor};
 
 /// The state of one server. Supervisors of different versions exchange it, so no field may change its
@@ -41,6 +43,8 @@ pub struct ServerReport {
     pub leads_in: Option<u64>,
     /// The server has a leader, has applied its log, and can check logins.
     pub has_caught_up: bool,
+    /// How much of its log the server has applied, in percent, while it catches up after a start.
+    pub replay_percent: Option<u64>,
     /// The other voters that are connected in only one direction, or that the server has not tried yet.
     pub one_way: Vec<u64>,
     /// The accounted memory of the data, in bytes.
@@ -69,6 +73,9 @@ pub struct ServerReport {
     pub map: Option<GroupMap>,
     /// The databases of the group that are in use.
     pub databases: Vec<DatabaseFigures>,
+    /// The search indexes. Only a leader reports them.
+    #[serde(default)]
+    pub search: IndexReport,
     /// The format level of the log.
     pub level: u16,
     /// The code of the sharding in the server's state; 0 if it is unknown.
@@ -176,6 +183,11 @@ fn report(server: &Server) -> ServerReport {
     let machine = replica.as_ref().and_then(Replica::machine);
     ServerReport {
         databases: server.figures.databases.figures(&status),
+        search: if status.leader == Some(status.id) {
+            indexes::report(server)
+        } else {
+            IndexReport::default()
+        },
         level: machine.map_or(0, Machine::level),
         sharding: machine.map_or(0, |it| it.keyspace().placement().sharding().code()),
         is_importing: machine.is_some_and(Machine::is_importing),
@@ -187,6 +199,7 @@ fn report(server: &Server) -> ServerReport {
         standing,
         is_named: own.is_some_and(|own| own.incarnation == status.incarnation),
         leads_in: (status.role == Role::Leader).then_some(status.term.0),
+        replay_percent: status.replay_percent,
         has_caught_up: status.leader.is_some()
             && server.replica.has_caught_up()
             && check_admin(server).is_ok(),

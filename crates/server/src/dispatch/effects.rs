@@ -126,7 +126,9 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
     let output = &mut *server.clients.output.borrow_mut();
     let now_since = now.saturating_duration_since(server.process.started);
     answered.append(&mut output.answered);
-    for Done { from, asked, is_error, errors, is_hit } in output.done.drain(..) {
+    let times = output.done.iter().map(|done| now_since.saturating_sub(done.asked.arrived));
+    let displaced = server.figures.slow_commands.skip_displaced(times);
+    for (place, Done { from, asked, is_error, errors, is_hit }) in output.done.drain(..).enumerate() {
         if asked.looks_up {
             Counters::count(if is_hit {
                 &server.figures.counters.hits
@@ -139,6 +141,9 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
         if let [first, ..] = &errors[..] {
             errors.iter().for_each(|error| note_error(server, error));
             server.figures.failures.ends(asked.name, first.starts_with("OOM "));
+        }
+        if place < displaced {
+            continue;
         }
         // The duration of a failed command is not split into stages, such as disk and replication.
         let log = Some(&server.figures.log_times).filter(|_| !is_error);

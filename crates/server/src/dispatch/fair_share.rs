@@ -10,7 +10,6 @@ use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::ConnectionId;
 use quorate_sockets::{Closed, Pace, Reading, Receiver};
 use tokio::task::spawn_local;
-use tokio::time::sleep;
 
 use super::effects::{note_error, take_answered, tell, warn_of_unread};
 use crate::clients::client::Client;
@@ -62,6 +61,8 @@ impl Receiver for ServedClient {
     fn ended(&self) {
         if self.server.clients.states().end(self.connection.id) {
             self.connection.socket.end();
+        } else if self.server.replica.loading().is_none() {
+            self.server.inbox.event(ReplicaEvent::InputEnded(self.connection.id));
         }
     }
 
@@ -135,6 +136,9 @@ pub(super) fn closed(server: &Server, connection: &Connection, why: Closed) {
         Closed::IsBrowser => warn_of_browser(server, connection),
         Closed::LeavesMessages(bytes) => warn_of_unread(server, connection, bytes),
     }
+    if let Some(period) = &mut *server.figures.work.period.borrow_mut() {
+        period.count_connection(connection.client().host());
+    }
     let has_leader = server.replica.status().leader.is_some();
     server.clients.session_shares.disconnected(connection.id, has_leader, Instant::now());
     tell(server, Input::Disconnected(connection.id));
@@ -186,7 +190,7 @@ fn run_command(server: &Rc<Server>, connection: &Connection, command: SentComman
     let outcome = commands::run(call);
     if let Err(CommandError::Wait(wait)) = outcome {
         drop((client, known, answer));
-        server.clients.states().hold(id, Some(command));
+        server.clients.states().hold(id, command);
         return look_up(server, id, wait);
     }
     let was_held = !known.is_empty();
@@ -287,21 +291,6 @@ fn release(server: &Rc<Server>, id: ConnectionId) {
     // The client may have no command left, but its last answer or the end of its connection may have waited.
     if let Some(connection) = server.clients.connections.get(id) {
         send_now(server, &connection);
-    }
-}
-
-/// Throttles a client whose write has kept all servers busy for the time `lasted`. If other clients have
-/// written since this client's previous long write, its next command waits for the same time.
-pub(crate) fn has_run_long(server: &Rc<Server>, id: ConnectionId, lasted: Duration, number: u64) {
-    let Some(connection) = server.clients.connections.get(id) else { return };
-    let before = connection.last_long.replace(Some(number));
-    if before.is_some_and(|before| number > before + 1) {
-        server.clients.states().hold(id, None);
-        let server = Rc::clone(server);
-        spawn_local(async move {
-            sleep(lasted).await;
-            release(&server, id);
-        });
     }
 }
 

@@ -25,6 +25,10 @@ pub(crate) struct Sample {
     pub(crate) sync_p99_us: u64,
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
+    /// The real memory of the process.
+    pub(crate) resident_bytes: u64,
+    /// The processor time of the process, as a percentage of one core.
+    pub(crate) processor_percent: u64,
     pub(crate) disk_free_bytes: u64,
 }
 

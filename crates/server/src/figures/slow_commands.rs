@@ -97,6 +97,26 @@ fn words(asked: &Asked, (began, now): (Instant, Instant), log: Option<&LogTimes>
 }
 
 impl SlowCommands {
+    fn is_slow(&self, took: Duration) -> bool {
+        u64::try_from(self.slow_us.get()).is_ok_and(|slow_us| took >= Duration::from_micros(slow_us))
+    }
+
+    /// Of commands that are answered together, with these times: how many at the beginning need no
+    /// [`Self::note`], because later ones would displace them. They only use up their ids. In a bulk load
+    /// every command is slow, and describing all of them would take a fifth of the server's time.
+    pub(crate) fn skip_displaced(
+        &self,
+        mut times: impl DoubleEndedIterator<Item = Duration> + ExactSizeIterator,
+    ) -> usize {
+        if times.len() <= self.count_max.get() {
+            return 0;
+        }
+        times.by_ref().rev().filter(|took| self.is_slow(*took)).take(self.count_max.get()).for_each(drop);
+        let skipped = times.len();
+        self.next_id.update(|id| id + times.filter(|took| self.is_slow(*took)).count() as i64);
+        skipped
+    }
+
     /// Records an answered command if it was slow.
     pub(crate) fn note(
         &self,
@@ -105,8 +125,7 @@ impl SlowCommands {
         log: Option<&LogTimes>,
         client: impl FnOnce() -> Option<(String, Bytes)>,
     ) {
-        let slow_us = u64::try_from(self.slow_us.get());
-        if slow_us.is_err() || slow_us.is_ok_and(|slow_us| took < Duration::from_micros(slow_us)) {
+        if !self.is_slow(took) {
             return;
         }
         let Some((address, client)) = client() else { return };
@@ -133,5 +152,20 @@ impl SlowCommands {
 
     pub(crate) fn clear(&self) {
         self.latest.borrow_mut().clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_commands_that_later_ones_displace_are_skipped() {
+        let log = SlowCommands::default();
+        log.count_max.set(2);
+        let skipped = |seconds: &[u64]| log.skip_displaced(seconds.iter().copied().map(Duration::from_secs));
+        assert_eq!([skipped(&[1, 1]), skipped(&[0, 1, 0, 0])], [0, 0]);
+        assert_eq!(skipped(&[1, 0, 1, 1, 0, 1, 0]), 3);
+        assert_eq!(log.next_id.get(), 2);
     }
 }

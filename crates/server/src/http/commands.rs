@@ -31,11 +31,12 @@ use crate::users::identity::Identity;
 
 /// The commands that the console needs. None changes anything, and none returns the value of a key. The
 /// commands marked `true` look at thousands of items, so each is allowed only once in a request.
-const ALLOWED: [(&str, bool); 11] = [
+const ALLOWED: [(&str, bool); 12] = [
     ("acl|whoami", false),
     ("client|list", true),
     ("history", true),
     ("info", false),
+    ("latency|top", true),
     ("memory|usage", false),
     ("pttl", false),
     ("scan", true),

@@ -14,10 +14,13 @@ use super::text;
 pub use super::with_type;
 
 /// Path, type and content.
-const FILES: [(&str, &str, &str); 6] = [
+const FILES: [(&str, &str, &str); 9] = [
     ("/", "text/html; charset=utf-8", include_str!("../../console/index.html")),
     ("/console.css", "text/css; charset=utf-8", include_str!("../../console/console.css")),
     ("/console.js", SCRIPT, include_str!("../../console/console.js")),
+    ("/charts.js", SCRIPT, include_str!("../../console/charts.js")),
+    ("/lists.js", SCRIPT, include_str!("../../console/lists.js")),
+    ("/work.js", SCRIPT, include_str!("../../console/work.js")),
     ("/elements.js", SCRIPT, include_str!("../../console/elements.js")),
     ("/machines.js", SCRIPT, include_str!("../../console/machines.js")),
     ("/icon.svg", "image/svg+xml", include_str!("../../console/icon.svg")),

@@ -20,6 +20,11 @@ use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::snapshot_thread::{SnapshotThread, Stop};
 use crate::main_loop::ticks::Ticks;
 use crate::server::Server;
+use crate::watch::top;
+
+/// The work after which the loop yields to the runtime. Another thread can deliver events faster than the
+/// loop handles them. The loop then never waits, and without a yield, no timer would fire for its heartbeats.
+const BUSY_MAX: Duration = Duration::from_millis(4);
 
 /// Why the loop has ended.
 #[derive(Debug)]
@@ -78,10 +83,12 @@ impl<'a> ReplicaLoop<'a> {
         if let Some(ended) = self.execute(first) {
             return ended;
         }
+        let mut busy = Duration::ZERO;
         loop {
-            if self.has_more_work || self.has_more_commands {
+            if self.has_more_work || self.has_more_commands || busy >= BUSY_MAX {
                 // Lets the tasks of the sockets be polled.
                 tokio::task::yield_now().await;
+                busy = Duration::ZERO;
             }
             self.server.clients.sockets.wait_for_threads().await;
             if let Some(ended) = poll_fn(|context| self.collect_events(context)).await {
@@ -100,6 +107,7 @@ impl<'a> ReplicaLoop<'a> {
                 return ended;
             }
             let (stepping, executing) = (stepped - begun, stepped.elapsed());
+            busy += stepping + executing;
             self.slow_log.check("one step of the replica", stepping);
             self.slow_log.check("executing the actions of one step", executing);
             Counters::note_longest(&self.server.figures.counters.longest_turn_us, stepping + executing);
@@ -207,6 +215,7 @@ impl<'a> ReplicaLoop<'a> {
         }
         self.server.peers.flush();
         let now = Instant::now();
+        top::count(self.server, &actions.samples);
         // A subscription begins with one of the answers below, so it gets no earlier messages.
         effects::tell_answers(
             self.server,
@@ -216,9 +225,7 @@ impl<'a> ReplicaLoop<'a> {
             actions.changed.as_deref(),
             actions.answers,
         );
-        for (id, lasted, number) in actions.long_writes {
-            fair_share::has_run_long(self.server, id, lasted, number);
-        }
+        self.server.clients.states().set_crowded(actions.crowded);
         effects::look_for_elements(self.server, actions.changed.as_deref());
         fair_share::send_answers(self.server, now);
         fair_share::limit_memory(self.server);
@@ -254,9 +261,12 @@ impl SlowLog {
 
 /// The clocks of this machine.
 pub(crate) fn now() -> Now {
-    // Unlike `Instant`, this monotonic clock also counts while the machine is suspended.
+    Now { steady_us: steady_us(), wall_ms: now_ms() }
+}
+
+/// Unlike `Instant`, this monotonic clock also counts while the machine is suspended.
+pub(crate) fn steady_us() -> u64 {
     let steady = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(steady.tv_sec).unwrap_or_default();
-    let steady_us = seconds * 1_000_000 + u64::try_from(steady.tv_nsec / 1_000).unwrap_or_default();
-    Now { wall_ms: now_ms(), steady_us }
+    seconds * 1_000_000 + u64::try_from(steady.tv_nsec / 1_000).unwrap_or_default()
 }

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use quorate_basis::address::Address;
 use quorate_basis::clock::now_ms;
 use quorate_basis::database_figures::DatabaseFigures;
-use quorate_raft::NodeId;
+use quorate_basis::top::Top;
+use quorate_raft::{Index, NodeId};
 use quorate_replica::Status;
 use quorate_replica::replica::PeerReport;
 use quorate_replica::wire::{PeerEnvelope, PeerMessage, SERVER_REPORT_BYTES_MAX, ServiceMessage};
@@ -72,6 +73,8 @@ pub(crate) struct Report {
     pub(crate) reaches: Option<Vec<u64>>,
     /// The server is still applying its log after a start.
     pub(crate) is_replaying: bool,
+    /// The server has not been up to date since its start. Versions before 0.5.0 do not report that.
+    pub(crate) is_starting: bool,
     /// No supervisor runs the server. Versions before 0.4.0 do not report that.
     pub(crate) lacks_supervisor: bool,
     /// The port for clients on its machine belongs to a proxy. Versions before 0.4.0 do not report that.
@@ -88,6 +91,13 @@ pub(crate) struct Report {
     pub(crate) zone: String,
     /// The server is in the zone of its `--leader-zone`.
     pub(crate) is_preferred_leader: bool,
+    /// The result of [`Reports::clocks_ahead_ms`]. Versions before 0.5.0 do not report that.
+    pub(crate) clocks_ahead_ms: BTreeMap<u64, i64>,
+    /// A client has recently asked the server for `LATENCY TOP`.
+    pub(crate) wants_top: bool,
+    /// Set only on the way between servers. It names keys, which `SERVERS` must not show.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) top: Option<Top>,
 }
 
 /// A [`Problem`] as text, because a server of a later version may report a kind that this server does not
@@ -110,6 +120,7 @@ pub(crate) struct Heard {
     /// `clock_ahead_ms` of the latest reports, at most [`CLOCK_READINGS`].
     clock_readings: VecDeque<i64>,
     pub(crate) report: Report,
+    pub(crate) top: Option<Top>,
 }
 
 impl Heard {
@@ -135,6 +146,27 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
+    /// For each other server: how far its clock seems to be ahead in the quickest of its latest reports.
+    pub(crate) fn clocks_ahead_ms(&self) -> BTreeMap<u64, i64> {
+        let heard = self.heard.borrow();
+        heard.iter().filter_map(|(id, heard)| Some((id.get(), *heard.clock_readings.iter().max()?))).collect()
+    }
+
+    /// The shortest recent round trip to another server. Each of the two servers sees the other's clock late
+    /// by the time for one way, and a real offset of the clocks cancels out in the sum.
+    pub(crate) fn round_trip_ms(&self, own: NodeId, other: NodeId) -> Option<u64> {
+        let heard = self.heard.borrow();
+        let heard = heard.get(&other).filter(|heard| heard.takes_part())?;
+        let sum =
+            heard.clock_readings.iter().max()?.saturating_add(*heard.report.clocks_ahead_ms.get(&own.get())?);
+        Some(sum.min(0).unsigned_abs())
+    }
+
+    /// Whether another server wants the figures for `LATENCY TOP`.
+    pub(crate) fn want_top(&self) -> bool {
+        self.heard.borrow().values().any(|heard| heard.report.wants_top && heard.takes_part())
+    }
+
     /// Stores the report of a server. If the server is a member, returns the part that the replica needs. An
     /// invalid report is ignored.
     pub(crate) fn note(&self, from: NodeId, json: &[u8]) -> Option<PeerReport> {
@@ -163,6 +195,8 @@ impl Reports {
             memory_bytes_max: report.memory_bytes_max,
             memory_left_bytes: report.memory_left_bytes,
             has_caught_up: !report.is_replaying,
+            is_starting: report.is_starting,
+            applied: Index(report.applied),
             has_slow_disk: report.problems.iter().any(|problem| problem.name == Kind::DiskSlow.name()),
             is_preferred_leader: report.is_preferred_leader && !report.is_leaving,
             reaches: report.reaches.as_ref().map(|ids| ids.iter().copied().filter_map(NodeId::new).collect()),
@@ -175,7 +209,10 @@ impl Reports {
         let mut clock_readings = before.map(|heard| heard.clock_readings).unwrap_or_default();
         clock_readings.truncate(CLOCK_READINGS - 1);
         clock_readings.push_front(clock_ahead_ms);
-        heard.insert(from, Heard { at: now, since, clock_ahead_ms, clock_readings, report });
+        heard.insert(
+            from,
+            Heard { at: now, since, clock_ahead_ms, clock_readings, top: report.top.take(), report },
+        );
         if heard.len() > SERVERS_MAX
             && let Some(oldest) = heard.iter().min_by_key(|(_, heard)| heard.at).map(|(id, _)| *id)
         {
@@ -248,8 +285,16 @@ impl Reports {
 
 impl Peers {
     /// Sends the report of this server to all connected servers.
-    pub(crate) fn report(&self, report: &Report, status: &Status) {
-        let json = serde_json::to_vec(report).expect("a report is valid JSON");
+    pub(crate) fn report(&self, mut report: Report, status: &Status) {
+        let encode = |report: &Report| serde_json::to_vec(report).expect("a report is valid JSON");
+        let mut json = encode(&report);
+        for rows_max in [8, 4, 1, 0] {
+            if json.len() > SERVER_REPORT_BYTES_MAX {
+                report.top = report.top.filter(|_| rows_max > 0);
+                report.top.iter_mut().for_each(|top| top.truncate(rows_max));
+                json = encode(&report);
+            }
+        }
         if json.len() > SERVER_REPORT_BYTES_MAX {
             return;
         }
@@ -268,6 +313,18 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_round_trip_depends_neither_on_wrong_clocks_nor_on_a_late_report() {
+        let reports = Reports::default();
+        for way_ms in [60_000, 900_000] {
+            let clock_ms = now_ms() + 3_600_000 - way_ms;
+            let clocks_ahead_ms = [(1, -3_600_000 - 60_000)].into();
+            let report = Report { clock_ms, clocks_ahead_ms, is_member: true, ..Report::default() };
+            reports.note(id(2), &serde_json::to_vec(&report).unwrap());
+        }
+        assert_eq!(reports.round_trip_ms(id(1), id(2)).map(|ms| ms / 60_000), Some(2));
+    }
 
     fn id(number: u64) -> NodeId {
         NodeId::new(number).unwrap()

@@ -16,7 +16,7 @@ use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 use quorate_replica::replica::Replica;
 use quorate_replica::{Agreement, Standing, Status};
 
-use super::memory_problems::{database_full, memory_full};
+use super::memory_problems::{database_full, index_stuck, memory_full};
 use crate::clients::session_shares::SESSIONS_PART;
 use crate::config::machine::Assignment;
 use crate::peers::OneWay;
@@ -26,7 +26,7 @@ use crate::server::Server;
 use crate::watch::archive_age::archive_late;
 use crate::watch::backups::export_stopped;
 use crate::watch::host_names::{self, with_host_names};
-use crate::watch::log_problems::{cannot_catch_up, log_damaged};
+use crate::watch::log_problems::{cannot_catch_up, log_damaged, writes_paced};
 use crate::watch::reach::Reach;
 use crate::watch::zones::{learner_missing, zone_indispensable};
 
@@ -122,10 +122,12 @@ fn find(server: &Server, status: &Status) -> Vec<Problem> {
                 servers_missing(server, status).filter(|_| knows_members),
                 Reach::of(server, status).problem().map(|text| Problem { kind: Kind::ServersApart, text }),
                 status.shortfall.map(cannot_catch_up),
+                status.pace.map(writes_paced),
                 log_damaged(server, status),
                 disk_full(server, status).or_else(|| disk_low(server, status)),
                 disk_slow(server),
                 proxy_down(server),
+                index_stuck(server, status).filter(|_| is_current),
                 memory_full(server, status),
                 database_full(status).filter(|_| is_current),
                 limits_differ(server, status),

@@ -1,7 +1,7 @@
 //! The problems of a long log: a server that cannot catch up, and damage that a read has found.
 
 use quorate_basis::wording::Bytes;
-use quorate_replica::{LogDamage, Shortfall, Status};
+use quorate_replica::{LogDamage, Pace, Shortfall, Status};
 
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
@@ -28,6 +28,15 @@ pub(super) fn cannot_catch_up(shortfall: Shortfall) -> Problem {
         ),
     };
     Problem { kind: Kind::CannotCatchUp, text }
+}
+
+pub(super) fn writes_paced(Pace { server, bytes_per_second }: Pace) -> Problem {
+    let text = format!(
+        "clients may write only {} a second, so that server {} can catch up. This ends by itself",
+        Bytes(bytes_per_second),
+        server.get()
+    );
+    Problem { kind: Kind::WritesPaced, text }
 }
 
 /// Reports a damaged log file for as long as the file exists, because the server could not restart with it.

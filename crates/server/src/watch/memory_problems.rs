@@ -3,6 +3,7 @@
 use quorate_basis::wording::{Bytes, list};
 use quorate_replica::{DatabaseStatus, Status};
 
+use super::indexes::{printable, with_indexes};
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
 
@@ -50,4 +51,25 @@ pub(super) fn database_full(status: &Status) -> Option<Problem> {
         list(full.iter().map(describe))
     );
     Some(Problem { kind: Kind::DatabaseFull, text })
+}
+
+/// Reports the first index whose build cannot finish within the memory limits.
+pub(super) fn index_stuck(server: &Server, status: &Status) -> Option<Problem> {
+    let database = status.databases.iter().find(|it| it.is_build_stuck)?;
+    let remedy = if is_nearly_full(database.used_bytes, database.share_bytes) {
+        "raise the limit of the database: see `quorate databases set --help`"
+    } else {
+        "raise --memory-max on all servers"
+    };
+    with_indexes(server, |all| {
+        let index = all.iter().find(|it| it.database == database.number && it.built_percent < 100)?;
+        let text = format!(
+            "the build of the index \"{}\" in database {} lacks memory and has stopped at {} %, so its searches \
+             are slow or fail. Delete keys, drop the index, or {remedy}",
+            printable(index.name),
+            index.database,
+            index.built_percent
+        );
+        Some(Problem { kind: Kind::IndexStuck, text })
+    })
 }

@@ -15,11 +15,14 @@ use tracing::{info, warn};
 use crate::figures::counters::Counters;
 use crate::figures::history::{Event, SAMPLE_EVERY_S, Sample};
 use crate::figures::latencies::Latency;
+use crate::figures::work::processor_time;
+use crate::peers::reports::Report;
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
+use crate::system_memory::resident_bytes;
 use crate::watch::diagnosis::diagnose;
 use crate::watch::host_names::{self, with_host_names};
-use crate::watch::own_report;
+use crate::watch::{commit_time, own_report, top};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -38,6 +41,9 @@ struct Monitor {
     /// All commands and syncs up to the last sample.
     commands: Latency,
     syncs: Latency,
+    /// The processor time and the uptime at the last sample.
+    processor: Duration,
+    uptime: Duration,
     /// Commands up to the last look.
     counted: u64,
 }
@@ -57,7 +63,12 @@ pub(crate) async fn run(server: Rc<Server>) {
 /// Tells the other servers at once what has changed.
 pub(crate) fn report(server: &Server) {
     let status = server.replica.status();
-    server.peers.report(&own_report::of(server, &status, &diagnose(server, &status)), &status);
+    send_report(server, &status, &diagnose(server, &status));
+}
+
+fn send_report(server: &Server, status: &Status, problems: &[Problem]) {
+    let top = server.figures.work.latest.borrow().clone();
+    server.peers.report(Report { top, ..own_report::of(server, status, problems) }, status);
 }
 
 fn tell(server: &Server, event: &'static str, text: String) {
@@ -75,7 +86,9 @@ impl Monitor {
         }
         self.note_leader(server, &status);
         server.figures.databases.tick(&status);
-        server.peers.report(&own_report::of(server, &status, &problems), &status);
+        commit_time::update(server, &status);
+        top::look(server, &status);
+        send_report(server, &status, &problems);
         if self.looks.is_multiple_of(SAMPLE_EVERY_S) {
             self.sample(server, &status);
         }
@@ -126,6 +139,12 @@ impl Monitor {
     fn sample(&mut self, server: &Server, status: &Status) {
         let (commands, syncs) = (server.figures.latencies.total(), server.figures.disk.all());
         let new = commands.since(&self.commands);
+        let processor_before = std::mem::replace(&mut self.processor, processor_time());
+        let uptime_before = std::mem::replace(&mut self.uptime, server.process.started.elapsed());
+        let cores = self
+            .processor
+            .saturating_sub(processor_before)
+            .div_duration_f64(self.uptime.saturating_sub(uptime_before));
         server.figures.history.add_sample(Sample {
             time_ms: now_ms(),
             commands_per_s: new.count() / SAMPLE_EVERY_S,
@@ -134,6 +153,8 @@ impl Monitor {
             sync_p99_us: syncs.since(&self.syncs).quantile_us(990),
             clients: server.clients.connections.count() as u64,
             memory_bytes: status.memory.total(),
+            resident_bytes: resident_bytes(),
+            processor_percent: (100.0 * cores).round() as u64,
             disk_free_bytes: status.disk.as_ref().map_or(0, |disk| disk.free_bytes),
         });
         (self.commands, self.syncs) = (commands, syncs);

@@ -49,6 +49,7 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         problems: problems.iter().map(told).collect(),
         snapshots_failed: status.snapshots.failed,
         is_replaying: status.replay_percent.is_some(),
+        is_starting: !server.replica.has_caught_up(),
         lacks_supervisor: server.config.assignment.is_none(),
         is_sharded: server.config.is_sharded(),
         is_leaving: server.replica.leaving.has_begun(),
@@ -57,6 +58,9 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         has_replica_port: server.config.sentinel_listen.is_some(),
         zone: server.config.zone.clone().unwrap_or_default(),
         is_preferred_leader: server.config.is_preferred_leader(),
+        clocks_ahead_ms: reports.clocks_ahead_ms(),
+        wants_top: super::top::is_asked(server),
+        top: None,
         reaches: Some(reached.map(|id| id.get()).collect()),
     }
 }

@@ -90,7 +90,7 @@ impl View {
         };
         let step = match state.chosen {
             Some(_) => "the new group takes over".to_owned(),
-            None => self.step_of_founders(split, state),
+            None => self.step_of_founders(group, split, state),
         };
         let trouble = self
             .split_trouble(split)
@@ -100,7 +100,7 @@ impl View {
         Some(format!("it is being split for group {} on {hosts}: {step}{trouble}", split.child))
     }
 
-    fn step_of_founders(&self, split: &Split, parent: &SplitState) -> String {
+    fn step_of_founders(&self, group: u8, split: &Split, parent: &SplitState) -> String {
         if let Some(id) = split.founders.iter().find(|id| self.machine(**id).is_none()) {
             return format!(
                 "{} does not answer. Start it, or run `quorate machines split --cancel`",
@@ -121,8 +121,14 @@ impl View {
             (None, None) if founders().any(|it| it.splits.server.is_some()) => {
                 "the new group loads its data".to_owned()
             }
+            (None, None) if founders().all(|it| it.splits.copied_bytes == 0) => {
+                "the group prepares a copy of its data".to_owned()
+            }
             (None, None) => {
-                format!("they have received {}", list(founders().map(|it| Bytes(it.splits.copied_bytes))))
+                let data =
+                    self.leader(group).map(|it| format!(" of about {}", Bytes(it.report.memory_bytes)));
+                let received = list(founders().map(|it| Bytes(it.splits.copied_bytes)));
+                format!("they have received {received}{}", data.unwrap_or_default())
             }
         }
     }

@@ -7,7 +7,7 @@ use quorate_keyspace::{Categories, DatabaseSet, Flags, Spec};
 use super::Handler;
 use crate::commands::{
     acl, backup, channels, configuration, connection, diagnostics, documentation, import, info,
-    maintenance_notices, members, monitor, scripting, server, servers, session, tracking, transaction,
+    maintenance_notices, members, monitor, scripting, server, servers, session, top, tracking, transaction,
 };
 
 /// A command with the function that runs it.
@@ -195,7 +195,7 @@ pub(super) static ROWS: &[Row] = &[
         )
         .in_any_group(),
     row("connection", SLOW, "client|no-touch", 3, "7.2.0", connection::client_no_touch)
-        .about("ON | OFF", "Has no effect: reading a key never changes it."),
+        .about("ON | OFF", "Keeps the reads of this connection from counting for the LRU and LFU policies."),
     row("connection", ADMIN.and(AUDITED), "client|pause", -3, "3.0.0", connection::client_pause)
         .about("timeout [WRITE | ALL]", "Pauses the commands of this server's clients."),
     row("connection", SLOW.and(NOT_IN_MULTI), "client|reply", 3, "3.2.0", connection::client_reply)
@@ -245,7 +245,7 @@ pub(super) static ROWS: &[Row] = &[
         .about("", "Returns what this server knows about all servers, as JSON.")
         .in_any_group(),
     row("server", NO_LOGIN, "group", -1, OURS, servers::group)
-        .about("[VERDICT | MAP | EXPECT splits]", "Returns this server's group, the number of groups, its cluster, whether it leads, and its \
+        .about("[VERDICT | MAP | EXPECT splits | FOR address]", "Returns this server's group, the number of groups, its cluster, whether it leads, and its \
              format level. With VERDICT, returns the health of the group. With MAP, returns its members and their addresses. \
              EXPECT is for proxies."),
     row("server", ADMIN, "log", -1, OURS, servers::log)
@@ -402,6 +402,9 @@ pub(super) static ROWS: &[Row] = &[
         .in_any_group(),
     row("server", CHANGES, "latency|reset", -2, "2.8.13", diagnostics::reset)
         .about("[event [event ...]]", "Forgets the slow commands, as SLOWLOG RESET.")
+        .in_any_group(),
+    row("server", ADMIN, "latency|top", 2, OURS, top::top)
+        .about("", "Returns what has caused the work of all servers of this group in the last second, as JSON.")
         .in_any_group(),
     row("server", FAST, "lolwut", -1, "5.0.0", diagnostics::lolwut)
         .also(Categories::READ)
