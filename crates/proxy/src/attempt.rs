@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use crate::connector::CertifiedUser;
+use crate::connector::ClientOrigin;
 use crate::link::Transport;
 use crate::{Group, connector};
 
@@ -35,7 +35,7 @@ pub(crate) enum Outcome {
 
 /// Pauses according to the number of earlier failures, waits until a server is healthy, and connects to that
 /// server.
-pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32, may_use_spare: bool) -> Attempt {
+pub(crate) fn begin(group: Arc<Group>, origin: ClientOrigin, failures: u32, may_use_spare: bool) -> Attempt {
     Box::pin(async move {
         if failures > 0 {
             let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
@@ -44,7 +44,7 @@ pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32, may_u
         let server = group.health.well_server().await;
         // A spare connection would make the user of a certificate the default user.
         if may_use_spare
-            && user.is_none()
+            && origin.user.is_none()
             && let Some(spare) = group.spare_sockets.own().take(server)
         {
             let clean_up = spare.clean_up(group.health.upstream().login.as_ref());
@@ -54,7 +54,7 @@ pub(crate) fn begin(group: Arc<Group>, user: CertifiedUser, failures: u32, may_u
         let _place = group.connecting.acquire().await;
         let wait = group.health.patience().for_connection();
         let connected = tokio::select! {
-            connected = timeout(wait, Box::pin(connector::connect(&group, server, &user))) => connected,
+            connected = timeout(wait, Box::pin(connector::connect(&group, server, &origin))) => connected,
             () = is_replaced(&group, server) => {
                 return Outcome::Failed(format!("no connection to {}", group.health.server(server)));
             }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::batching;
 use crate::client_socket::ClientSocket;
-use crate::connector::CertifiedUser;
+use crate::connector::ClientOrigin;
 use crate::group_connection::{Command, GroupConnection, Room};
 use crate::group_waits::Stopwatch;
 use crate::groups::{Groups, News};
@@ -51,7 +51,7 @@ struct Slot {
 struct Client {
     groups: Arc<Groups>,
     socket: ClientSocket,
-    user: CertifiedUser,
+    origin: ClientOrigin,
     /// `None` without sharding.
     router: Option<Router>,
     /// Set while a sharded cluster has one group.
@@ -92,7 +92,8 @@ enum Event {
 /// Serves a client until it leaves.
 pub(crate) async fn serve(
     groups: Arc<Groups>,
-    (socket, user): (Box<dyn Socket>, CertifiedUser),
+    socket: Box<dyn Socket>,
+    origin: ClientOrigin,
     port: Option<NodePort>,
 ) {
     groups.metrics.clients.inc();
@@ -100,7 +101,7 @@ pub(crate) async fn serve(
     let mut client = Client::new(groups.clone(), socket, Wakeups::new().await);
     let first = news.borrow_and_update().clone();
     client.router = groups.is_sharded().then(|| groups.router(&first, port.as_ref()));
-    (client.port, client.user) = (port, user);
+    (client.port, client.origin) = (port, origin);
     client.hear(&first);
     let (waker, every) = (client.wakeups.waker(RARE_EVENT), Duration::from_millis(EXTEND_EVERY_MS));
     let mut extend_at = Instant::now() + every;
@@ -134,7 +135,7 @@ impl Client {
     fn new(groups: Arc<Groups>, socket: Box<dyn Socket>, wakeups: Arc<Wakeups>) -> Self {
         Self {
             socket: ClientSocket::new(socket),
-            user: None,
+            origin: ClientOrigin::default(),
             router: None,
             forecast: groups.is_sharded().then(Forecast::default),
             port: None,
@@ -310,7 +311,7 @@ impl Client {
             let connection = GroupConnection::new(
                 self.groups.at(at).clone(),
                 self.router.as_ref().map_or(0, Router::splits),
-                self.user.clone(),
+                self.origin.clone(),
             );
             Box::new(Slot { connection, waker: self.wakeups.waker(1 << at), bytes: (0, 0) })
         });

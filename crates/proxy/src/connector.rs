@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -23,6 +24,14 @@ const NEEDS_SHARING: &str = "the server is full, or its version is too old for c
 
 /// The user that the certificate of a client names, with `--client-cert-user`.
 pub(crate) type CertifiedUser = Option<Arc<[u8]>>;
+
+/// What the proxy tells a server about a client.
+#[derive(Clone, Default)]
+pub(crate) struct ClientOrigin {
+    pub(crate) user: CertifiedUser,
+    /// `None` for a Unix socket.
+    pub(crate) address: Option<SocketAddr>,
+}
 
 /// What one thread knows about one server.
 #[derive(Default)]
@@ -66,7 +75,7 @@ impl Connector {
 pub(crate) async fn connect(
     group: &Arc<Group>,
     server: usize,
-    user: &CertifiedUser,
+    ClientOrigin { user, address }: &ClientOrigin,
 ) -> io::Result<Result<Transport, String>> {
     let name = user.as_deref().unwrap_or_default();
     let name_bytes = u8::try_from(name.len()).map_err(io::Error::other)?;
@@ -85,7 +94,7 @@ pub(crate) async fn connect(
         return Ok(Err(refusal));
     }
     if let Some(known) = group.health.group() {
-        known.verify(&mut connection).await?;
+        known.verify_for(&mut connection, *address).await?;
     }
     Ok(Ok(Transport::Virtual(connection)))
 }

@@ -27,7 +27,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::Group;
 use crate::attempt::{self, Attempt, Outcome};
-use crate::connector::CertifiedUser;
+use crate::connector::ClientOrigin;
 use crate::link::Link;
 use kills::KnownId;
 pub(crate) use kills::KnownIds;
@@ -46,7 +46,7 @@ pub(crate) struct GroupConnection {
     group: Arc<Group>,
     /// The number of splits by which the router routed when it opened this group connection.
     splits: u8,
-    user: CertifiedUser,
+    origin: ClientOrigin,
     relay: Relay,
     out: Output<RawReply>,
     /// The commands that the relay has not received yet.
@@ -95,13 +95,13 @@ pub(crate) struct Room {
 }
 
 impl GroupConnection {
-    pub(crate) fn new(group: Arc<Group>, splits: u8, user: CertifiedUser) -> Self {
+    pub(crate) fn new(group: Arc<Group>, splits: u8, origin: ClientOrigin) -> Self {
         let wait_ms = milliseconds(group.settings.wait);
         let mut relay = Relay::default().with_pool().behind_router(group.health.is_of_group());
         relay.retry_for(wait_ms);
         Self {
             splits,
-            user,
+            origin,
             relay,
             out: Output::default(),
             inbox: VecDeque::new(),
@@ -402,7 +402,7 @@ impl GroupConnection {
             return false;
         }
         let begin =
-            || attempt::begin(self.group.clone(), self.user.clone(), self.failures, self.relay.is_new());
+            || attempt::begin(self.group.clone(), self.origin.clone(), self.failures, self.relay.is_new());
         let Poll::Ready(outcome) = self.attempt.get_or_insert_with(begin).as_mut().poll(context) else {
             return false;
         };

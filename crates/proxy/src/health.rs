@@ -290,10 +290,30 @@ impl Health {
         }
     }
 
-    /// Checks the server in use. Only a good answer on the kept connection counts, or silence. Anything else
-    /// is checked again on a new connection.
-    async fn check_again(&self, server: usize) -> io::Result<Option<String>> {
-        let patience = self.patience().for_one();
+    /// Checks one server. The server in use gets more time while it says that its group serves: it may only
+    /// be behind after a burst of slow writes, and leaving it would disconnect subscribers.
+    async fn check_one(&self, server: usize) -> io::Result<Option<String>> {
+        let patience = *self.patience();
+        if self.chosen() != (Choice { server, is_well: true }) {
+            return self.check_again(server, patience.for_one()).await;
+        }
+        let (upstream, name) = (self.upstream(), self.server(server));
+        let gives_up = async {
+            tokio::join!(
+                sleep(patience.for_one()),
+                questions::until_unwell(&upstream, &name, patience.for_one())
+            )
+        };
+        tokio::select! {
+            biased;
+            checked = self.check_again(server, patience.for_lag()) => checked,
+            _ = gives_up => Err(late(patience.for_one())),
+        }
+    }
+
+    /// Only a good answer on the kept connection counts, or silence. Anything else is checked again on a new
+    /// connection.
+    async fn check_again(&self, server: usize, patience: Duration) -> io::Result<Option<String>> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(group) = self.claim.as_ref().filter(|_| self.trouble().is_empty()) {
             let ask = async {
@@ -396,7 +416,7 @@ impl Health {
         choice.server = server;
         let began = Instant::now();
         let checked = match leader {
-            Ok(_) => Ok(self.check_again(server).await),
+            Ok(_) => Ok(self.check_one(server).await),
             Err(unknown) => Err(unknown),
         };
         let refusal = match checked {

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
-use crate::connector::CertifiedUser;
+use crate::connector::{CertifiedUser, ClientOrigin};
 use crate::groups::Groups;
 use crate::nodes::NodePort;
 use crate::threads::Threads;
@@ -143,6 +143,7 @@ enum Arrival {
 
 impl Arrival {
     async fn serve(self, groups: Arc<Groups>, mut node: Option<NodePort>) -> io::Result<()> {
+        let address = if let Self::Tcp(stream) = &self { stream.peer_addr().ok() } else { None };
         let (socket, user): (Box<dyn Socket>, CertifiedUser) = match self {
             Self::Unix(stream) => (Box::new(UnixStream::from_std(stream)?), None),
             Self::Tcp(stream) => {
@@ -156,7 +157,7 @@ impl Arrival {
                 }
             }
         };
-        client::serve(groups, (socket, user), node).await;
+        client::serve(groups, socket, ClientOrigin { user, address }, node).await;
         Ok(())
     }
 }

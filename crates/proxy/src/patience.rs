@@ -38,6 +38,13 @@ impl Patience {
         (RESERVE * self.recent.into_iter().max().unwrap_or_default()).clamp(USUAL, self.ceiling)
     }
 
+    /// How long the server in use may take if it is only behind. This check and the recent ones may use each
+    /// other's time. So a single lag may last almost two seconds, but a server that stays slow gains nothing.
+    pub(crate) fn for_lag(&self) -> Duration {
+        let unused: Duration = (USUAL * RECENT_CHECKS as u32).saturating_sub(self.recent.into_iter().sum());
+        self.for_one().max(USUAL + unused)
+    }
+
     /// How long all servers may then take, on new connections. Usually a second.
     pub(crate) fn for_all(&self) -> Duration {
         self.for_one() * 5 / 2
@@ -99,6 +106,18 @@ mod tests {
         (0..RECENT_CHECKS).for_each(|_| patience.one_took(ms(2)));
         patience.one_took(ms(390));
         assert_eq!(patience.for_one(), USUAL);
+    }
+
+    #[test]
+    fn only_a_rare_lag_may_be_long() {
+        let mut patience = Patience::default();
+        assert_eq!(patience.for_lag(), ms(2_000));
+        patience.one_took(ms(900));
+        assert_eq!([patience.for_one(), patience.for_lag()], [USUAL, ms(1_100)]);
+        patience.one_took(ms(900));
+        assert_eq!(patience.for_lag(), USUAL);
+        (0..RECENT_CHECKS).for_each(|_| patience.one_took(ms(1)));
+        assert_eq!(patience.for_lag(), ms(1_996));
     }
 
     #[test]

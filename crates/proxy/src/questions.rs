@@ -1,8 +1,10 @@
 //! Asks servers and other proxies to describe themselves, with the command `GROUP`, which needs no login.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_basis::address::Address;
@@ -15,9 +17,12 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::Claim;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::known_sharding::KnownSharding;
+
+/// How often [`until_unwell`] asks within the time for which a server may be silent.
+const VERDICTS_PER_SILENCE: u32 = 4;
 
 /// An answer to `GROUP`, and the connection on which it has come.
 pub(crate) type Heard = io::Result<(GroupReply, Box<dyn Socket>)>;
@@ -72,7 +77,24 @@ impl KnownGroup {
     /// Fails unless the server of this connection belongs to the known cluster, and agrees with the other
     /// groups about the sharding.
     pub(crate) async fn verify(&self, socket: &mut dyn Socket) -> io::Result<()> {
-        let GroupReply { cluster: name, sharding, .. } = said_by(socket, self.numbers).await?;
+        self.verify_for(socket, None).await
+    }
+
+    /// Like [`Self::verify`], and tells the server the address of the client that will use the connection.
+    pub(crate) async fn verify_for(
+        &self,
+        socket: &mut dyn Socket,
+        client: Option<SocketAddr>,
+    ) -> io::Result<()> {
+        let mut reply = None;
+        if let Some(client) = client {
+            reply = GroupReply::parse(&call(socket, &["GROUP", "FOR", &client.to_string()]).await?);
+        }
+        let GroupReply { cluster: name, sharding, .. } = match reply {
+            Some(reply) => checked(reply, self.numbers)?,
+            // A server of version 0.4 does not know `FOR`.
+            None => said_by(socket, self.numbers).await?,
+        };
         if !self.claim.accepts(&name) {
             return Err(io::Error::other(
                 "it belongs to another cluster than before. If this group was restored, restart all proxies",
@@ -143,9 +165,12 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
 
 /// Sends `GROUP`, and fails unless the server reports this group, and this number of groups before any split.
 /// A proxy is group 0, and reports the number of groups that it knows.
-async fn said_by(socket: &mut dyn Socket, [group, groups]: [u8; 2]) -> io::Result<GroupReply> {
+async fn said_by(socket: &mut dyn Socket, numbers: [u8; 2]) -> io::Result<GroupReply> {
     let reply = GroupReply::parse(&Frame::Array(ask(socket, &["GROUP"]).await?));
-    let reply = reply.ok_or_else(|| io::Error::other("its answer to GROUP is not that of Quorate"))?;
+    checked(reply.ok_or_else(|| io::Error::other("its answer to GROUP is not that of Quorate"))?, numbers)
+}
+
+fn checked(reply: GroupReply, [group, groups]: [u8; 2]) -> io::Result<GroupReply> {
     let founding = reply.sharding.founding_groups();
     if reply.group != group || founding < groups || founding > groups && group > 0 {
         return Err(io::Error::other(format!(
@@ -162,6 +187,22 @@ pub(crate) async fn verdict(socket: &mut dyn Socket) -> io::Result<(Condition, O
     let text = |at: usize| Some(String::from_utf8_lossy(items.get(at)?.as_text()?).into_owned());
     let verdict = Verdict::parse(&text(0).ok_or(io::ErrorKind::InvalidData)?);
     Ok((verdict.condition, text(1).and_then(|address| address.parse().ok())))
+}
+
+/// Asks a server for its verdict again and again. Returns when the server says that its group does not serve,
+/// or has been silent for this time. A server that is behind with its log still answers at once.
+pub(crate) async fn until_unwell(upstream: &Upstream, server: &Arc<str>, silence: Duration) {
+    let mut deadline = Instant::now() + silence;
+    let pause = silence / VERDICTS_PER_SILENCE;
+    // Most callers stop waiting during this pause, and so cause no connection.
+    sleep(pause).await;
+    let Ok(Ok(mut socket)) = timeout_at(deadline, connect(upstream, server)).await else { return };
+    while let Ok(Ok((condition, _))) = timeout_at(deadline, verdict(&mut socket)).await
+        && condition != Condition::NotServing
+    {
+        deadline = Instant::now() + silence;
+        sleep(pause).await;
+    }
 }
 
 /// Asks a server or a proxy where the groups are. `None` if it does not answer, or its version has no map.

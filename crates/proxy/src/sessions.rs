@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Group;
 use crate::attempt::{self, Outcome};
-use crate::connector::CertifiedUser;
+use crate::connector::{CertifiedUser, ClientOrigin};
 use crate::link::Transport;
 use crate::questions::call_within;
 
@@ -239,7 +239,8 @@ impl Closer {
     }
 
     async fn connect(&mut self, failures: u32) -> Result<Transport, Failure> {
-        let attempt = attempt::begin(self.group.clone(), self.owner.certified.clone(), failures, false);
+        let origin = ClientOrigin { user: self.owner.certified.clone(), address: None };
+        let attempt = attempt::begin(self.group.clone(), origin, failures, false);
         let Outcome::Connected { mut transport, .. } = attempt.await else { return Err(Failure::Temporary) };
         if !self.owner.login.is_empty() {
             call(&mut transport, &self.owner.login).await?;

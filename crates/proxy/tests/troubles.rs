@@ -15,23 +15,33 @@ use quorate_resp::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 const CLIENT_MEMORY_MAX: u64 = 50 << 20;
 
 /// The commands that the servers have received, except session commands and health checks.
 type Received = Arc<Mutex<Vec<String>>>;
 
+/// The state of one mock server.
+#[derive(Default)]
+struct Mock {
+    received: Received,
+    /// After `LAG milliseconds verdict`: the server answers health checks only from this time on, and has this
+    /// verdict.
+    lag: Mutex<Option<(Instant, String)>>,
+}
+
 /// Starts a mock server that stops and closes all its connections when it gets the command `CRASH`. Returns
 /// its address.
 async fn server(received: Received) -> Arc<str> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
+    let mock = Arc::new(Mock { received, ..Mock::default() });
     tokio::spawn(async move {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
-                accepted = listener.accept() => drop(connections.spawn(serve(accepted.unwrap().0, received.clone()))),
+                accepted = listener.accept() => drop(connections.spawn(serve(accepted.unwrap().0, mock.clone()))),
                 Some(has_crashed) = connections.join_next() => if has_crashed.unwrap() { return },
             }
         }
@@ -39,7 +49,7 @@ async fn server(received: Received) -> Arc<str> {
     address.into()
 }
 
-async fn serve(mut stream: TcpStream, received: Received) -> bool {
+async fn serve(mut stream: TcpStream, mock: Arc<Mock>) -> bool {
     let mut decoder = CommandDecoder::new(CommandLimits::default());
     let mut input = BytesMut::new();
     decoder.set_authenticated(true);
@@ -47,13 +57,27 @@ async fn serve(mut stream: TcpStream, received: Received) -> bool {
         while let Some(Incoming::Command(command)) = decoder.decode(&mut input).unwrap() {
             let words: Vec<_> =
                 command.arguments().iter().map(|word| String::from_utf8_lossy(word)).collect();
+            let lag = mock.lag.lock().unwrap().clone();
+            let verdict = lag.as_ref().map_or("Healthy", |(_, verdict)| verdict).replace('_', " ");
+            let verdict = format!("*1\r\n+{verdict}\r\n");
+            if let Some((end, _)) = lag.filter(|_| words[0] == "DBSIZE") {
+                sleep_until(end.into()).await;
+            }
             let reply = match &*words[0] {
+                "LAG" => {
+                    let end = Instant::now() + Duration::from_millis(words[1].parse().unwrap());
+                    *mock.lag.lock().unwrap() = Some((end, words[2].to_string()));
+                    "+done\r\n"
+                }
+                "HAS-LAGGED" if mock.lag.lock().unwrap().is_some() => "+yes\r\n",
+                "HAS-LAGGED" => "+no\r\n",
+                "GROUP" if words.get(1).is_some_and(|word| word == "VERDICT") => &verdict,
                 "SESSION" if words[1] == "OPEN" => "$2\r\ns1\r\n",
                 "SESSION" => "+OK\r\n",
                 "GROUP" if words.get(1).is_some_and(|word| word == "SHARE") => "-ERR unknown subcommand\r\n",
                 "DBSIZE" | "ONCE" => ":0\r\n",
                 _ => {
-                    received.lock().unwrap().push(words.join(" "));
+                    mock.received.lock().unwrap().push(words.join(" "));
                     "+done\r\n"
                 }
             };
@@ -148,6 +172,31 @@ async fn a_command_that_ends_servers_does_not_end_all_of_them() {
     assert_eq!(client.call("INCR n").await, "done");
     assert_eq!(other.call("GET n").await, "done");
     assert_eq!(*received.lock().unwrap(), ["INCR n", "CRASH", "CRASH", "INCR n", "GET n"]);
+}
+
+/// Whether the proxy uses its server for all of this time, after that server has got this command.
+async fn stays_after(command: &str, time: Duration) -> bool {
+    let mut client = proxy(vec![server(Received::default()).await, server(Received::default()).await]).await;
+    assert_eq!(client.call(command).await, "done");
+    let begun = Instant::now();
+    while begun.elapsed() < time {
+        if client.call("HAS-LAGGED").await == "no" {
+            return false;
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    true
+}
+
+#[tokio::test]
+async fn the_proxy_stays_with_a_server_that_is_behind_for_a_moment() {
+    assert!(stays_after("LAG 1100 Healthy", Duration::from_secs(2)).await);
+}
+
+#[tokio::test]
+async fn the_proxy_leaves_a_server_that_stays_behind_or_does_not_serve() {
+    assert!(!stays_after("LAG 60000 Healthy", SOON).await);
+    assert!(!stays_after("LAG 1900 Not_serving", SOON).await);
 }
 
 #[tokio::test]

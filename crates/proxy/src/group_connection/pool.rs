@@ -20,7 +20,7 @@ impl GroupConnection {
     pub(super) fn exchange_sessions(&mut self) {
         // The relay releases a spare session that is too old, and asks again.
         while self.relay.wants_session() {
-            let spare = self.group.sessions.take_spare(&self.user, &self.relay.login());
+            let spare = self.group.sessions.take_spare(&self.origin.user, &self.relay.login());
             self.relay.offer_session(spare, &mut self.out);
         }
         self.take_released_sessions();
@@ -28,7 +28,7 @@ impl GroupConnection {
 
     fn take_released_sessions(&mut self) {
         while let Some(session) = self.relay.take_released_session() {
-            sessions::release(&self.group, &self.user, session);
+            sessions::release(&self.group, &self.origin.user, session);
         }
     }
 
