@@ -20,6 +20,7 @@ pub(crate) mod restore;
 mod skip;
 mod snapshot;
 mod status;
+mod top;
 mod upgrade;
 mod users;
 
@@ -57,5 +58,6 @@ pub(crate) use quorate_tool::exit;
 pub(crate) use skip::{SkipArgs, skip};
 pub(crate) use snapshot::{SnapshotArgs, snapshot};
 pub(crate) use status::{StatusArgs, status};
+pub(crate) use top::{TopArgs, top};
 pub(crate) use upgrade::{UpgradeArgs, upgrade};
 pub(crate) use users::{UsersArgs, users};

@@ -9,6 +9,7 @@
 //! | `demo` | `demo`: three servers on this machine |
 //! | `keys` | `put`, `append`, `get` and `del` |
 //! | `status` | `status`: the health of the cluster |
+//! | `top` | `top`: what causes the work |
 //! | `init`, `machines` | the settings of a new cluster, and which machines hold which groups |
 //! | `installation` | the settings file of this machine, from which the tools take their defaults |
 //! | `config` | `config set`: changes a setting on all servers |
@@ -73,6 +74,8 @@ enum Command {
     /// Shows whether the cluster serves, and the state of each server. Exits with 1 if the cluster does not
     /// serve
     Status(cli::StatusArgs),
+    /// Shows which databases, users, clients, commands, scripts and keys cause the work, and who waits
+    Top(cli::TopArgs),
     /// Creates the cluster, and lists, adds, replaces and removes its machines
     Machines(cli::MachinesArgs),
     /// Lists, adds, removes and replaces the servers of one group
@@ -127,6 +130,7 @@ fn main() -> ExitCode {
         Command::Serve(config) => quorate_supervisor::run(*config),
         Command::Init(args) => cli::exit(cli::init(&args)),
         Command::Machines(args) => cli::exit(cli::machines(&args)),
+        Command::Top(args) => cli::exit(cli::top(&args)),
         Command::Databases(args) => cli::exit(cli::databases(&args)),
         Command::Config(args) => cli::exit(cli::config(&args)),
         Command::Proxy(args) => cli::exit(cli::proxy(args, &notes)),

@@ -1,9 +1,11 @@
 //! `quorate databases`: lists the databases, and sets their memory limits and eviction policies.
 
+use std::io::{self, IsTerminal as _};
+
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_basis::database_figures::{DatabaseFigures, of_cluster, of_group};
 use quorate_basis::units::parse_bytes;
-use quorate_basis::wording::Bytes;
+use quorate_basis::wording::{Bytes, plural};
 use quorate_keyspace::{DATABASES, EvictionPolicy};
 use quorate_tool::groups::of_group as in_group;
 
@@ -46,6 +48,9 @@ enum DatabasesCommand {
         /// volatile-ttl. With default, it follows the servers' setting of this name
         #[arg(long, value_name = "POLICY", value_parser = parse_policy, group = "settings")]
         memory_policy: Option<&'static str>,
+        /// Does not ask before keys are evicted. Without a terminal, the command never asks
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -60,7 +65,10 @@ pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
     match args.command {
         DatabasesCommand::List { json } => list(&args.target.coverage()?.targets, json),
-        DatabasesCommand::Set { database, memory_max, memory_policy } => {
+        DatabasesCommand::Set { database, memory_max, memory_policy, yes } => {
+            if !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
+                confirm_eviction(&args.target, database, memory_max, memory_policy)?;
+            }
             let mut words = vec!["DATABASE".to_owned(), "SETLIMITS".to_owned(), database.to_string()];
             words
                 .extend(memory_max.into_iter().flat_map(|bytes| ["MAXMEMORY".to_owned(), bytes.to_string()]));
@@ -79,6 +87,36 @@ pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
             Ok(print(format!("database {database} has {settings}\n"))?)
         }
     }
+}
+
+/// Asks the operator if these settings would evict keys at once.
+fn confirm_eviction(
+    target: &Target,
+    number: u8,
+    bytes_max: Option<u64>,
+    policy: Option<&str>,
+) -> Result<(), Failed> {
+    // A user who may change the settings may lack the permission for `INFO`.
+    let Ok(infos) = ask_infos(&target.coverage()?.targets) else { return Ok(()) };
+    let databases = figures(infos.iter().map(|group| group.iter().collect()));
+    let Some(database) = databases.iter().find(|it| it.number == number) else { return Ok(()) };
+    let policy = match policy {
+        Some(DEFAULT) => infos.iter().flatten().next().map_or("", |info| info.text("maxmemory_policy")),
+        Some(policy) => policy,
+        None => &database.policy,
+    };
+    let limit = bytes_max.unwrap_or(database.memory_bytes_max);
+    if limit == 0 || database.memory_bytes <= limit || !policy.parse().is_ok_and(EvictionPolicy::evicts) {
+        return Ok(());
+    }
+    print(format!(
+        "database {number} has {} in {}. To reach {}, the policy {policy} deletes up to {} of them at once.\n",
+        Bytes(database.memory_bytes),
+        plural(database.keys, "key"),
+        Bytes(limit),
+        Bytes(database.memory_bytes - limit)
+    ))?;
+    quorate_tool::ask_to_continue()
 }
 
 /// Sends this command to all groups, so that each of them has the settings of every database.
@@ -136,7 +174,8 @@ fn leaders(groups: &[Target]) -> Result<Vec<(Leader, Report)>, Failed> {
     (1..).zip(groups).map(find).collect()
 }
 
-fn list(groups: &[Target], is_json: bool) -> Result<(), Failed> {
+/// The `INFO` of the servers of each group.
+fn ask_infos(groups: &[Target]) -> Result<Vec<Vec<Info>>, Failed> {
     let mut infos = Vec::new();
     for (number, (_, report)) in (1..).zip(leaders(groups)?) {
         let up = report.members.iter().filter(|member| member.health == "up");
@@ -147,7 +186,11 @@ fn list(groups: &[Target], is_json: bool) -> Result<(), Failed> {
         }
         infos.push(Vec::from_iter(answers.into_iter().flatten()));
     }
-    let databases = figures(infos.iter().map(|group| group.iter().collect()));
+    Ok(infos)
+}
+
+fn list(groups: &[Target], is_json: bool) -> Result<(), Failed> {
+    let databases = figures(ask_infos(groups)?.iter().map(|group| group.iter().collect()));
     Ok(print(match (is_json, databases.is_empty()) {
         (true, _) => format!("{}\n", serde_json::json!(databases)),
         (false, true) => "no database is in use\n".to_owned(),

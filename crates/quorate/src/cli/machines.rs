@@ -26,7 +26,7 @@ mod repair;
 mod restore;
 mod split;
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -170,12 +170,6 @@ impl MachinesArgs {
         if !io::stdin().is_terminal() {
             return Err(Failed::not_executed("nothing was changed: confirm on a terminal, or with --yes"));
         }
-        write!(io::stderr().lock(), "Continue? [y/N] ")?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        match &*answer.trim().to_ascii_lowercase() {
-            "y" | "yes" => Ok(()),
-            _ => Err(Failed::not_executed("nothing was changed")),
-        }
+        quorate_tool::ask_to_continue()
     }
 }

@@ -1,5 +1,6 @@
 //! `quorate status`: whether the cluster serves, in one sentence, then one line for each server.
 
+mod indexes;
 pub(super) mod overview;
 mod sharded;
 mod supervisors;
@@ -44,9 +45,9 @@ const OF_CLUSTER: [Kind; 4] = [Kind::NoMajority, Kind::NoLeader, Kind::ServersMi
 const BAD_CERTIFICATE: &str = "invalid peer certificate";
 
 /// The time between two updates of `--watch`.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+pub(super) const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// Moves the cursor of a terminal to the top left corner, and deletes everything after it.
-const CLEAR: &str = "\x1b[H\x1b[J";
+pub(super) const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// The heading of each column, and the field of `INFO` that it shows.
 const COLUMNS: [(&str, &str); 12] = [
@@ -110,7 +111,7 @@ type Serving = Result<Result<Report, Failed>, Failed>;
 
 /// Asks all of these servers at the same time.
 fn ask_infos(servers: &[Address], wait: Duration) -> Vec<Result<Info, String>> {
-    let ask_info = |server| Info::parse(&ask(server, &["INFO", "default", "machines"], wait)?);
+    let ask_info = |server| Info::parse(&ask(server, &["INFO", "default", "machines", "indexes"], wait)?);
     std::thread::scope(|scope| {
         let ask = |server| scope.spawn(move || ask_info(server).map_err(|error| error.to_string()));
         let asked: Vec<_> = servers.iter().map(ask).collect();
@@ -205,7 +206,9 @@ fn look(args: &StatusArgs, wait: Duration, direct: impl FnOnce() -> Option<Diagn
         Some(diagnosis) => supervisors::verdict(diagnosis, of_group.clone()),
         None => of_group.clone(),
     };
-    let notes = diagnosis.as_ref().map(|it| supervisors::notes(it, &answers)).unwrap_or_default();
+    let mut notes = diagnosis.as_ref().map(|it| supervisors::notes(it, &answers)).unwrap_or_default();
+    let mut search = indexes::report([answers.clone()].into_iter());
+    notes.append(&mut search.notes);
     let is_contradicted = of_group.is_healthy() && verdict != of_group;
     let databases = databases::figures([answers].into_iter());
     let backups = group.backups().unwrap_or_default();
@@ -213,6 +216,7 @@ fn look(args: &StatusArgs, wait: Duration, direct: impl FnOnce() -> Option<Diagn
         true => {
             let mut status = group.to_json(&verdict);
             status["databases"] = json!(databases);
+            status["search"] = json!(search);
             status["backups"] = json!(backups);
             status["notes"] = notes.into();
             format!("{status}\n")
@@ -221,6 +225,7 @@ fn look(args: &StatusArgs, wait: Duration, direct: impl FnOnce() -> Option<Diagn
             lines([verdict.to_string()].into_iter().chain(notes))
                 + &group.describe(diagnosis.as_ref())
                 + &databases::describe_in_status(&databases)
+                + &indexes::describe(&search)
                 + &describe_backups(backups)
         }
     };

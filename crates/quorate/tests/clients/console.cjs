@@ -4,7 +4,7 @@ const assert = require("node:assert");
 const { chromium } = require("playwright-core");
 const { check } = require("./console_checks.cjs");
 
-const VIEWS = ["", "activity", "slow", "clients", "keys?prefix=&db=0"];
+const VIEWS = ["", "top", "activity", "slow", "clients", "keys?prefix=&db=0"];
 const SIZES = [[1280, "light"], [360, "dark"], [360, "light"], [1280, "dark"]];
 const WAIT = { timeout: 30000 };
 
@@ -22,6 +22,7 @@ const WAIT = { timeout: 30000 };
   await headline("Healthy: 3 of 3 servers are up, 1 may fail.");
   await page.getByText("1 key", { exact: true }).waitFor(WAIT);
   await page.getByRole("table", { name: "Databases" }).getByRole("row", { name: /Database 5.*allkeys-lfu/ }).waitFor(WAIT);
+  await page.getByRole("table", { name: "Search indexes" }).getByRole("row", { name: /<b>books<\/b>.*built/ }).waitFor(WAIT);
   const advised = await page.evaluate(() => h("div", {}, advice("Run `quorate status`.")).textContent);
   assert.ok(advised.startsWith("Run quorate status.quorate status"), advised);
   const visit = async (moment) => {

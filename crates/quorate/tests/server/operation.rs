@@ -6,3 +6,4 @@ pub(crate) mod http;
 pub(crate) mod installed;
 pub(crate) mod settings;
 pub(crate) mod setup_mistakes;
+pub(crate) mod top;

@@ -97,6 +97,8 @@ pub(super) struct Move<'a> {
     /// For each group and each member that joins it: the bytes of the snapshot, and the log index, that the
     /// member has reached so far.
     furthest: BTreeMap<(u8, u64), (u64, u64)>,
+    /// For each group and machine: the highest percentage of the log that its server has applied.
+    replayed: BTreeMap<(u8, u64), u64>,
     /// The steps that this command may still take.
     steps_left: usize,
     /// The latest step that a leader has accepted, and the index of the membership from which it was planned.
@@ -115,6 +117,7 @@ impl<'a> Move<'a> {
             patience,
             in_trouble: None,
             furthest: BTreeMap::new(),
+            replayed: BTreeMap::new(),
             steps_left: 0,
             taken: None,
         }
@@ -199,10 +202,25 @@ impl<'a> Move<'a> {
         self.steps_left = STEPS_FACTOR * (planned + 1);
         loop {
             let view = self.cluster.look().await?;
+            self.follow_replays(&view);
             match self.advance(&view).await {
                 Ok(true) => return Ok(print(self.summary(&view))?),
                 Ok(false) => self.patience.progress(),
                 Err(setback) => self.patience.bear(setback).await?,
+            }
+        }
+    }
+
+    /// Counts it as progress if a server has applied more of its log. A server that loses ground, or starts
+    /// again and again, reaches no higher percentage.
+    fn follow_replays(&mut self, view: &View) {
+        for machine in &view.machines {
+            for (group, server) in &machine.servers {
+                let highest = self.replayed.entry((*group, machine.id)).or_default();
+                if let Some(percent) = server.report.replay_percent.filter(|percent| percent > highest) {
+                    *highest = percent;
+                    self.patience.advance();
+                }
             }
         }
     }
@@ -337,8 +355,9 @@ impl<'a> Move<'a> {
                     text = format!("{text}, and the leader gets no answer from {peer}");
                 }
                 let problems = view.servers(group).flat_map(|(_, server)| &server.report.problems);
-                let causes =
-                    problems.filter(|(name, _)| ["cannot-catch-up", "snapshot-failed"].contains(&&**name));
+                let causes = problems.filter(|(name, _)| {
+                    ["cannot-catch-up", "writes-paced", "snapshot-failed"].contains(&&**name)
+                });
                 causes.fold(text, |text, (_, cause)| format!("{text}; {cause}"))
             }
         })
@@ -370,7 +389,14 @@ impl<'a> Move<'a> {
             })
         };
         let behind = self.named.iter().chain(&self.receivers).find(is_behind);
-        behind.map(|id| format!("{} has not caught up in all its groups", view.name(*id)))
+        behind.map(|id| {
+            let servers = view.machine(*id).into_iter().flat_map(|machine| &machine.servers);
+            let replays = servers.filter_map(|(group, it)| Some((group, it.report.replay_percent?)));
+            let text = format!("{} has not caught up in all its groups", view.name(*id));
+            replays.fold(text, |text, (group, percent)| {
+                format!("{text}; it has applied {percent} % of the log of group {group}")
+            })
+        })
     }
 
     fn summary(&self, view: &View) -> String {

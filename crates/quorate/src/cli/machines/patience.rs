@@ -54,7 +54,7 @@ impl Patience {
 
     /// Notes progress in a step that changes nothing yet.
     pub(super) fn advance(&mut self) {
-        self.moved = Instant::now();
+        self.moved = self.moved.max(Instant::now());
     }
 
     /// Notes that the command has changed something, or that a change has advanced.

@@ -81,11 +81,13 @@ pub(super) fn look(
     let busy = busy_machine(&looks).filter(|_| map.machines.is_empty() && diagnosis.is_none());
     notes.extend(problems.into_iter().chain(users.notes()).chain(busy));
     let databases = databases::figures(looks.iter().map(|look| look.status.answers().collect()));
+    let mut search = super::indexes::report(looks.iter().map(|look| look.status.answers().collect()));
+    notes.append(&mut search.notes);
     let backups = BackupAges::of_cluster(looks.iter().filter_map(|look| look.status.backups()));
     if is_json {
         let objects: Vec<_> = looks.iter().zip(&verdicts).map(|(look, it)| look.status.to_json(it)).collect();
         let machines = overview.machines_in_json();
-        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "machines": machines, "groups": objects, "databases": databases, "backups": backups });
+        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "machines": machines, "groups": objects, "databases": databases, "search": search, "backups": backups });
         return Outcome { text: format!("{status}\n"), is_serving, is_contradicted };
     }
     let tables = overview.tables(verdicts.iter().map(|verdict| verdict.condition.words()));
@@ -96,6 +98,7 @@ pub(super) fn look(
         text: lines([verdict].into_iter().chain(notes))
             + &tables
             + &databases::describe_in_status(&databases)
+            + &super::indexes::describe(&search)
             + &describe_backups(backups)
             + &groups,
         is_serving,

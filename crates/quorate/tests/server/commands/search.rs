@@ -1,6 +1,8 @@
 //! Search indexes with real servers: failovers, users, caches, groups and migrations.
 
-use quorate_harness::{Client, Cluster, Machines, Redis, Server, assert_says, bulk, eventually, words};
+use quorate_harness::{
+    Client, Cluster, Machines, Redis, Server, assert_says, bulk, eventually, run_merged, words,
+};
 use quorate_resp::Frame;
 
 use crate::migration::live::start_import;
@@ -73,7 +75,18 @@ fn a_search_is_complete_at_once_and_after_a_failover_and_a_snapshot() {
     let (mut client, count) =
         (cluster.server(leader).client(), ("ft.search i @g:{g3} limit 0 0", "*1 :2000 "));
     add(&mut client, 0..20_000);
-    answers(&mut client, &[CREATE, count, ("bgsave", "+")]);
+    answers(&mut client, &[CREATE, count]);
+    client.call_all(&["select 1", CREATE.0, "multi"]);
+    answers(
+        &mut client,
+        &[
+            ("hset d:z n 1", "+QUEUED"),
+            ("hset d:y n 1", "+QUEUED"),
+            ("exec", "*2 :1 :1"),
+            ("expire d:z 900", ":1"),
+        ],
+    );
+    answers(&mut client, &[("bgsave", "+")]);
     eventually("the snapshot", || client.number("quorate_snapshot_index") > 0);
     cluster.kill_and_restart(leader);
     cluster.serving();
@@ -81,6 +94,7 @@ fn a_search_is_complete_at_once_and_after_a_failover_and_a_snapshot() {
         answers(&mut client, &[count]);
         await_build(&mut client);
         assert_eq!(info(&mut client, "num_docs"), Frame::Integer(20_000));
+        answers(&mut client, &[("select 1", "+OK"), ("ft.search i * nocontent", "*3 :2 $3 d:z $3 d:y")]);
     }
 }
 
@@ -100,6 +114,47 @@ fn a_full_cache_builds_an_index_and_refuses_no_write() {
         assert_eq!(info(&mut client, "num_docs"), client.call(&["DBSIZE"]));
         assert!(server.number("used_memory") < (2 << 20) * 21 / 20);
     }
+}
+
+fn status(server: &Server) -> String {
+    run_merged(&["status", "--servers", &server.address().to_string()], b"").1
+}
+
+#[test]
+fn a_build_that_cannot_finish_evicts_nothing_and_is_a_problem() {
+    for limit in ["config set maxmemory", "database setlimits 0 maxmemory"] {
+        let server = server(&["--memory-policy", "volatile-lru"]);
+        let mut client = server.client();
+        add(&mut client, 0..10_000);
+        let limit_bytes = server.number("used_memory") * 3 / 2;
+        answers(&mut client, &[(&format!("{limit} {limit_bytes}"), "+OK")]);
+        answers(&mut client, &[("set lock x nx ex 900", "+OK"), CREATE]);
+        eventually("the problem", || status(&server).contains("the index \"i\" in database 0 lacks memory"));
+        answers(&mut client, &[("set lock x nx ex 900", "$-1"), ("ft.search i * limit 0 0", "*1 :10000")]);
+        answers(&mut client, &[(&format!("{limit} 64mb"), "+OK")]);
+        await_build(&mut client);
+        eventually("the end of the problem", || status(&server).starts_with("Healthy"));
+    }
+}
+
+#[test]
+fn status_shows_the_indexes_and_notes_a_reader_who_can_change_one() {
+    let server = server(&[]);
+    let mut client = server.client();
+    add(&mut client, 0..7);
+    answers(&mut client, &[("hset d:1 n wrong", ":0")]);
+    client.call_all(&[
+        CREATE.0,
+        "ft.create \x1b[2J prefix 1 e: schema n numeric",
+        "acl setuser meddler on >p %R~d:* +@all -@dangerous +info",
+        "acl setuser reader on >p %R~d:* +@read",
+        "acl setuser writer on >p ~d:* +@all",
+    ]);
+    let text = Vec::from_iter(status(&server).split_whitespace()).join(" ");
+    assert_says(&text, &["Healthy", "0 i 100 %", "K 6 0 1", "\\u{1b}[2J", "user \"meddler\" may only read"]);
+    assert_eq!(text.matches("may only read").count(), 1, "{text}");
+    answers(&mut client, &[("auth meddler p", "+OK")]);
+    assert_eq!(client.call(&["INFO", "indexes"]), bulk(""));
 }
 
 #[test]
@@ -149,6 +204,7 @@ fn only_the_group_of_a_whole_database_answers() {
             &mut client,
             &[(select, "+OK"), CREATE, ("hset d:1 g x", ":1"), found, ("del d:1", ":1"), (count, "*1 :0")],
         );
+        answers(&mut client, &[("hset d:2 n 5", ":1"), ("ft.aggregate i * load 1 n", "*2 :1 *2 $1 n $1 5")]);
     }
     // The commands of one pipeline make the proxy ask for stored reads, which a search cannot be.
     let transaction =

@@ -47,6 +47,22 @@ fn tracking_all_keys_keeps_the_earlier_prefixes() {
 }
 
 #[test]
+fn a_key_that_a_long_script_reads_late_is_invalidated() {
+    let server = Server::alone(&[]);
+    server.serving_at_newest_level();
+    let mut client = server.client();
+    client.call(&["HELLO", "3"]);
+    assert_eq!(client.call(&["CLIENT", "TRACKING", "ON"]), ok());
+    assert_eq!(
+        client.call(&["EVAL_RO", "for i = 1, 1e6 do end return redis.call('get', 'k')", "0"]),
+        Frame::Null
+    );
+    assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
+    let next = client.call(&["EXISTS", "other"]);
+    assert!(matches!(next, Frame::Push(_)), "{next:?}");
+}
+
+#[test]
 fn the_keys_of_newer_commands_have_the_flags_of_redis() {
     let server = Server::alone(&[]);
     let cases = [

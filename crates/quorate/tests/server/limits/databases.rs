@@ -4,14 +4,18 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
+use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
-use quorate_harness::{Client, Cluster, Redis, assert_says, eventually, ok, run_merged, text};
+use quorate_harness::{
+    Client, Cluster, Redis, Server, assert_says, eventually, ok, quorate, run_merged, text,
+};
 use quorate_resp::Frame;
 use serde_json::Value;
 
 use crate::support::lines::answers;
+use crate::support::programs::run;
 
 fn tool(cluster: &Cluster, line: &str) -> (i32, String) {
     let servers = cluster.addresses();
@@ -92,7 +96,10 @@ fn frequently_read_keys_stay_also_after_a_failover() {
     // then.
     eventually("the rate of the reads", || {
         reads += 1;
-        count_existing(&mut client, 0..100) == 100 && figure(&cluster, 1, "commands_per_s") > 0 && reads > 20
+        client.call(&Vec::from_iter(
+            ["MGET".to_owned()].into_iter().chain((0..100).map(|key| key.to_string())),
+        ));
+        figure(&cluster, 1, "commands_per_s") > 0 && reads > 20
     });
     eventually("the end of the reads", || figure(&cluster, 1, "commands_per_s") == 0);
     cluster.kill_and_restart(reader);
@@ -195,4 +202,60 @@ fn the_check_of_an_import_knows_the_limits() {
     assert_says(&check(), &["FAILED: database 1 has about", "quorate databases set --help"]);
     succeeds(&cluster, "databases set 1 --memory-max 1mb");
     assert!(!check().contains("limit in the cluster"));
+}
+
+#[test]
+fn the_search_for_hot_keys_works_through_a_proxy_and_ignores_a_client_that_does_not_touch() {
+    let cluster = Cluster::start(1);
+    cluster.server(0).serving_at_newest_level();
+    succeeds(&cluster, "databases set 0 --memory-policy allkeys-lfu");
+    let proxy = Server::proxy(&cluster.addresses(), &[]);
+    let mut tool = proxy.listening();
+    tool.call_all(&["CLIENT NO-TOUCH ON", "MSET hot 1 cold 1"]);
+    eventually("the policy", || tool.call(&["OBJECT", "FREQ", "hot"]) == Frame::Integer(0));
+    answers(&mut tool, &[("get cold", "$1"); 9]);
+    drop(tool);
+    answers(&mut proxy.client(), &[("get hot", "$1"); 5]);
+    let port = proxy.address().rsplit_once(':').unwrap().1.to_owned();
+    let found = run(Command::new("redis-cli").args(["-p", &port, "--hotkeys"]));
+    assert!(found.contains("counter: 5") && !found.contains("cold"), "{found}");
+}
+
+#[test]
+fn on_a_terminal_the_tool_asks_before_it_evicts() {
+    let cluster = Cluster::start(1);
+    cluster.server(0).serving_at_newest_level();
+    fill(&mut client_in(&cluster, 0, 1), 0..100);
+    let program = quorate().get_program().to_str().unwrap().to_owned();
+    let line = format!(
+        "databases set 1 --memory-max 50kb --memory-policy allkeys-lru --servers {}",
+        cluster.addresses()
+    );
+    for (answer, limit) in [("n", 0), ("y", 50 << 10)] {
+        let said = run(Command::new("sh")
+            .args(["-c", &format!("echo {answer} | script -qc '{program} {line}' /dev/null")]));
+        assert_says(&said, &["in 100 keys", "Continue?"]);
+        assert_eq!(figure(&cluster, 1, "memory_bytes_max"), limit);
+    }
+}
+
+#[test]
+fn with_a_limit_one_user_cannot_take_all_room_for_scripts() {
+    let mut cluster = Cluster::start(1);
+    cluster.server(0).serving_at_newest_level();
+    succeeds(&cluster, "databases set 1 --memory-max 1mb");
+    let script = |number: usize| format!("return {number} --{}", "x".repeat(1_000_000));
+    let mut client = cluster.server(0).client();
+    client.call_all(&["ACL SETUSER other on >secret ~* +@all"]);
+    (0..4).for_each(|number| assert_eq!(text(&client.call(&["SCRIPT", "LOAD", &script(number)])).len(), 40));
+    succeeds(&cluster, "snapshot");
+    cluster.kill_and_restart(0);
+    cluster.serving();
+    let mut client = cluster.server(0).client();
+    let library = format!("#!lua name=large\nredis.register_function('f', function() end) --{}", script(0));
+    for command in [["SCRIPT", "LOAD", &script(4)], ["FUNCTION", "LOAD", &library]] {
+        client.is_refused(&command, "ERR the scripts and libraries of this user");
+    }
+    client.call_all(&["AUTH other secret"]);
+    assert_eq!(text(&client.call(&["FUNCTION", "LOAD", &library])), "large");
 }

@@ -4,6 +4,7 @@ use quorate_harness::{
     Fleet, Server, ask, ask_at, ask_with, assert_says, eventually, in_namespaces, ok, outer_address, quorate,
     succeeds,
 };
+use quorate_resp::Frame;
 
 use crate::operation::console::{BROWSER_PACKAGES, browse};
 use crate::support::programs::node_packages;
@@ -32,6 +33,8 @@ fn one_login_opens_each_group_with_the_permissions_of_the_user_needs_namespaces(
             alone(&fleet, "0.0.0.0", &["--plain-clients", "--admin-password-file", file.to_str().unwrap()]);
         let (mut admin, password) = (machine.client(), std::fs::read_to_string(file).unwrap());
         eventually("the user admin", || admin.call(&["AUTH", "admin", password.trim()]) == ok());
+        // One group is enough for a login, but a new user needs both.
+        eventually("both groups", || admin.call(&["DBSIZE"]) == Frame::Integer(0));
         let key = "<img src=x onerror=alert(1)>";
         admin.call_all(&[
             "ACL SETUSER monitor on >secret +info",

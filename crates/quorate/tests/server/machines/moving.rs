@@ -1,6 +1,8 @@
 //! Machines come and go while an application writes.
 
-use quorate_harness::{Fleet, Outcome, eventually};
+use std::time::{Duration, Instant};
+
+use quorate_harness::{Fleet, Outcome, eventually, ok};
 
 use super::{Shop, payments};
 
@@ -65,6 +67,19 @@ fn one_group_moves_between_machines_in_a_single_process_each() {
     fleet.run(4, "machines remove #3").failed_with("no machine is left for a copy of group 1");
     let paid = shop.close().to_string();
     assert_eq!(payments(&mut fleet.client(5)), [paid.clone(), paid]);
+}
+
+#[test]
+fn a_replacement_waits_for_a_long_replay_that_advances() {
+    const SLOW: &str = "for i = 1, 1000000 do end return redis.call('set', 'k', 'v')";
+    let mut fleet = Fleet::bootstrap(1);
+    let (mut client, begun) = (fleet.client(1), Instant::now());
+    while begun.elapsed() < Duration::from_secs(12) {
+        assert_eq!(client.call(&["EVAL", SLOW, "0"]), ok());
+    }
+    fleet.start([4]);
+    let said = fleet.succeeds(1, "machines replace #3 #4 --yes --timeout 3s");
+    assert!(said.contains("done: the groups are on 3 machines"), "{said}");
 }
 
 #[test]

@@ -39,7 +39,10 @@ fn the_console_shows_a_cluster_that_falls_apart() {
     let leader = cluster.leader();
     assert_eq!(cluster.server(leader).client().call(&["SET", "test:key", "v"]), ok());
     cluster.server(leader).serving_at_newest_level();
-    cluster.server(leader).client().call_all(&["DATABASE SETLIMITS 5 MAXMEMORY 1mb POLICY allkeys-lfu"]);
+    cluster.server(leader).client().call_all(&[
+        "DATABASE SETLIMITS 5 MAXMEMORY 1mb POLICY allkeys-lfu",
+        "FT.CREATE <b>books</b> SCHEMA n NUMERIC",
+    ]);
     let servers = [leader, (leader + 1) % 3, (leader + 2) % 3];
     let arguments = servers.map(|at| format!("{},{}", ports[at], cluster.server(at).pid().as_raw_pid()));
     assert_eq!(browse("console.cjs", &arguments), "console ok\n");
