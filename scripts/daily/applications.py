@@ -74,4 +74,5 @@ SEARCH = Application(
 )
 CHAT = Application("chat", ["node", PROGRAMS / "chat.cjs"], database=3, requests_per_second=5)
 POLLS = Application("polls", ["node", PROGRAMS / "polls.cjs"], database=0, requests_per_second=5)
-APPLICATIONS = [SHOP, BLOG, JOBS, CACHE, SEARCH, CHAT, POLLS]
+BATCH = Application("batch", [sys.executable, "-m", "daily.programs.batch"], database=4, requests_per_second=1)
+APPLICATIONS = [SHOP, BLOG, JOBS, CACHE, SEARCH, CHAT, POLLS, BATCH]

@@ -1,4 +1,4 @@
-"""The processor time in one server. With `--module`, Redis gets the same commands in turn, and also syncs each write."""
+"""The processor time in one server. Redis with `--module`, or the binary of `--old`, gets the same commands in turn, and also syncs each write."""
 
 import argparse
 import math
@@ -16,23 +16,24 @@ from harness.steps import require
 
 from searching import data
 
-ROUNDS = 5
+PAIRS = 50
+PROBES = 5
 STATE_BYTES = 900
 SHOPS = 100
 
 
 def compare(name: str, servers: list[Server], commands: list[bytes], depth: int) -> None:
-    parts = [commands[at * len(commands) // ROUNDS : (at + 1) * len(commands) // ROUNDS] for at in range(ROUNDS)]
+    parts = [commands[at * len(commands) // PAIRS : (at + 1) * len(commands) // PAIRS] for at in range(PAIRS)]
     rounds = [[data.microseconds(server, part, depth) for server in servers] for part in parts]
     ratio = [f"{statistics.median(ours / theirs for ours, theirs in rounds):.2f}"] if len(servers) > 1 else []
     row(name, *(f"{statistics.median(times):,.0f} µs" for times in zip(*rounds, strict=True)), *ratio)
 
 
 def check_recall(server: Server, vectors: list[list[int]]) -> None:
-    for probe in (data.vector() for _ in range(ROUNDS)):
+    for probe in (data.vector() for _ in range(PROBES)):
         by_cosine = sorted((-sum(map(operator.mul, probe, it)) / math.hypot(*it), f"v:{at}") for at, it in enumerate(vectors))
         require(set(server.call(*data.nearest(probe))[1:]) == {key for _, key in by_cosine[: data.NEAREST]}, "KNN has missed a vector")
-    print(f"{ROUNDS} queries have found exactly their {data.NEAREST} nearest vectors")
+    print(f"{PROBES} queries have found exactly their {data.NEAREST} nearest vectors")
 
 
 def compare_grouping(servers: list[Server], count: int) -> None:
@@ -43,7 +44,7 @@ def compare_grouping(servers: list[Server], count: int) -> None:
         server.send_all([encode("FLUSHALL"), encode(*create.split())])
         server.send_all(encode("HSET", f"s:{at}", "shop", f"t{at % SHOPS}", "price", at % 997) for at in range(count))
         require(sum(int(it[3]) for it in server.call(*group.split())[1:]) == count, "an aggregation has missed documents")
-    compare(f"GROUPBY of {count:,} hashes into {SHOPS} groups", servers, [encode(*group.split())] * 50, 1)
+    compare(f"GROUPBY of {count:,} hashes into {SHOPS} groups", servers, [encode(*group.split())] * 200, 1)
 
 
 def run(options: argparse.Namespace) -> None:
@@ -52,9 +53,11 @@ def run(options: argparse.Namespace) -> None:
         servers: list[Server] = [Quorate(scope, size=1).start().leader()]
         if options.module:
             servers.append(Redis(scope, "appendonly yes", "appendfsync always", *(f"loadmodule {it}" for it in options.module)).start().leader())
+        elif options.old:
+            servers.append(Quorate(scope, name="old", program=options.old, size=1).start().leader())
         for server in servers:
             server.send_all([encode(*data.CREATE), encode(*data.CREATE_VECTORS)])
-        row("command", "Quorate", *(["Redis", "ratio"] if options.module else []))
+        row("command", "Quorate", *(["Redis" if options.module else "older Quorate", "ratio"] if len(servers) > 1 else []))
         compare("JSON.SET of 1 KB with five indexed fields", servers, list(data.documents(range(count), STATE_BYTES)), 100)
         compare(f"{data.OF_THREAD} of {count:,} documents by a tag, sorted", servers, data.queries(5_000, count), 10)
         compare("HSET of two tags and a vector", servers, list(data.hashes(vectors)), 100)
@@ -63,4 +66,4 @@ def run(options: argparse.Namespace) -> None:
             compare(f"KNN among the {data.OF_TAG} vectors of a {field}", servers, [encode(*data.nearest(data.vector(), it)) for it in conditions], 10)
         compare(f"KNN among {len(vectors):,} vectors", servers, [encode(*data.nearest(data.vector())) for _ in range(200)], 1)
         check_recall(servers[0], vectors)
-        compare_grouping(servers, options.documents // 10)
+        compare_grouping(servers if options.module else servers[:1], options.documents // 10)

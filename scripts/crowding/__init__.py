@@ -1,0 +1,1 @@
+"""The parts of `scripts/neighbours`. `loads` has the busy applications."""
