@@ -26,8 +26,8 @@ type Received = Arc<Mutex<Vec<String>>>;
 #[derive(Default)]
 struct Mock {
     received: Received,
-    /// After `LAG milliseconds verdict`: the server answers health checks only from this time on, and has this
-    /// verdict.
+    /// After `LAG milliseconds verdict`: the server answers health checks only from this time on, and has
+    /// this verdict.
     lag: Mutex<Option<(Instant, String)>>,
 }
 
@@ -174,7 +174,7 @@ async fn a_command_that_ends_servers_does_not_end_all_of_them() {
     assert_eq!(*received.lock().unwrap(), ["INCR n", "CRASH", "CRASH", "INCR n", "GET n"]);
 }
 
-/// Whether the proxy uses its server for all of this time, after that server has got this command.
+/// Whether the proxy uses its server for all of this time, after that server has received this command.
 async fn stays_after(command: &str, time: Duration) -> bool {
     let mut client = proxy(vec![server(Received::default()).await, server(Received::default()).await]).await;
     assert_eq!(client.call(command).await, "done");
@@ -189,7 +189,7 @@ async fn stays_after(command: &str, time: Duration) -> bool {
 }
 
 #[tokio::test]
-async fn the_proxy_stays_with_a_server_that_is_behind_for_a_moment() {
+async fn the_proxy_stays_with_a_server_that_is_briefly_behind() {
     assert!(stays_after("LAG 1100 Healthy", Duration::from_secs(2)).await);
 }
 
