@@ -50,9 +50,11 @@ impl ApplyObserver for Gateway {
         {
             let connection = first.connection;
             let follows_scripts = first.charge.follows_scripts;
-            let reads = std::mem::take(&mut first.before);
-            reads.iter().for_each(|read| self.load.remove_read(read));
-            reads.into_iter().for_each(|read| self.answer(read, state));
+            if !first.before.is_empty() {
+                let reads = std::mem::take(&mut first.before);
+                reads.iter().for_each(|read| self.load.remove_read(read));
+                reads.into_iter().for_each(|read| self.answer(read, state));
+            }
             if let Some(connection) = connection {
                 self.freeze_reads_of(connection, state);
             }
@@ -95,7 +97,9 @@ impl ApplyObserver for Gateway {
             self.meter.sample((connection, tag), write.charge, work, reply);
             self.answers.push(Answer { connection, tag, reply: reply.clone() });
         }
-        write.after.into_iter().for_each(|read| self.answer(read, state));
+        if !write.after.is_empty() {
+            write.after.into_iter().for_each(|read| self.answer(read, state));
+        }
     }
 
     fn gap(&mut self, session: SessionKey, attempt: u64) {

@@ -79,7 +79,10 @@ impl Group {
     ) {
         self.proposals.has_long_writes |= charge.can_be_long();
         let order = self.connections.entry(to.0).or_default();
-        let before = order.reads.drain(..).filter_map(|id| self.reads.take(id)).map(|it| it.read).collect();
+        let mut before = Vec::new();
+        if !order.reads.is_empty() {
+            before.extend(order.reads.drain(..).filter_map(|id| self.reads.take(id)).map(|it| it.read));
+        }
         order.last_write = Some(self.gateway.push(encoded, Some(to), before, charge, arrived_ms));
     }
 

@@ -66,8 +66,8 @@ fn follow(server: &Server, output: &mut Output) -> (bool, bool) {
     if asks {
         server.inbox.requests(output.requests.drain(..), std::mem::take(&mut output.request_bytes));
     }
-    for (to, message) in output.told.drain(..) {
-        server.inbox.event(Event::Tell(to, message));
+    if !output.told.is_empty() {
+        output.told.drain(..).for_each(|(to, message)| server.inbox.event(Event::Tell(to, message)));
     }
     if let Some(wanted) = output.wanted.take() {
         server.inbox.event(Event::Want(wanted));
