@@ -218,7 +218,7 @@ impl Group {
     /// Advances the clocks, and begins a new apply slice. Called at the beginning of each step.
     pub(crate) fn pass(&mut self, now: Now, out: &mut Outbox) {
         sabotage!(note_clock(now.wall_ms));
-        self.clock.pass(now);
+        self.pass_time(now);
         self.begin_slice(out);
         self.gateway.read_time.begin_step();
         self.hold(out);

@@ -116,6 +116,11 @@ impl ReplicatedClock {
 }
 
 impl Group {
+    /// Advances the replicated time to this reading of the machine's clocks.
+    pub(crate) fn pass_time(&mut self, now: Now) {
+        self.clock.pass(now);
+    }
+
     /// Gives Raft a fresh clock reading, which Raft reports to the leader. The leader must not get a reading
     /// from before this process was suspended or its time was set back. The reading has no replicated time if
     /// this server does not know that time.

@@ -38,12 +38,14 @@ impl Replica {
     }
 
     /// Gives consensus an input directly, so that the simulator can also try changes of the members that no
-    /// command makes.
+    /// command makes. Like a step, this can propose waiting writes, which get the time `now`.
     pub fn ask_consensus(
         &mut self,
+        now: crate::event::Now,
         input: quorate_raft::Input,
     ) -> (Option<Result<quorate_raft::Position, quorate_raft::Refusal>>, super::Actions) {
         let mut proposed = None;
+        self.with_member(|member, _| member.group.pass_time(now));
         self.with_member(|member, out| proposed = member.group.step(input, out));
         self.with_member(crate::member::Member::flush);
         self.tell_routes();

@@ -144,8 +144,9 @@ impl World {
         host: HostIndex,
         input: Input,
     ) -> Result<Option<Result<Position, Refusal>>, Violation> {
+        let now = self.hosts[host].clock.read(self.schedule.now());
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(None) };
-        let (proposed, actions) = process.replica.ask_consensus(input);
+        let (proposed, actions) = process.replica.ask_consensus(now, input);
         self.perform(host, actions)?;
         Ok(proposed)
     }

@@ -497,14 +497,21 @@ fn servers_scrub_their_files_while_tools_report_backups() {
     }
 }
 
+fn with_neighbours(options: &mut Options) {
+    options.workload.neighbours = true;
+    options.faults_last = 8 * SECOND;
+}
+
 #[test]
 fn quiet_clients_wait_for_a_bounded_amount_of_work() {
-    for seed in numbered(1..=20) {
-        passed(seed, |options| {
-            options.workload.neighbours = true;
-            options.faults_last = 8 * SECOND;
-        });
-    }
+    passes_with(numbered(1..=20), with_neighbours);
+}
+
+/// The simulated operator asks a slow leader for a change of the members between two of its steps. The leader
+/// then also proposed waiting writes, with the time of its last step.
+#[test]
+fn writes_that_are_proposed_with_a_change_of_members_have_the_current_time() {
+    passes_with([1_500_060_006, 1_500_060_154], with_neighbours);
 }
 
 #[test]
