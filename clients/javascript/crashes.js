@@ -6,6 +6,7 @@ const { Role, isForRelay, isRead, isSplitWrite } = require("./request.js");
 const { Queue } = require("./queue.js");
 const { OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
 const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
+const { blocks } = require("./timeouts.js");
 
 // Stops a command that crashes servers, like `crates/client/src/relay/crashes.rs`.
 //
@@ -176,6 +177,15 @@ function askForOutcome(relay, probe) {
   relay.isCounted = false;
 }
 
+/**
+ * Ends the probing if the lost `DISCARD` may have used up the number. Another `EXISTS` would then find the
+ * number taken, and the relay would take the `OK` of that `DISCARD` for the reply of the command.
+ */
+function doubtProbe(relay) {
+  const isLost = relay.state === ConnectionState.AWAITING_OUTCOME && relay.probe === Probe.ANSWER;
+  if (isLost) refuse(relay.commands.at(relay.sent), IN_DOUBT);
+}
+
 /** Handles the reply to a probe. */
 function onOutcome(relay, reply, error) {
   const { probe } = relay;
@@ -185,6 +195,9 @@ function onOutcome(relay, reply, error) {
   if (probe === Probe.IS_FREE && error) {
     askForOutcome(relay, error.endsWith("used for another command") ? Probe.ANSWER_OF_RUN : Probe.ANSWER);
   } else if (probe === Probe.IS_FREE || (isOk && probe === Probe.ANSWER_OF_EXEC)) {
+    relay.answerNextWith(STOPPED);
+  } else if (isOk && blocks(relay.commands.at(relay.sent))) {
+    // A server uses up the number of a blocking command with `DISCARD` when its time is over.
     relay.answerNextWith(STOPPED);
   } else if ((isOk && probe === Probe.ANSWER) || error.startsWith("OOM")) {
     // After `OOM`, the cluster has not recorded that the command must never run.
@@ -196,4 +209,4 @@ function onOutcome(relay, reply, error) {
   }
 }
 
-module.exports = { STOPPED, askForOutcome, countCrash, refuseTransaction, onOutcome, stop, waits };
+module.exports = { STOPPED, askForOutcome, countCrash, doubtProbe, refuseTransaction, onOutcome, stop, waits };

@@ -1,6 +1,6 @@
 "use strict";
 
-const { countCrash, refuseTransaction, stop } = require("./crashes.js");
+const { countCrash, doubtProbe, refuseTransaction, stop } = require("./crashes.js");
 const { doubtChangeOfUsers } = require("./doubts.js");
 const { Effect, effectOf } = require("./effect.js");
 const { Slice, encode, texts } = require("./frames.js");
@@ -386,6 +386,7 @@ class Relay {
     this.release(this.replaced);
     this.replaced = "";
     doubtChangeOfUsers(this);
+    doubtProbe(this);
     loseSubscriptions(this);
     if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
     this.close();

@@ -533,6 +533,7 @@ impl Relay {
         }
         self.release_replaced_session();
         self.doubt_change_of_users();
+        self.doubt_probe();
         self.lose_subscriptions();
         if self.caches() && self.state != ConnectionState::Disconnected {
             out.client.push(Answer::Forget);

@@ -199,6 +199,16 @@ def ask_for_outcome(relay: RelayState, probe: Probe | None = None) -> None:
     relay.is_counted = False
 
 
+def doubt_probe(relay: RelayState) -> None:
+    """Ends the probing if the lost `DISCARD` may have used up the number.
+
+    Another `EXISTS` would then find the number taken, and the relay would take the `OK` of that
+    `DISCARD` for the reply of the command.
+    """
+    if relay.state is ConnectionState.AWAITING_OUTCOME and relay.probe is Probe.ANSWER:
+        refuse(relay.commands[relay.sent], IN_DOUBT)
+
+
 def on_outcome(relay: RelayState, reply: bytes, error: bytes | None) -> bytes | None:
     """Handles the reply to a probe. Returns the answer for the client, if the reply decides it."""
     probe = relay.probe
@@ -209,6 +219,9 @@ def on_outcome(relay: RelayState, reply: bytes, error: bytes | None) -> bytes | 
         ask_for_outcome(relay, Probe.ANSWER_OF_RUN if has_run else Probe.ANSWER)
         return None
     if reply == b"+OK\r\n" and probe is Probe.ANSWER_OF_EXEC:
+        return STOPPED
+    # A server uses up the number of a blocking command with `DISCARD` when its time is over.
+    if reply == b"+OK\r\n" and relay.commands[relay.sent].blocks:
         return STOPPED
     if reply == b"+OK\r\n" and probe is Probe.ANSWER:
         return IN_DOUBT

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 
-from .crashes import count_crash, stop
+from .crashes import count_crash, doubt_probe, stop
 from .doubts import doubt_change_of_users
 from .effect import NEVER_STORED, Effect
 from .frames import encoded, is_special, leading_reads, split_commands, texts
@@ -300,6 +300,7 @@ class Relay(RelayState):
         self.release(self.replaced)
         self.replaced = None
         doubt_change_of_users(self)
+        doubt_probe(self)
         lose_subscriptions(self)
         if self.caches and self.state is not ConnectionState.DISCONNECTED:
             self.to_client.append(FORGET)

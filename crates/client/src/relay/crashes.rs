@@ -172,6 +172,14 @@ impl Relay {
         (self.state, self.is_counted) = (ConnectionState::AwaitingOutcome(probe), false);
     }
 
+    /// Ends the probing if the lost `DISCARD` may have used up the number. Another `EXISTS` would then find
+    /// the number taken, and the relay would take the `OK` of that `DISCARD` for the reply of the command.
+    pub(super) fn doubt_probe(&mut self) {
+        if self.state == ConnectionState::AwaitingOutcome(Probe::Answer(MeaningOfOk::Either)) {
+            self.commands[self.sent].request.role = Role::Refused(IN_DOUBT);
+        }
+    }
+
     pub(super) fn on_outcome<R: Reply>(&mut self, reply: R, probe: Probe, out: &mut Output<R>) {
         self.state = ConnectionState::AwaitingReplies;
         let is_ok = reply.text().is_some_and(|text| text == "OK");
@@ -187,6 +195,8 @@ impl Relay {
                 return self.send_probe(Probe::Answer(meaning), out);
             }
             Probe::Answer(MeaningOfOk::HasNotRun) if is_ok => STOPPED,
+            // A server uses up the number of a blocking command with `DISCARD` when its time is over.
+            Probe::Answer(_) if is_ok && self.commands[self.sent].request.blocks() => STOPPED,
             Probe::Answer(MeaningOfOk::Either) if is_ok => IN_DOUBT,
             // The cluster had no memory to record that the command must never run.
             Probe::Answer(_) if error.starts_with(b"OOM") => IN_DOUBT,

@@ -78,6 +78,12 @@ fn an_error_from_an_earlier_outage_answers_no_later_command() {
     run(912_002_391, Setup::Default).unwrap();
 }
 
+/// A server ends a `BLPOP` at its timeout and crashes, as the second server during that command.
+#[test]
+fn a_stopped_blocking_command_is_not_answered_with_ok() {
+    run(1_500_070_465, Setup::Default).unwrap();
+}
+
 /// The group freezes before it answers the relay's `PING` after the last subscription. When the proxy gives
 /// up that group, the client waits in a `BLPOP` for another group.
 #[test]
