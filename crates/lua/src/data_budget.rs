@@ -66,9 +66,7 @@ impl DataBudget {
     /// Charges steps. Returns `false`, and changes nothing, if too few are left.
     #[inline(always)]
     pub(crate) fn take_steps(&self, steps: u64) -> bool {
-        let left = self.steps.get();
-        self.steps.set(if steps <= left { left - steps } else { left });
-        steps <= left
+        self.steps.get().checked_sub(steps).map(|left| self.steps.set(left)).is_some()
     }
 
     pub(crate) fn left(&self) -> Left {

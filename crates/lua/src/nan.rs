@@ -18,7 +18,11 @@ const INVALID: f64 = f64::from_bits(SIGN | POSITIVE.to_bits());
 /// else `-nan`.
 #[inline]
 pub(crate) fn chosen(result: f64, operands: &[f64]) -> f64 {
-    if result.is_nan() { operands.iter().copied().find(|it| it.is_nan()).unwrap_or(INVALID) } else { result }
+    if !result.is_nan() {
+        return result;
+    }
+    std::hint::cold_path();
+    operands.iter().copied().find(|it| it.is_nan()).unwrap_or(INVALID)
 }
 
 /// The number as arithmetic passes it on: a signalling NaN becomes quiet.

@@ -1,5 +1,6 @@
 //! The loop that runs instructions.
 
+use std::hint::cold_path;
 use std::sync::Arc;
 
 use super::operators::Arithmetic;
@@ -45,11 +46,24 @@ impl Machine {
     }
 
     #[inline(always)]
-    fn operand(&self, base: usize, constants: usize, operand: Operand) -> Value {
+    fn slot(&self, base: usize, constants: usize, operand: Operand) -> &Value {
         match operand.checked_sub(CONSTANT) {
-            None => self.stack[base + usize::from(operand)],
-            Some(constant) => self.constants[constants + usize::from(constant)],
+            None => &self.stack[base + usize::from(operand)],
+            Some(constant) => &self.constants[constants + usize::from(constant)],
         }
+    }
+
+    #[inline(always)]
+    fn operand(&self, base: usize, constants: usize, operand: Operand) -> Value {
+        *self.slot(base, constants, operand)
+    }
+
+    /// Both operands, if they are numbers. Reading them in their slots is faster than copying whole values.
+    #[inline(always)]
+    fn numbers(&self, base: usize, constants: usize, left: Operand, right: Operand) -> Option<(f64, f64)> {
+        let &Value::Number(left) = self.slot(base, constants, left) else { return None };
+        let &Value::Number(right) = self.slot(base, constants, right) else { return None };
+        Some((left, right))
     }
 
     #[expect(clippy::too_many_lines, reason = "one place for each instruction")]
@@ -72,33 +86,41 @@ impl Machine {
                 next = next.wrapping_add_signed($distance as isize)
             };
         }
+        macro_rules! operands {
+            ($left:expr, $right:expr) => {
+                (self.operand(base, constants, $left), self.operand(base, constants, $right))
+            };
+        }
         macro_rules! arithmetic {
-            ($operator:ident, $to:expr, $left:expr, $right:expr) => {{
-                let values = (self.operand(base, constants, $left), self.operand(base, constants, $right));
-                register!($to) = match values {
-                    (Value::Number(left), Value::Number(right)) => {
-                        Value::Number(Arithmetic::$operator.of(left, right))
-                    }
-                    _ => self.arithmetic(host, Arithmetic::$operator, values, ($left, $right))?,
-                };
-            }};
+            ($operator:ident, $to:expr, $left:expr, $right:expr) => {
+                if let Some((left, right)) = self.numbers(base, constants, $left, $right) {
+                    register!($to) = Value::Number(Arithmetic::$operator.of(left, right));
+                } else {
+                    cold_path();
+                    let values = operands!($left, $right);
+                    register!($to) = self.arithmetic(host, Arithmetic::$operator, values, ($left, $right))?;
+                }
+            };
         }
         macro_rules! compare {
-            ($left:expr, $right:expr, $or_equal:expr) => {{
-                let (left, right) =
-                    (self.operand(base, constants, $left), self.operand(base, constants, $right));
-                self.is_less(host, left, right, $or_equal)?
-            }};
+            ($left:expr, $right:expr, $or_equal:expr) => {
+                if let Some((left, right)) = self.numbers(base, constants, $left, $right) {
+                    if $or_equal { left <= right } else { left < right }
+                } else {
+                    let (left, right) = operands!($left, $right);
+                    self.is_less(host, left, right, $or_equal)?
+                }
+            };
         }
         macro_rules! equal {
-            ($left:expr, $right:expr) => {{
-                let (left, right) =
-                    (self.operand(base, constants, $left), self.operand(base, constants, $right));
-                match (left, right) {
-                    (Value::Number(left), Value::Number(right)) => left == right,
-                    _ => self.are_equal(host, left, right)?,
+            ($left:expr, $right:expr) => {
+                if let Some((left, right)) = self.numbers(base, constants, $left, $right) {
+                    left == right
+                } else {
+                    let (left, right) = operands!($left, $right);
+                    self.are_equal(host, left, right)?
                 }
-            }};
+            };
         }
         loop {
             let op = code[next];
@@ -257,13 +279,12 @@ impl Machine {
                 }
                 Op::For(first, distance) => {
                     let first = base + usize::from(first);
-                    if let [Value::Number(index), Value::Number(limit), Value::Number(step)] =
-                        self.stack[first..first + 3]
+                    if let [Value::Number(index), Value::Number(limit), Value::Number(step), variable] =
+                        &mut self.stack[first..first + 4]
                     {
-                        let index = index + step;
-                        if if step > 0.0 { index <= limit } else { limit <= index } {
-                            self.stack[first] = Value::Number(index);
-                            self.stack[first + 3] = Value::Number(index);
+                        let new = *index + *step;
+                        if if *step > 0.0 { new <= *limit } else { *limit <= new } {
+                            (*index, *variable) = (new, Value::Number(new));
                             jump!(distance);
                         }
                     }
