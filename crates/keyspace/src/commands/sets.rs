@@ -201,9 +201,11 @@ fn to_reply(members: Vec<&[u8]>) -> Reply {
 }
 
 fn store(edit: &mut Edit<'_>, args: &Args<'_>, combination: Combination) -> CommandResult {
-    let members: Vec<Vec<u8>> =
-        combine(&edit.view(), &args[1..], combination, |all| all.into_iter().map(<[u8]>::to_vec).collect())?;
-    let members: Vec<&[u8]> = members.iter().map(Vec::as_slice).collect();
+    // The copies share one buffer, which is much faster than an allocation for each.
+    let copy = |all: Vec<&[u8]>| (all.concat(), Vec::from_iter(all.iter().map(|member| member.len())));
+    let (bytes, lengths) = combine(&edit.view(), &args[1..], combination, copy)?;
+    let mut rest = &bytes[..];
+    let members: Vec<&[u8]> = lengths.into_iter().filter_map(|length| rest.split_off(..length)).collect();
     let is_filled = edit.context.has_level(LEVEL_OF_REAL_WORK);
     edit.replace(args[0], Kind::Set, &members, |set| match is_filled {
         true => set.fill(&members),
