@@ -25,6 +25,10 @@ const FEW_STOP_WORDS: usize = 64;
 const STOP_WORDS_NS: usize = 25;
 /// The cost of a byte in a text that is not ASCII, for finding its lower case.
 const UNICODE_BYTE_NS: usize = 20;
+/// A word that is not ASCII costs at least as much as one with this many bytes, because it is copied.
+const UNICODE_WORD_BYTES_MIN: usize = 6;
+/// The stem of a long word takes longer: each part of this size costs [`STEM_NS`] again.
+const BYTES_PER_STEM: usize = 32;
 
 /// A text in lower case.
 pub(crate) fn folded(text: &[u8]) -> Cow<'_, [u8]> {
@@ -141,7 +145,7 @@ impl Phrase {
         let Some(stem) = self.stem.as_ref().filter(|stem| stem.first() == word.first()) else {
             return Ok(false);
         };
-        charge(meter, STEM_NS)?;
+        charge(meter, STEM_NS * (1 + word.len().min(*STEMMED_BYTES.end()) / BYTES_PER_STEM))?;
         Ok(stem == word || STEMMED_BYTES.contains(&word.len()) && stem_of(word).as_ref() == Some(stem))
     }
 }
@@ -205,7 +209,8 @@ pub(crate) fn words_without<'a>(
     let word_ns = WORD_NS + STOP_WORDS_NS * (stop_words.len() / FEW_STOP_WORDS + 1).ilog2() as usize;
     let mut words = Vec::new();
     for word in words_of(text) {
-        charge(meter, word_ns)?;
+        let missing = if word.is_ascii() { 0 } else { UNICODE_WORD_BYTES_MIN.saturating_sub(word.len()) };
+        charge(meter, word_ns + missing * UNICODE_BYTE_NS)?;
         if words.len() > FEW_WORDS {
             allocate(meter, 4 * size_of_val(&word))?;
         }

@@ -103,10 +103,12 @@ pub(crate) fn least(cost: impl Fn() -> Cost, is_too_high: impl Fn(&Cost) -> bool
         if !is_too_high(&cost) {
             return Ok(cost);
         }
+        let slowness = slowness();
+        println!("measured {:.2?} on a machine that needs {slowness:.1} times as long", cost.time);
         if cost.time > CORRECTED_TIME_MAX {
             return Err(cost);
         }
-        let cost = Cost { time: cost.time.div_f64(slowness()), ..cost };
+        let cost = Cost { time: cost.time.div_f64(slowness), ..cost };
         if is_too_high(&cost) { Err(cost) } else { Ok(cost) }
     };
     again().or_else(|_| again()).or_else(|_| again()).unwrap_or_else(|cost| cost)

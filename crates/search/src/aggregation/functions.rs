@@ -200,7 +200,7 @@ fn format_time(call: &Invocation<'_>) -> Computed {
     /// The memory for a shorter format is not charged, because the next row uses it again.
     const SHORT_BYTES: usize = 256;
     let format = call.text_or(1, "%FT%TZ")?;
-    charge(call.meter, format.len() * TIME_FORMAT_FACTOR)?;
+    charge(call.meter, 2 * CALL_NS + format.len() * TIME_FORMAT_FACTOR)?;
     allocate(call.meter, format.len().saturating_sub(SHORT_BYTES) * TIME_FORMAT_FACTOR)?;
     let Some(time) = call.time() else { return Ok(Datum::Null) };
     let in_c = strtime::Config::new().custom(strtime::PosixCustom::new());
