@@ -104,6 +104,16 @@ fn only_the_oldest_views_are_given_up_when_they_may_hold_too_much() {
     assert_eq!([2, 10, 49].map(|connection| answers[&connection]), [Some(1), None, Some(1)]);
 }
 
+#[test]
+fn a_database_whose_waiting_reads_are_too_large_leaves_room_for_others() {
+    let mut cluster = occupied();
+    let large = format!("eval_ro return(redis.call('keys','k*')) 0 {}", "x".repeat(1 << 20));
+    (10..43).for_each(|connection| send(&mut cluster, connection, 0, 0, &large));
+    send(&mut cluster, 43, 0, 5, &large);
+    let answers = BTreeMap::from_iter(finish(&mut cluster));
+    assert_eq!([10, 41, 42, 43].map(|connection| answers[&connection]), [Some(1), Some(1), None, Some(1)]);
+}
+
 /// Each bit costs next to nothing, but its first change after a view copies 32 KiB.
 #[test]
 fn single_bits_count_with_the_chunks_that_they_copy() {
