@@ -58,7 +58,7 @@ pub struct Config {
     /// converted into additional bytes.
     pub apply_bytes_max: u64,
     /// The range of the bound for the estimated work of admitted requests that have not run yet. The bound
-    /// grows with the distance between the servers.
+    /// grows with the distance between the servers, and is higher at a follower.
     pub work_in_flight_ns: RangeInclusive<u64>,
     /// Whether this server, as the leader, slows down writers while a new server loses ground.
     pub paces_writes: bool,

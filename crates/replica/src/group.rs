@@ -84,7 +84,7 @@ pub(crate) struct Group {
     pub(crate) level_max: u16,
     // The requests of this server's clients.
     pub(crate) admission: Admission,
-    pub(crate) lanes: Lanes,
+    lanes: Lanes,
     pub(crate) gateway: Gateway,
     connections: Connections,
     reads: Reads,

@@ -16,13 +16,16 @@ use crate::gateway::LongWrite;
 /// The bound is this multiple of the shortest possible time for a commit. With a fixed bound, distant servers
 /// would be idle for most of each round trip.
 const COMMIT_TIME_FACTOR: u64 = 2;
+/// A follower's lowest bound is higher by this fraction (1/n). Its writes stay in flight on their way to the
+/// leader and back, during which they keep no server busy.
+const FOLLOWER_PART: u64 = 2;
 /// One step admits waiting writes for at most this fraction (1/n) of the bound. The writes of a step share an
 /// entry, and with only one entry in flight, the servers would be idle until it is committed.
 const STEP_PART: u64 = 3;
 
 /// The bound for the work in flight in each lane, and whether the lanes advance.
 #[derive(Debug)]
-pub(crate) struct Lanes {
+pub(super) struct Lanes {
     bound_ns: u64,
     range_ns: RangeInclusive<u64>,
     /// For each lane: when it last advanced or was idle, on the clock of requests. The time limit of a
@@ -36,9 +39,10 @@ impl Lanes {
         Self { bound_ns: *range_ns.start(), range_ns, advanced_ms: [0; 2] }
     }
 
-    pub(crate) fn set_commit_time(&mut self, time_us: u64) {
-        let wanted_ns = time_us.saturating_mul(COMMIT_TIME_FACTOR * 1_000);
-        self.bound_ns = wanted_ns.clamp(*self.range_ns.start(), *self.range_ns.end());
+    fn set_commit_time(&mut self, time_us: u64, is_leader: bool) {
+        let (start_ns, end_ns) = (*self.range_ns.start(), *self.range_ns.end());
+        let lowest_ns = if is_leader { start_ns } else { start_ns + start_ns / FOLLOWER_PART };
+        self.bound_ns = time_us.saturating_mul(COMMIT_TIME_FACTOR * 1_000).max(lowest_ns).min(end_ns);
     }
 
     /// The work from which a write is slow. Only a few such writes fit into the bound, so the servers have
@@ -49,6 +53,11 @@ impl Lanes {
 }
 
 impl Group {
+    /// Adapts the bound to the shortest possible time for a commit, and to the role of this server.
+    pub(crate) fn set_commit_time(&mut self, time_us: u64) {
+        self.lanes.set_commit_time(time_us, self.is_leader());
+    }
+
     #[inline]
     pub(crate) fn in_flight_ns(&self, lane: Lane) -> u64 {
         self.gateway.in_flight().total_ns(lane) + self.reads.in_flight.total_ns(lane)
@@ -173,5 +182,22 @@ impl Group {
             self.connections.remove(&connection);
         }
         self.gateway.long_reads.abandon(connection);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::WORK_IN_FLIGHT_NS;
+
+    #[test]
+    fn the_bound_follows_the_role_and_the_commit_time() {
+        let mut lanes = Lanes { bound_ns: 0, range_ns: WORK_IN_FLIGHT_NS, advanced_ms: [0; 2] };
+        let cases = [(500, false), (500, true), (30_000, false), (u64::MAX, true)];
+        let bounds_ms = cases.map(|(time_us, is_leader)| {
+            lanes.set_commit_time(time_us, is_leader);
+            lanes.bound_ns / 1_000_000
+        });
+        assert_eq!(bounds_ms, [15, 10, 60, 250]);
     }
 }
