@@ -6,6 +6,7 @@ import json
 import statistics
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from harness.client import Client
@@ -15,12 +16,13 @@ from harness.processes import Scope
 from harness.quorate import Quorate
 from harness.script import row
 from harness.servers import Server
-from harness.steps import require, wait_until
+from harness.steps import require, run, wait_until
 
 from crowding.loads import LOADS, PIPED_SCRIPTS, Load, scripts
 
 QUIET_DATABASE = 5
 PAUSE_SECONDS = 0.005
+RECOVERY_SECONDS_MAX = 2
 
 
 @dataclass(frozen=True)
@@ -106,7 +108,8 @@ def shares(options: argparse.Namespace) -> None:
 
 
 def recovery(options: argparse.Namespace) -> None:
-    """The busy clients are killed while most of their pipelines wait."""
+    """The busy clients, at the leader and at a proxy, end after their last reply. Then others are killed while their pipelines wait."""
+    connections, pipeline = 4, round(25 * options.seconds)
     with Scope() as scope:
         cluster = Quorate(scope).start()
         leader = cluster.leader()
@@ -117,12 +120,24 @@ def recovery(options: argparse.Namespace) -> None:
             def latest_ms() -> float:
                 return 1_000 * statistics.median(end - begun for begun, end in writer.periods[::2][-9:])
 
+            def recover(event: str) -> float:
+                busy_ms, ended = latest_ms(), time.monotonic()
+                wait_until("a normal latency", lambda: latest_ms() < 2 * normal_ms + 1)
+                seconds = time.monotonic() - ended
+                row(f"`SET` takes {normal_ms:.1f} ms", f"{busy_ms:.0f} ms before {event}", f"normal again after {seconds:.1f} s")
+                return seconds
+
+            def overload(entrance: Server) -> None:
+                while time.monotonic() < deadline:
+                    run(*scripts("", connections, pipeline).program(entrance, connections * pipeline))
+
             writer.await_writes(100)
             normal_ms = latest_ms()
-            with PIPED_SCRIPTS.running(leader, cluster.servers), PIPED_SCRIPTS.running(proxy, cluster.servers):
-                time.sleep(7.5 * options.seconds)
-                busy_ms = latest_ms()
-            ended = time.monotonic()
-            wait_until("a normal latency", lambda: latest_ms() < 2 * normal_ms + 1)
-            row(f"`SET` takes {normal_ms:.1f} ms", f"{busy_ms:.0f} ms under overload", f"normal again after {time.monotonic() - ended:.1f} s")
+            deadline = time.monotonic() + 7.5 * options.seconds
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(overload, [leader, proxy]))
+            require(recover("the last reply") <= RECOVERY_SECONDS_MAX, "the latency stays high after the overload")
+            with PIPED_SCRIPTS.running(leader, cluster.servers):
+                writer.await_writes(20)
+            recover("the clients were killed")
         require(leader.number("raft_term") == term, "there was an election")
