@@ -16,6 +16,7 @@ pub(crate) mod charge;
 mod fair_queue;
 pub(crate) mod meter;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -248,8 +249,8 @@ impl Admission {
     /// short write after the other, because such a client has no request waiting when the next long write
     /// arrives.
     pub(crate) fn rest(&mut self, connection: ConnectionId, until_ms: u64) {
-        if !self.queues.contains_key(&connection) {
-            self.queues.insert(connection, VecDeque::new());
+        if let Entry::Vacant(queue) = self.queues.entry(connection) {
+            queue.insert(VecDeque::new());
             self.rests.insert((until_ms, connection));
         }
     }
