@@ -79,15 +79,16 @@ impl World {
         self.disk_turn(host)
     }
 
-    /// Reports the free disk space to the replica while the disk is full, and once more when it has space
-    /// again.
+    /// Reports the free disk space to the replica while the disk is full or writes wait for space, and once
+    /// more after that. A real server reports it all the time.
     pub(crate) fn look_at_room(&mut self, host: HostIndex) {
         let Host { process: Some(process), disk, is_full, .. } = &mut self.hosts[host] else { return };
         let Ok(free_bytes) = disk.free_bytes() else { return };
-        if !std::mem::replace(&mut process.is_told_of_room, *is_full) && !*is_full {
+        let (held_bytes, is_held) = (process.queue.held_bytes(), process.queue.no_room().is_some());
+        let is_short = *is_full || is_held;
+        if !std::mem::replace(&mut process.is_told_of_room, is_short) && !is_short {
             return;
         }
-        let (held_bytes, is_held) = (process.queue.held_bytes(), process.queue.no_room().is_some());
         self.give(host, Event::DiskSpace(DiskSpace { free_bytes, held_bytes, is_held }));
     }
 

@@ -514,6 +514,12 @@ fn writes_that_are_proposed_with_a_change_of_members_have_the_current_time() {
     passes_with([1_500_060_006, 1_500_060_154], with_neighbours);
 }
 
+/// A disk has space again, and its server hears of that before it has retried the waiting write.
+#[test]
+fn a_server_learns_that_its_waiting_write_has_found_space() {
+    passes_with([1_500_090_436], with_neighbours);
+}
+
 #[test]
 fn searches_are_complete_and_linearizable() {
     for seed in numbered(1..=20) {
