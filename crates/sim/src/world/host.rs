@@ -88,7 +88,7 @@ pub struct Process {
     pub queue: DiskQueue,
     /// A retry of writes without disk space is scheduled.
     pub is_retrying: bool,
-    /// The replica was last told that the disk is full.
+    /// The replica was last told that the disk is full, or that writes wait for space.
     pub is_told_of_room: bool,
     /// Writes that are being synced.
     pub syncing: Vec<DiskWrite>,
