@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::frame::{Frame, Protocol};
-use crate::number::double_text;
+use crate::number::with_double_text;
 
 /// Appends replies to a buffer, in the protocol of one connection.
 ///
@@ -54,16 +54,17 @@ impl<'a> Encoder<'a> {
 
     /// A number.
     pub fn integer(&mut self, value: i64) {
-        self.number(b':', value);
+        match usize::try_from(value) {
+            Ok(value) => self.length(b':', value),
+            Err(_) => put_number(self.out, b':', itoa::Buffer::new().format(value)),
+        }
     }
 
     /// A byte string.
     pub fn bulk(&mut self, text: &[u8]) {
         // Reserves memory once instead of for each part.
         self.out.reserve(text.len() + 32);
-        self.length(b'$', text.len());
-        self.out.put_slice(text);
-        self.out.put_slice(b"\r\n");
+        put_bulk(self.out, text);
     }
 
     /// A byte string, or null.
@@ -122,11 +123,10 @@ impl<'a> Encoder<'a> {
 
     /// A floating point number; in RESP2 a string.
     pub fn double(&mut self, value: f64) {
-        let text = double_text(value);
-        match self.protocol {
-            Protocol::Resp2 => self.bulk(text.as_bytes()),
-            Protocol::Resp3 => self.line(b',', text.as_bytes()),
-        }
+        with_double_text(value, |text| match self.protocol {
+            Protocol::Resp2 => self.bulk(text),
+            Protocol::Resp3 => self.line(b',', text),
+        });
     }
 
     /// A boolean; in RESP2 the number 1 or 0.
@@ -212,12 +212,8 @@ impl<'a> Encoder<'a> {
         self.out.put_slice(b"\r\n");
     }
 
-    fn number(&mut self, kind: u8, value: i64) {
-        put_number(self.out, kind, itoa::Buffer::new().format(value));
-    }
-
     fn length(&mut self, kind: u8, length: usize) {
-        put_number(self.out, kind, itoa::Buffer::new().format(length));
+        put_length(self.out, kind, length);
     }
 }
 
@@ -227,16 +223,32 @@ pub fn encode_command<A: AsRef<[u8]>>(out: &mut BytesMut, arguments: &[A]) {
     const OVERHEAD: usize = 25;
     let bytes: usize = arguments.iter().map(|argument| argument.as_ref().len() + OVERHEAD).sum();
     out.reserve(bytes + OVERHEAD);
-    put_number(out, b'*', itoa::Buffer::new().format(arguments.len()));
-    for argument in arguments {
-        let argument = argument.as_ref();
-        put_number(out, b'$', itoa::Buffer::new().format(argument.len()));
-        out.put_slice(argument);
-        out.put_slice(b"\r\n");
+    put_length(out, b'*', arguments.len());
+    arguments.iter().for_each(|argument| put_bulk(out, argument.as_ref()));
+}
+
+/// Appends a bulk string, which has the same form in both protocols.
+#[inline]
+pub fn put_bulk(out: &mut impl BufMut, text: &[u8]) {
+    put_length(out, b'$', text.len());
+    out.put_slice(text);
+    out.put_slice(b"\r\n");
+}
+
+/// Appends a line such as `$100` or `*2`.
+#[inline]
+pub fn put_length(out: &mut impl BufMut, kind: u8, length: usize) {
+    // A line of a fixed size is written without a call of `memcpy`.
+    let digit = |unit: usize| b'0' + (length / unit % 10) as u8;
+    match length {
+        0..10 => out.put_slice(&[kind, digit(1), b'\r', b'\n']),
+        10..100 => out.put_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+        100..1_000 => out.put_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']),
+        _ => put_number(out, kind, itoa::Buffer::new().format(length)),
     }
 }
 
-fn put_number(out: &mut BytesMut, kind: u8, digits: &str) {
+fn put_number(out: &mut impl BufMut, kind: u8, digits: &str) {
     out.put_u8(kind);
     out.put_slice(digits.as_bytes());
     out.put_slice(b"\r\n");
@@ -271,6 +283,10 @@ mod tests {
         check(|e| e.error("ERR no"), "-ERR no\r\n", "-ERR no\r\n");
         check(|e| e.integer(i64::MIN), ":-9223372036854775808\r\n", ":-9223372036854775808\r\n");
         check(|e| e.bulk(b"a\r\nb"), "$4\r\na\r\nb\r\n", "$4\r\na\r\nb\r\n");
+        for number in [-1, 0, 9, 10, 99, 100, 999, 1_000, i64::MAX] {
+            let text = format!(":{number}\r\n");
+            check(|e| e.integer(number), &text, &text);
+        }
         check(|e| e.bulk(b""), "$0\r\n\r\n", "$0\r\n\r\n");
         check(|e| e.null(), "$-1\r\n", "_\r\n");
         check(|e| e.null_array(), "*-1\r\n", "_\r\n");

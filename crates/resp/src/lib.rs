@@ -51,6 +51,6 @@ pub use decode::command::{
 };
 pub use decode::inline::split_words;
 pub use decode::reply::{ReplyDecoder, ReplyError, ReplyLimits};
-pub use encode::{Encoder, encode_command};
+pub use encode::{Encoder, encode_command, put_bulk, put_length};
 pub use frame::{Frame, Protocol};
-pub use number::{double_text, parse_integer};
+pub use number::{double_text, parse_integer, with_double_text};

@@ -26,11 +26,29 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     Some(value)
 }
 
+/// Whole numbers below this have all their digits in [`double_text`].
+const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
+
+/// The number as an integer, if [`double_text`] writes it as one.
+#[inline]
+fn whole(value: f64) -> Option<i64> {
+    let number = value as i64;
+    (value.abs() < WHOLE_MAX && (number as f64).to_bits() == value.to_bits()).then_some(number)
+}
+
+/// Passes [`double_text`] to `then`. A whole number, such as most scores, needs no allocation.
+#[inline]
+pub fn with_double_text<R>(value: f64, then: impl FnOnce(&[u8]) -> R) -> R {
+    match whole(value) {
+        Some(number) => then(itoa::Buffer::new().format(number).as_bytes()),
+        None => then(double_text(value).as_bytes()),
+    }
+}
+
 /// Formats a double as Valkey 9 does, so that the text parses to the same number. Whole numbers below about
 /// 2^62 have all their digits, because some clients read them as integers. Larger numbers get an exponent
 /// with its sign, unless a few trailing zeros suffice.
 pub fn double_text(value: f64) -> String {
-    const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
     const PLAIN: std::ops::Range<f64> = 1e-5..WHOLE_MAX;
     /// The most zeros that may follow the significant digits. A number with more zeros gets an exponent.
     const ZEROS_MAX: usize = 7;
@@ -38,8 +56,8 @@ pub fn double_text(value: f64) -> String {
         "nan".to_owned()
     } else if value.is_infinite() {
         if value > 0.0 { "inf".to_owned() } else { "-inf".to_owned() }
-    } else if value.abs() < WHOLE_MAX && value.fract() == 0.0 && value != 0.0 {
-        (value as i64).to_string()
+    } else if let Some(number) = whole(value) {
+        number.to_string()
     } else if value == 0.0 || PLAIN.contains(&value.abs()) {
         value.to_string()
     } else {
@@ -88,6 +106,7 @@ mod tests {
         }
         let texts = [
             (3.0, "3"),
+            (0.0, "0"),
             (-0.0, "-0"),
             (1.5, "1.5"),
             (107243889697683488.0, "107243889697683488"),
@@ -99,6 +118,7 @@ mod tests {
         ];
         for (value, text) in texts {
             assert_eq!(double_text(value), text);
+            with_double_text(value, |bytes| assert_eq!(bytes, text.as_bytes()));
         }
         assert_eq!(double_text(f64::INFINITY), "inf");
         assert_eq!(double_text(f64::NEG_INFINITY), "-inf");

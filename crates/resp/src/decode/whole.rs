@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::command::CommandLimits;
 
 /// The most arguments for the shortcut.
-const ARGUMENTS_MAX: usize = 8;
+const ARGUMENTS_MAX: usize = 12;
 /// The most digits of a length for the shortcut.
 const DIGITS_MAX: usize = 6;
 
