@@ -155,6 +155,7 @@ impl<'a> Charged<'a> {
 impl<'a> Iterator for Charged<'a> {
     type Item = Pair<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Pair<'a>> {
         let (key, value) = self.pairs.next()?;
         let bytes = key.len() + value.len();

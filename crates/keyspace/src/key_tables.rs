@@ -1,14 +1,15 @@
 //! The list of a database's key tables.
 
-use std::sync::Arc;
+// Each write asks whether a table is shared. The `Arc` of the standard library needs a locked instruction for
+// that.
+use triomphe::Arc;
 
 use crate::KEY_TABLES;
 use crate::key_table::KeyTable;
 
 const TABLES_OF_BLOCK: usize = 128;
 
-/// This kind of `Arc` finds out without a locked instruction that it is not shared, which each write asks.
-type Block = triomphe::Arc<[Arc<KeyTable>; TABLES_OF_BLOCK]>;
+type Block = Arc<[Arc<KeyTable>; TABLES_OF_BLOCK]>;
 
 /// Each long read clones this list, so clones share blocks of key tables. Counting a reference to every key
 /// table would block the main thread for a millisecond for each database.

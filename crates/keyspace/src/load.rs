@@ -91,7 +91,7 @@ pub struct KeyTableSnapshot {
     pub database: u8,
     /// The seed of the hashes.
     pub seed: u64,
-    key_table: Arc<KeyTable>,
+    key_table: triomphe::Arc<KeyTable>,
 }
 
 impl KeyTableSnapshot {
@@ -113,10 +113,10 @@ impl Keyspace {
                 heads.push(DatabaseHead { number, emptied: database.emptied, removed });
             }
             let seed = self.seed();
-            let snapshot = |key_table: &Arc<KeyTable>| KeyTableSnapshot {
+            let snapshot = |key_table: &triomphe::Arc<KeyTable>| KeyTableSnapshot {
                 database: number,
                 seed,
-                key_table: Arc::clone(key_table),
+                key_table: triomphe::Arc::clone(key_table),
             };
             key_tables
                 .extend(database.key_tables.iter().filter(|key_table| !key_table.is_empty()).map(snapshot));
@@ -277,7 +277,7 @@ impl LoadedDatabase {
         let mut key_tables =
             database.key_tables.into_tables().enumerate().filter(|(_, key_table)| !key_table.is_empty());
         key_tables.all(|(number, key_table)| {
-            merge(self.database.key_table_mut(number), Arc::unwrap_or_clone(key_table), hasher)
+            merge(self.database.key_table_mut(number), triomphe::Arc::unwrap_or_clone(key_table), hasher)
         })
     }
 

@@ -10,13 +10,17 @@ mod scan;
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
+
+use quorate_search::prefetch;
+use triomphe::Arc;
 
 pub(crate) use builder::TreeBuilder;
 
-/// The reference counts of an [`Arc`].
-const ARC_BYTES: usize = 2 * size_of::<usize>();
-/// The most bytes of a leaf with several pairs. With the reference counts added, this size and
+/// The reference count of an [`Arc`].
+const ARC_BYTES: usize = size_of::<usize>();
+/// The smallest distance between two size classes of jemalloc.
+const SIZE_STEP_BYTES: usize = 16;
+/// The most bytes of a leaf with several pairs. With the reference count added, this size and
 /// `APPENDED_BYTES_MAX` are size classes of jemalloc, so they waste no memory.
 pub(crate) const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
 /// The most bytes of a leaf in a tree whose large pairs are all read again and again. If each pair had a leaf
@@ -30,6 +34,7 @@ const JOINED_BYTES_MAX: usize = LEAF_BYTES_MAX * 7 / 8;
 /// The most children of a branch. A larger branch is split.
 const CHILDREN_MAX: usize = 32;
 const JOINED_CHILDREN_MAX: usize = CHILDREN_MAX * 3 / 4;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// A key and a value.
 pub(crate) type Pair<'a> = (&'a [u8], &'a [u8]);
@@ -92,6 +97,7 @@ struct Edges {
 
 /// Appends a pair: the lengths of key and value (seven bits in each byte, lowest first, the eighth bit says
 /// that more follow), the key, the value.
+#[inline]
 pub(crate) fn put(out: &mut Vec<u8>, (key, value): Pair<'_>) {
     put_length(out, key.len());
     put_length(out, value.len());
@@ -99,6 +105,7 @@ pub(crate) fn put(out: &mut Vec<u8>, (key, value): Pair<'_>) {
     out.extend_from_slice(value);
 }
 
+#[inline]
 pub(crate) fn put_length(out: &mut Vec<u8>, length: usize) {
     // Nearly all texts are short.
     if length < 0x80 { out.push(length as u8) } else { out.extend(digits(length)) }
@@ -151,6 +158,7 @@ fn take_long_length(bytes: &mut &[u8]) -> Option<usize> {
 impl<'a> Iterator for Pairs<'a> {
     type Item = Pair<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Pair<'a>> {
         let mut rest = self.0;
         let (key, value) = (take_length(&mut rest)?, take_length(&mut rest)?);
@@ -165,10 +173,32 @@ impl<'a> Pairs<'a> {
     /// The range of bytes of the pair at this place.
     fn bytes_of(mut self, place: usize) -> Range<usize> {
         let all = self.0.len();
-        self.by_ref().take(place).for_each(drop);
+        self.pass(place);
         let start = all - self.0.len();
         self.next();
         start..all - self.0.len()
+    }
+
+    /// Skips this number of pairs.
+    fn pass(&mut self, count: usize) {
+        let passed = self.pass_short(|passed, _| passed < count);
+        self.by_ref().take(count - passed).for_each(drop);
+    }
+
+    /// Skips pairs whose two lengths have one byte each, while `is_passed` holds, and returns their number.
+    /// This is several times as fast as the iterator, but may stop earlier. `is_passed` gets the number of
+    /// skipped pairs, and the eight bytes from the start of the key. They are at least the key's [`head_of`].
+    #[inline]
+    fn pass_short(&mut self, is_passed: impl Fn(usize, u64) -> bool) -> usize {
+        let mut passed = 0;
+        while let Some(&[key @ ..0x80, value @ ..0x80, ref start @ ..]) = self.0.first_chunk::<10>()
+            && is_passed(passed, u64::from_be_bytes(*start))
+            && let Some(rest) = self.0.get(2 + usize::from(key) + usize::from(value)..)
+        {
+            self.0 = rest;
+            passed += 1;
+        }
+        passed
     }
 }
 
@@ -187,7 +217,7 @@ fn room_for(bytes: usize) -> usize {
         return bytes;
     }
     let all = bytes + ARC_BYTES;
-    all.next_multiple_of((all.next_power_of_two() / 8).max(ARC_BYTES)) - ARC_BYTES
+    all.next_multiple_of((all.next_power_of_two() / 8).max(SIZE_STEP_BYTES)) - ARC_BYTES
 }
 
 impl Default for Node {
@@ -312,16 +342,10 @@ impl Node {
             }
             Content::Branch(children) => Arc::make_mut(children),
         };
-        let (mut place, mut at) = (0, change.at);
-        if at == self.pairs {
-            place = children.len() - 1;
-            at = children[place].pairs;
-        }
         // A new pair between two nodes belongs to the first one.
-        while at + usize::from(change.removes) > children[place].pairs && place + 1 < children.len() {
-            at -= children[place].pairs;
-            place += 1;
-        }
+        let step = usize::from(!change.removes && change.at > 0);
+        let (place, at) = child_at(children, self.pairs, change.at - step).expect("the place exists");
+        let at = at + step;
         let is_last = place + 1 == children.len();
         let below = Edges { is_first: edges.is_first && place == 0, is_last: edges.is_last && is_last };
         self.bytes -= children[place].bytes;
@@ -359,6 +383,26 @@ impl Change<'_> {
         let old = Pairs(leaf).bytes_of(self.at);
         old.start..if self.removes { old.end } else { old.start }
     }
+}
+
+/// Finds the pair at `place` in a branch with `pairs` pairs. Returns the index of its child, and its place in
+/// that child. The search begins at the nearer end, because queues use both ends.
+#[inline]
+fn child_at(children: &[Node], pairs: usize, place: usize) -> Option<(usize, usize)> {
+    if place <= pairs / 2 {
+        let mut end = 0;
+        let index = children.iter().position(|child| {
+            end += child.pairs;
+            place < end
+        })?;
+        return Some((index, place + children[index].pairs - end));
+    }
+    let mut start = pairs;
+    let index = children.iter().rposition(|child| {
+        start -= child.pairs;
+        start <= place
+    })?;
+    (place < pairs).then_some((index, place - start))
 }
 
 /// Divides pairs into leaves that are not too large.
@@ -460,8 +504,11 @@ impl Tree {
         loop {
             match node.below() {
                 Below::Leaf(leaf) => {
-                    let mut pairs = Pairs(leaf).enumerate();
-                    let found = pairs.find(|(_, (other, _))| {
+                    // Otherwise the search would wait for one cache line after the other.
+                    leaf.iter().step_by(CACHE_LINE_BYTES).for_each(|byte| prefetch(Some(byte)));
+                    let mut pairs = Pairs(leaf);
+                    let passed = pairs.pass_short(|_, start| start < head);
+                    let found = (passed..).zip(pairs).find(|(_, (other, _))| {
                         head_of(other).cmp(&head).then_with(|| other.cmp(&key)).is_ge()
                     });
                     return match found {
@@ -498,19 +545,14 @@ impl Tree {
             match node.below() {
                 Below::Leaf(leaf) => {
                     let mut pairs = Pairs(leaf);
-                    pairs.by_ref().take(place).for_each(drop);
+                    pairs.pass(place);
                     return pairs;
                 }
                 Below::Branch(children) => {
-                    let mut children = children.iter();
-                    let Some(next) = children.find(|child| {
-                        let is_here = place < child.pairs;
-                        place -= if is_here { 0 } else { child.pairs };
-                        is_here
-                    }) else {
+                    let Some((index, inner)) = child_at(children, node.pairs, place) else {
                         return Pairs::default();
                     };
-                    node = next;
+                    (node, place) = (&children[index], inner);
                 }
             }
         }
@@ -560,6 +602,7 @@ impl Tree {
 impl<'a> Iterator for Between<'a> {
     type Item = Pair<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Pair<'a>> {
         if self.places.is_empty() {
             return None;

@@ -2,7 +2,8 @@
 //! pairs from a range in one pass.
 
 use std::ops::Range;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 use super::{Below, Content, Node, Pair, Pairs, Tree, join, put};
 

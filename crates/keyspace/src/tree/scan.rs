@@ -5,12 +5,11 @@ use std::hint::select_unpredictable;
 
 use quorate_search::prefetch;
 
-use super::{Below, CHILDREN_MAX, LEAF_BYTES_MAX, Node, Pair, Pairs, Tree, head_of};
+use super::{Below, CACHE_LINE_BYTES, CHILDREN_MAX, LEAF_BYTES_MAX, Node, Pair, Pairs, Tree, head_of};
 
 /// The visit of a pair of up to this many bytes is too short to hide the wait for memory. So the visitor
 /// fetches the pair after the next one.
 const QUICK_PAIR_BYTES_MAX: usize = 2_560;
-const CACHE_LINE_BYTES: usize = 64;
 
 impl Tree {
     /// Passes all pairs to `visit` in their order, until it fails. The second argument has bytes that are
