@@ -2,14 +2,17 @@
 //! and 16,384 registers.
 //!
 //! The head has `HYLL`, the encoding, and 11 more bytes, in which Redis caches the estimate. Quorate caches
-//! no estimate, because a read must not change the value. The dense encoding has 6 bits for each register.
-//! The sparse encoding has runs of equal registers. The first bits of a run give its form:
+//! the estimate beside the value, because a read must not change the value. The dense encoding has 6 bits for
+//! each register. The sparse encoding has runs of equal registers. The first bits of a run give its form:
 //!
 //! | bits | run |
 //! |---|---|
 //! | `00` | its length minus 1 (6 bits), of zeros |
 //! | `01` | its length minus 1 (14 bits), of zeros |
 //! | `1` | the value minus 1 (5 bits), the length minus 1 (2 bits) |
+
+use std::ops::Range;
+use std::sync::OnceLock;
 
 use crate::costs::REGISTERS_NS;
 use crate::data_budget::charge_ns;
@@ -27,6 +30,10 @@ pub(crate) const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS * 6 / 8;
 const SPARSE_BYTES_MAX: usize = 3_000;
 /// The highest value in the sparse form.
 const SPARSE_VALUE_MAX: u8 = 32;
+/// The number of values that fit into a register.
+const VALUES: usize = 1 << 6;
+/// The cost of computing the estimate from the registers. **Part of the log format.**
+const COUNT_NS: u64 = 3 * REGISTERS_NS / 4;
 
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
@@ -85,28 +92,17 @@ impl Registers {
         charge_ns(REGISTERS_NS).then_some(())?;
         let mut registers = Self::new();
         if is_dense(bytes) {
-            // Four registers are three bytes.
-            let (packed, _) = bytes.get(HEAD_BYTES..DENSE_BYTES)?.as_chunks::<3>();
-            for (four, [a, b, c]) in registers.0.as_chunks_mut::<4>().0.iter_mut().zip(packed) {
-                *four = [a & 0x3f, a >> 6 | (b & 0x0f) << 2, b >> 4 | (c & 0x03) << 4, c >> 2];
-            }
-            return Some(registers);
+            registers
+                .0
+                .as_chunks_mut::<4>()
+                .0
+                .iter_mut()
+                .zip(fours(bytes)?)
+                .for_each(|(own, four)| *own = four);
+        } else {
+            for_each_run(bytes, |run, value| registers.0[run].fill(value))?;
         }
-        let (mut at, mut rest) = (0, bytes.get(HEAD_BYTES..)?);
-        while let [first, more @ ..] = rest {
-            let (value, length);
-            (value, length, rest) = match first >> 6 {
-                0 => (0, usize::from(first & 0x3f) + 1, more),
-                1 => {
-                    let (low, more) = more.split_first()?;
-                    (0, (usize::from(first & 0x3f) << 8 | usize::from(*low)) + 1, more)
-                }
-                _ => ((first >> 2 & 0x1f) + 1, usize::from(first & 3) + 1, more),
-            };
-            registers.0.get_mut(at..at + length)?.fill(value);
-            at += length;
-        }
-        (at == REGISTERS).then_some(registers)
+        Some(registers)
     }
 
     /// Raises a register to this value. Returns whether the register has changed.
@@ -160,29 +156,83 @@ impl Registers {
         Some(out)
     }
 
-    /// The estimate, by the method of Otmar Ertl (2017), as in Redis.
+    /// The estimated number of distinct elements.
     pub(crate) fn count(&self) -> u64 {
         // Charged even for a missing key, which has no registers to read.
-        charge_ns(3 * REGISTERS_NS / 4);
-        const ALPHA: f64 = 0.721_347_520_444_481_7;
-        // The counts are spread over four tables, because the processor would stall on repeated increments of
-        // one counter.
-        let mut counts = [[0u32; 1 << 6]; 4];
-        for four in self.0.as_chunks::<4>().0 {
-            four.iter().zip(&mut counts).for_each(|(value, count)| count[usize::from(value & 0x3f)] += 1);
-        }
-        let of_value: [u32; COUNTED_BITS as usize + 2] =
-            std::array::from_fn(|value| counts.iter().map(|count| count[value]).sum());
-        let all = REGISTERS as f64;
-        let part = |value: usize| f64::from(of_value[value]) / all;
-        let highest = COUNTED_BITS as usize + 1;
-        let mut sum = all * tau(1.0 - part(highest));
-        for value in (1..highest).rev() {
-            sum = (sum + f64::from(of_value[value])) * 0.5;
-        }
-        sum += all * sigma(part(0));
-        (ALPHA * all * all / sum).round() as u64
+        charge_ns(COUNT_NS);
+        estimate(&histogram(self.0.as_chunks().0.iter().copied()))
     }
+}
+
+/// [`Registers::count`] after [`Registers::parse`], with the same result and charges. `known` keeps the result
+/// for these bytes.
+pub(crate) fn count_of(bytes: &[u8], known: Option<&OnceLock<u64>>) -> Option<u64> {
+    charge_ns(REGISTERS_NS).then_some(())?;
+    let count = match known.and_then(OnceLock::get) {
+        Some(count) => *count,
+        None if is_dense(bytes) => estimate(&histogram(fours(bytes)?)),
+        None => {
+            let mut of_value = [0; VALUES];
+            for_each_run(bytes, |run, value| of_value[usize::from(value)] += run.len() as u32)?;
+            estimate(&of_value)
+        }
+    };
+    charge_ns(COUNT_NS);
+    Some(known.map_or(count, |known| *known.get_or_init(|| count)))
+}
+
+/// The registers of the dense form, in which four registers are three bytes.
+fn fours(bytes: &[u8]) -> Option<impl Iterator<Item = [u8; 4]>> {
+    let (packed, _) = bytes.get(HEAD_BYTES..DENSE_BYTES)?.as_chunks::<3>();
+    Some(
+        packed.iter().map(|[a, b, c]| [a & 0x3f, a >> 6 | (b & 0x0f) << 2, b >> 4 | (c & 0x03) << 4, c >> 2]),
+    )
+}
+
+/// Passes each run of the sparse form to `visit`: its registers, and their value. `None` if the string is
+/// damaged.
+fn for_each_run(bytes: &[u8], mut visit: impl FnMut(Range<usize>, u8)) -> Option<()> {
+    let (mut at, mut rest) = (0, bytes.get(HEAD_BYTES..)?);
+    while let [first, more @ ..] = rest {
+        let (value, length);
+        (value, length, rest) = match first >> 6 {
+            0 => (0, usize::from(first & 0x3f) + 1, more),
+            1 => {
+                let (low, more) = more.split_first()?;
+                (0, (usize::from(first & 0x3f) << 8 | usize::from(*low)) + 1, more)
+            }
+            _ => ((first >> 2 & 0x1f) + 1, usize::from(first & 3) + 1, more),
+        };
+        (at + length <= REGISTERS).then_some(())?;
+        visit(at..at + length, value);
+        at += length;
+    }
+    (at == REGISTERS).then_some(())
+}
+
+/// How many registers have each value.
+fn histogram(fours: impl Iterator<Item = [u8; 4]>) -> [u32; VALUES] {
+    // The counts are spread over four tables, because the processor would stall on repeated increments of one
+    // counter.
+    let mut counts = [[0; VALUES]; 4];
+    for four in fours {
+        four.iter().zip(&mut counts).for_each(|(value, count)| count[usize::from(value & 0x3f)] += 1);
+    }
+    std::array::from_fn(|value| counts.iter().map(|count| count[value]).sum())
+}
+
+/// The estimate for this [`histogram`], by the method of Otmar Ertl (2017), as in Redis.
+fn estimate(of_value: &[u32; VALUES]) -> u64 {
+    const ALPHA: f64 = 0.721_347_520_444_481_7;
+    let all = REGISTERS as f64;
+    let part = |value: usize| f64::from(of_value[value]) / all;
+    let highest = COUNTED_BITS as usize + 1;
+    let mut sum = all * tau(1.0 - part(highest));
+    for value in (1..highest).rev() {
+        sum = (sum + f64::from(of_value[value])) * 0.5;
+    }
+    sum += all * sigma(part(0));
+    (ALPHA * all * all / sum).round() as u64
 }
 
 /// How many zeros come first. Most registers of a sparse form are zero, so this function looks at eight at
@@ -241,6 +291,8 @@ mod tests {
                 assert!(is_valid(&bytes[..HEAD_BYTES], bytes.len()));
                 assert_eq!(is_dense(&bytes), number > 2_000);
                 assert!(Registers::parse(&bytes).unwrap().0 == registers.0);
+                assert_eq!(count_of(&bytes, None), Some(registers.count()));
+                assert!(is_dense(&bytes) || count_of(&bytes[..bytes.len() - 1], None).is_none());
                 assert!(is_dense(&bytes) || Registers::parse(&bytes[..bytes.len() - 1]).is_none());
             }
         }

@@ -159,6 +159,7 @@ impl<'a> Record<'a> {
     }
 
     /// All bytes of a string in one piece. Copies them if they are in several chunks.
+    #[inline]
     pub fn to_bytes(self) -> Cow<'a, [u8]> {
         charge_for(0, self.len());
         match self.small() {

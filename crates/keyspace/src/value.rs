@@ -44,6 +44,9 @@ pub(crate) enum More {
     Collection(Collection),
 }
 
+// A long string has room for its cache, because a collection is larger.
+const _: () = assert!(size_of::<More>() == size_of::<Collection>());
+
 /// The version and the deadline of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
@@ -129,11 +132,13 @@ impl Value {
     }
 
     /// The number of bytes in memory.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.len()
     }
 
     /// All bytes of a string in one piece. Copies them if they are in several chunks.
+    #[inline]
     pub fn to_bytes(&self) -> Cow<'_, [u8]> {
         self.record().to_bytes()
     }

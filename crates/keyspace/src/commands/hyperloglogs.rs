@@ -3,9 +3,9 @@
 use crate::categories::Categories;
 use crate::edit::{Deadline, Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
-use crate::hyperloglog::{DENSE_BYTES, Registers, dense_place, is_dense, is_valid, place_of};
+use crate::hyperloglog::{DENSE_BYTES, Registers, count_of, dense_place, is_dense, is_valid, place_of};
 use crate::levels::LEVEL_OF_RELEASE;
-use crate::record::Record;
+use crate::record::{Content, Record};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
 use crate::view::View;
@@ -19,10 +19,10 @@ pub(super) static COMMANDS: &[Spec] = &[
         "key [element [element ...]]",
         "Adds elements, and returns 1 if the estimate may have changed.",
     ),
-    counts(Spec::read(281, "pfcount", -2, Keys::ALL, |view, args| {
-        Ok(Reply::Integer(merged(view, args)?.count().cast_signed()))
-    }))
-    .about("key [key ...]", "Estimates how many different elements there are, with an error of about 0.8%."),
+    counts(Spec::read(281, "pfcount", -2, Keys::ALL, pfcount)).about(
+        "key [key ...]",
+        "Estimates how many different elements there are, with an error of about 0.8%.",
+    ),
     counts(Spec::write(282, "pfmerge", -2, Keys::ALL, pfmerge))
         .grows()
         .access(|_| [Access::BOTH, Access::READ])
@@ -52,6 +52,21 @@ fn merged(view: &View<'_>, keys: &Args<'_>) -> Result<Registers, CommandError> {
         }
     }
     Ok(all)
+}
+
+fn pfcount(view: &View<'_>, args: &Args<'_>) -> CommandResult {
+    let count = match args {
+        [key] => find(view, key)?.map_or_else(|| Ok(Registers::new().count()), |value| count(view, value))?,
+        _ => merged(view, args)?.count(),
+    };
+    Ok(Reply::Integer(count.cast_signed()))
+}
+
+/// The estimate of one key. The charges do not depend on whether this server has cached it.
+fn count(view: &View<'_>, value: Record<'_>) -> Result<u64, CommandError> {
+    view.context.charge(REGISTERS_WORK)?;
+    let known = if let Content::Large(large) = value.content() { Some(large.distinct_count()) } else { None };
+    count_of(&view.context.whole(value)?, known).ok_or(ErrorText::DamagedHyperLogLog.into())
 }
 
 fn pfadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::ops::Range;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use super::mix;
 use crate::sizes::allocated;
@@ -49,6 +49,8 @@ pub(crate) struct Large {
     length: usize,
     /// The sum of the digests of all chunks.
     digest: u64,
+    /// The result of `PFCOUNT`, which is not part of the replicated state. Each change must clear it.
+    distinct_count: OnceLock<u64>,
 }
 
 #[derive(Clone)]
@@ -77,6 +79,11 @@ impl Large {
         self.digest
     }
 
+    /// The cache for the result of `PFCOUNT`. It is empty after each change of the string.
+    pub(crate) fn distinct_count(&self) -> &OnceLock<u64> {
+        &self.distinct_count
+    }
+
     /// The bytes from `offset` to the end of its chunk.
     pub(crate) fn piece_at(&self, offset: usize) -> Option<&[u8]> {
         self.chunks.get(offset / CHUNK_BYTES)?.bytes.get(offset % CHUNK_BYTES..)
@@ -84,6 +91,7 @@ impl Large {
 
     /// Overwrites the bytes from `offset` on, and fills a gap before them with zeros.
     pub(crate) fn write(&mut self, offset: usize, bytes: &[u8]) {
+        self.distinct_count.take();
         while self.length < offset {
             self.extend_with_zeros(offset);
         }
@@ -107,6 +115,7 @@ impl Large {
         numbers: Range<usize>,
         mut parts: impl Iterator<Item = &'a [u8]>,
     ) {
+        self.distinct_count.take();
         let (mut part, mut skipped) = (&[][..], numbers.start * CHUNK_BYTES);
         for number in numbers {
             let size = CHUNK_BYTES.min(length - number * CHUNK_BYTES);
@@ -133,6 +142,7 @@ impl Large {
 
     /// Flips the bits of `mask` in an existing byte. Unlike [`Large::write`], this reads no other byte.
     pub(crate) fn flip(&mut self, offset: usize, mask: u8) {
+        self.distinct_count.take();
         self.change_chunk(offset / CHUNK_BYTES, |chunk| chunk.flip(offset % CHUNK_BYTES, mask));
     }
 
