@@ -16,6 +16,8 @@ const STEPS: u32 = 26;
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
 /// Half of the equator in meters, in Mercator's projection.
 const HALF_EQUATOR: f64 = 20_037_726.37;
+/// More than the rounding error of any distance.
+const ROUNDING_METERS: f64 = 1.0;
 /// The NaN that x86-64 computes. Other processors give it another sign, which would change the order of
 /// distances, and a score that `STOREDIST` stores.
 const NO_DISTANCE: f64 = f64::from_bits(0xfff8 << 48);
@@ -44,7 +46,17 @@ fn spread(number: u32) -> u64 {
 
 /// Extracts every other bit: the inverse of `spread`.
 fn gather(bits: u64) -> u32 {
-    (0..32).fold(0, |number, bit| number | ((bits >> (2 * bit)) as u32 & 1) << bit)
+    let mut bits = bits & 0x5555_5555_5555_5555;
+    for (shift, mask) in [
+        (1, 0x3333_3333_3333_3333),
+        (2, 0x0f0f_0f0f_0f0f_0f0f),
+        (4, 0x00ff_00ff_00ff_00ff),
+        (8, 0x0000_ffff_0000_ffff),
+        (16, 0x0000_0000_ffff_ffff),
+    ] {
+        bits = (bits | bits >> shift) & mask;
+    }
+    bits as u32
 }
 
 /// A rectangle between two latitudes and two longitudes.
@@ -169,15 +181,25 @@ pub(crate) enum Shape {
 impl Shape {
     /// The distance of a location from the center, or `None` if the location is outside of the area.
     pub(crate) fn distance(self, center: Place, place: Place) -> Option<f64> {
-        let is_inside = match self {
-            Self::Circle(radius) => center.distance(place) <= radius,
+        match self {
+            // No location is nearer than its latitude.
+            Self::Circle(radius) if latitude_distance(center, place) > radius + ROUNDING_METERS => {
+                charge_ns(DISTANCE_NS);
+                None
+            }
+            Self::Circle(radius) => {
+                let meters = Some(center.distance(place)).filter(|meters| *meters <= radius)?;
+                // Every format level charges twice for a location inside of the area.
+                charge_ns(DISTANCE_NS);
+                Some(meters)
+            }
             Self::Box(width, height) => {
                 let same_latitude = Place { latitude: place.latitude, ..center };
-                latitude_distance(center, place) <= height / 2.0
-                    && same_latitude.distance(place) <= width / 2.0
+                let is_inside = latitude_distance(center, place) <= height / 2.0
+                    && same_latitude.distance(place) <= width / 2.0;
+                is_inside.then(|| center.distance(place))
             }
-        };
-        is_inside.then(|| center.distance(place))
+        }
     }
 
     /// The lowest and the highest latitude of the area, then its lowest and highest longitude.
@@ -297,6 +319,21 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn gathering_takes_every_other_bit(even: u32, odd: u32) {
+            prop_assert_eq!(gather(spread(even) | spread(odd) << 1), even);
+        }
+
+        #[test]
+        fn a_circle_contains_its_edge(
+            longitude in -180.0..179.0, latitudes in [-85.0..85.0, -85.0..85.0], east in -12.0..0.0,
+        ) {
+            let center = Place { longitude, latitude: latitudes[0] };
+            let place = Place { longitude: longitude + libm::pow(10.0, east), latitude: latitudes[1] };
+            let meters = center.distance(place);
+            prop_assert_eq!(Shape::Circle(meters).distance(center, place), Some(meters));
+        }
+
         #[test]
         fn everything_in_an_area_is_in_its_ranges(
             center in (-180.0..180.0, -85.0..85.0), by in (-2.0..2.0, -2.0..2.0),
