@@ -29,7 +29,6 @@ pub mod users;
 use std::sync::Arc;
 
 use quorate_keyspace::history::{Chunk, History};
-use quorate_keyspace::keyspace::PREFETCHED_MAX;
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_MIGRATIONS};
 use quorate_keyspace::{Command, Context, Keyspace, Limits, mix};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position};
@@ -499,13 +498,13 @@ impl Machine {
         }
         self.sessions.begin_bundle(bundle.session, self.now_ms(), limits);
         let mut ran = 0;
+        let mut fetched = 0;
         // A write is fresh if it has not run yet. All writes after a fresh write are fresh too.
         let mut first_fresh = None;
         for (offset, write) in bundle.writes.iter().enumerate() {
             place.ordinal += 1;
-            if offset % PREFETCHED_MAX == 0 {
-                let next = bundle.writes[offset..].iter().take(PREFETCHED_MAX);
-                self.keyspace.prefetch(next.flat_map(UserWrite::calls));
+            if offset == fetched {
+                fetched += self.keyspace.prefetch(bundle.writes[offset..].iter().map(UserWrite::calls));
             }
             let seq = Seq(bundle.first.0 + offset as u64);
             if first_fresh.is_none() {

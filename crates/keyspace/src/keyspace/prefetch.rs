@@ -27,30 +27,30 @@ fn touch(body: &Body) -> usize {
 
 impl Keyspace {
     /// Fetches the keys of the next commands into the processor's cache, at most [`PREFETCHED_MAX`] keys.
+    /// Each command consists of its calls. Returns after how many commands the caller should call this again.
     ///
     /// To find a key, the processor waits for memory four to six times in a row, which takes longer than
     /// everything else. Each loop below goes one step further for all keys, so that the processor waits for
     /// the memory of all keys at once.
-    pub fn prefetch<'a>(&self, calls: impl Iterator<Item = &'a Call>) {
+    pub fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [Call]>) -> usize {
         let mut places = [(0u8, 0u64); PREFETCHED_MAX];
         let mut pages = [None; PREFETCHED_MAX];
         let mut count = 0;
         let mut touched = 0;
         let mut note = |database: u8, key: &[u8]| {
-            places[count] = (database, self.hasher.hash(key));
+            let Some(place) = places.get_mut(count) else { return false };
+            *place = (database, self.hasher.hash(key));
             count += 1;
-            count == PREFETCHED_MAX
+            true
         };
-        for call in calls {
-            let is_full = if call.spec.keys == Keys::FIRST && call.spec.names() == 1 {
-                call.first_argument().is_some_and(|key| note(call.database, key))
+        let mut fits = |call: &Call| {
+            if call.spec.keys == Keys::FIRST && call.spec.names() == 1 {
+                call.first_argument().is_none_or(|key| note(call.database, key))
             } else {
-                call.spec.keys_in(&call.arguments()).any(|key| note(call.database, key))
-            };
-            if is_full {
-                break;
+                call.spec.keys_in(&call.arguments()).all(|key| note(call.database, key))
             }
-        }
+        };
+        let fetched = commands.take(PREFETCHED_MAX).take_while(|calls| calls.iter().all(&mut fits)).count();
         for (page, (database, hash)) in pages.iter_mut().zip(&places[..count]) {
             *page = self
                 .database(*database)
@@ -80,5 +80,6 @@ impl Keyspace {
         touched += bodies().map(touch).sum::<usize>();
         // Without `black_box`, the compiler would remove all these reads.
         black_box(touched);
+        fetched.max(1)
     }
 }

@@ -156,6 +156,7 @@ impl Reads {
             && let Some((end, _)) = self.confirmed.front().copied().filter(|(_, index)| *index <= applied)
         {
             if self.front < end {
+                ready.reserve((count_max - ready.len()).min((end - self.front) as usize));
                 ready.extend(self.pop());
             } else {
                 self.confirmed.pop_front();

@@ -274,9 +274,12 @@ impl Group {
             if ready.is_empty() {
                 return false;
             }
-            let commands = ready.iter().map(|waiting| &waiting.read.command);
-            self.machine.keyspace().prefetch(commands.flat_map(Command::calls));
-            ready.into_iter().for_each(|read| self.answer_read(read));
+            let mut ready = ready.into_iter();
+            while ready.len() > 0 {
+                let commands = ready.as_slice().iter().map(|waiting| waiting.read.command.calls());
+                let fetched = self.machine.keyspace().prefetch(commands);
+                ready.by_ref().take(fetched).for_each(|read| self.answer_read(read));
+            }
         }
         true
     }
