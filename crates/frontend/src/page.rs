@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_keyspace::encoded_list::{EncodedList, ListKind};
 use quorate_keyspace::{Reply as Data, Value};
 use quorate_resp::{Encoder, Protocol};
 
@@ -17,8 +18,8 @@ const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// The limit for the unread answers and messages of a client, in bytes. A client above this limit is
 /// disconnected when another push message comes.
 pub const MESSAGES_UNREAD_BYTES_MAX: usize = 32 << 20;
-/// Values up to this size are copied into the encoded bytes. Larger values are written to the socket without
-/// a copy.
+/// Values and encoded lists up to this size are copied into the encoded bytes. Larger ones are written to the
+/// socket without a copy.
 const VALUE_COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// One piece of a client's output.
@@ -54,14 +55,46 @@ impl Part {
     }
 }
 
+/// Bytes that are written to the socket without a copy.
+#[derive(Debug)]
+enum Large {
+    /// A line end must follow.
+    Value(Value),
+    /// The encoded items of a list.
+    Items(Bytes),
+}
+
+impl Large {
+    fn len(&self) -> usize {
+        match self {
+            Self::Value(value) => value.len(),
+            Self::Items(items) => items.len(),
+        }
+    }
+
+    fn piece_at(&self, offset: usize) -> &[u8] {
+        match self {
+            Self::Value(value) => value.piece_at(offset),
+            Self::Items(items) => &items[offset..],
+        }
+    }
+
+    fn shared_bytes(&self) -> usize {
+        match self {
+            Self::Value(value) => shared_value_bytes(value),
+            Self::Items(_) => 0,
+        }
+    }
+}
+
 /// The output of one client that was not written to its socket yet. It is written in the order `encoded`,
-/// `value`, `lists`, `later`.
+/// `large`, `lists`, `later`.
 #[derive(Debug, Default)]
 pub struct Page {
     /// Bytes that are already encoded.
     encoded: BytesMut,
-    /// A large value, which is written from the given offset on, and followed by a line end.
-    value: Option<(Value, usize)>,
+    /// Written from the given offset on.
+    large: Option<(Large, usize)>,
     /// The remaining items of the nested lists that are being encoded. The innermost list is last, and is
     /// written first.
     lists: Vec<std::vec::IntoIter<Data>>,
@@ -86,8 +119,8 @@ impl Page {
 
     /// Bytes that were not written to the socket yet.
     pub fn unsent_bytes(&self) -> usize {
-        let value = self.value.as_ref().map_or(0, |(value, written)| value.len() - written);
-        self.held_bytes + self.encoded.len() + value
+        let large = self.large.as_ref().map_or(0, |(large, written)| large.len() - written);
+        self.held_bytes + self.encoded.len() + large
     }
 
     /// Whether too many answers are unread.
@@ -98,8 +131,8 @@ impl Page {
     /// Memory in bytes, if no value is shared.
     pub fn memory_bytes_max(&self) -> usize {
         let encoded = if self.encoded.is_empty() { 0 } else { self.encoded.capacity() };
-        let value = self.value.as_ref().map_or(0, |(value, _)| value.len());
-        self.held_bytes + encoded + value
+        let large = self.large.as_ref().map_or(0, |(large, _)| large.len());
+        self.held_bytes + encoded + large
     }
 
     /// Memory in bytes. The size of a value that the database or other clients also hold is divided by the
@@ -107,8 +140,8 @@ impl Page {
     pub fn memory_bytes(&self) -> usize {
         let in_lists = self.lists.iter().flat_map(std::vec::IntoIter::as_slice).map(shared_bytes);
         let later = self.later.iter().map(Part::shared_bytes);
-        let value = self.value.as_ref().map_or(0, |(value, _)| shared_value_bytes(value));
-        self.memory_bytes_max() - in_lists.chain(later).sum::<usize>() - value
+        let large = self.large.as_ref().map_or(0, |(large, _)| large.shared_bytes());
+        self.memory_bytes_max() - in_lists.chain(later).sum::<usize>() - large
     }
 
     /// Whether everything was written.
@@ -118,7 +151,7 @@ impl Page {
 
     /// Whether the rest of an answer is still to be encoded.
     fn is_within_answer(&self) -> bool {
-        self.value.is_some() || !self.lists.is_empty()
+        self.large.is_some() || !self.lists.is_empty()
     }
 
     /// The buffer for encoded bytes. Several sockets share one buffer.
@@ -129,19 +162,20 @@ impl Page {
     /// The next bytes to write, in up to two pieces. Both are empty if there is nothing to write.
     pub fn pieces(&mut self) -> (&[u8], &[u8]) {
         self.fill();
-        let value = self.value.as_ref().map_or(&[][..], |(value, written)| value.piece_at(*written));
-        (&self.encoded, value)
+        let large = self.large.as_ref().map_or(&[][..], |(large, written)| large.piece_at(*written));
+        (&self.encoded, large)
     }
 
     /// Records that the first `bytes` bytes of [`Page::pieces`] were written.
     pub fn written(&mut self, bytes: usize) {
         let encoded = bytes.min(self.encoded.len());
         self.encoded.advance(encoded);
-        if let Some((value, written)) = &mut self.value {
+        if let Some((large, written)) = &mut self.large {
             *written += bytes - encoded;
-            assert!(*written <= value.len(), "wrote more bytes than there were");
-            if *written == value.len() {
-                self.value = None;
+            assert!(*written <= large.len(), "wrote more bytes than there were");
+            if *written == large.len()
+                && let Some((Large::Value(_), _)) = self.large.take()
+            {
                 self.encoded.put_slice(b"\r\n");
             }
         } else {
@@ -166,7 +200,7 @@ impl Page {
 
     /// Encodes until there are enough bytes to write.
     fn fill(&mut self) {
-        while self.encoded.len() < ENCODED_BYTES_MAX && self.value.is_none() {
+        while self.encoded.len() < ENCODED_BYTES_MAX && self.large.is_none() {
             if let Some(list) = self.lists.last_mut() {
                 match list.next() {
                     Some(item) => {
@@ -200,7 +234,7 @@ impl Page {
     /// Encodes a text with the line end after it.
     fn put_text(&mut self, text: Value) {
         if text.len() > VALUE_COPIED_BYTES_MAX {
-            self.value = Some((text, 0));
+            self.large = Some((Large::Value(text), 0));
         } else {
             self.encoded.put_slice(&text.to_bytes());
             self.encoded.put_slice(b"\r\n");
@@ -230,6 +264,7 @@ impl Page {
                 self.put_text(value);
             }
             Data::Value(value) => encoder.bulk(&value.to_bytes()),
+            Data::Encoded(list) => self.put_encoded_list(*list),
             Data::Double(bits) => encoder.double(f64::from_bits(bits)),
             Data::Array(items) => {
                 encoder.array(items.len());
@@ -265,10 +300,33 @@ impl Page {
         }
     }
 
+    fn put_encoded_list(&mut self, list: EncodedList) {
+        let mut encoder = Encoder::new(&mut self.encoded, self.protocol);
+        match list.kind() {
+            ListKind::Scored if self.protocol == Protocol::Resp3 => encoder.array(list.count() / 2),
+            ListKind::Array | ListKind::Scored => encoder.array(list.count()),
+            ListKind::Set => encoder.set(list.count()),
+            ListKind::Pairs => encoder.map(list.count() / 2),
+        }
+        let items = if self.protocol == Protocol::Resp3 { list.in_resp3() } else { list.in_resp2() };
+        if items.len() > VALUE_COPIED_BYTES_MAX {
+            self.large = Some((Large::Items(items), 0));
+        } else {
+            self.encoded.put_slice(&items);
+        }
+    }
+
+    /// Encodes the items that fit at once, so that only the others have to be measured.
     fn put_list(&mut self, items: Vec<Data>) {
-        // The items use memory until they are written.
-        self.held_bytes += items_bytes(&items);
-        self.lists.push(items.into_iter());
+        let depth = self.lists.len();
+        let mut items = items.into_iter();
+        while self.encoded.len() < ENCODED_BYTES_MAX && self.large.is_none() && self.lists.len() == depth {
+            let Some(item) = items.next() else { return };
+            self.put_data(item);
+        }
+        // The items use memory until they are written. The rest of an inner list comes before them.
+        self.held_bytes += items_bytes(items.as_slice());
+        self.lists.insert(depth, items);
     }
 }
 

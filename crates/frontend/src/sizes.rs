@@ -21,6 +21,7 @@ pub(crate) fn data_bytes(data: &Data) -> usize {
         | Data::Keyed(items) => items_bytes(items),
         Data::ByProtocol(both) => items_bytes(&both[..]),
         Data::Hits(hits) => items_bytes(&hits.page),
+        Data::Encoded(list) => list.encoded_bytes(),
         Data::Map(pairs) => {
             pairs.iter().map(|(name, item)| 2 * SLOT_BYTES + name.len() + data_bytes(item)).sum()
         }
@@ -56,6 +57,7 @@ pub(crate) fn shared_bytes(data: &Data) -> usize {
         | Data::Status(_)
         | Data::OtherStatus(_)
         | Data::OtherError(_)
+        | Data::Encoded(_)
         | Data::Bool(_)
         | Data::Error(_) => 0,
     }

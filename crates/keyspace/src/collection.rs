@@ -132,6 +132,12 @@ pub struct Collection {
     digest: u64,
 }
 
+/// The key of a member in the second tree of a sorted set, and the place that it has or would get there.
+struct Named {
+    key: Vec<u8>,
+    at: usize,
+}
+
 /// The iterator of [`Collection::names`], over fields or members.
 pub(crate) enum Names<'a> {
     /// The pairs of a tree, in which each name is preceded by its hash.
@@ -144,6 +150,7 @@ pub(crate) enum Names<'a> {
 impl<'a> Iterator for Names<'a> {
     type Item = Pair<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Pair<'a>> {
         match self {
             Self::Tree(pairs) => pairs.next().map(|(key, value)| (&key[HASH_BYTES..], value)),
@@ -485,14 +492,22 @@ impl Collection {
     // --- sorted sets ---
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
-        if !charge_for(FOUND_NS, member.len()) {
-            return None;
-        }
-        let score = match &self.scores {
-            Some(scores) => scores.value(&with_hash(self.seed, member)),
-            None => self.small_set().find(|(_, other)| *other == member).map(|(score, _)| score),
+        self.find_score(member)?.0.map(|score| score_from_bytes(&score))
+    }
+
+    /// The score of a member if it exists, and the member's place in the second tree if that exists. `None`
+    /// if the budget is exhausted.
+    #[inline]
+    fn find_score(&self, member: &[u8]) -> Option<(Option<[u8; SCORE_BYTES]>, Option<Named>)> {
+        charge_for(FOUND_NS, member.len()).then_some(())?;
+        let copy = |score: &[u8]| score.first_chunk().copied();
+        let Some(scores) = &self.scores else {
+            let found = self.small_set().find(|(_, other)| *other == member);
+            return Some((found.and_then(|(score, _)| copy(score)), None));
         };
-        score.map(score_from_bytes)
+        let key = with_hash(self.seed, member);
+        let (at, score) = scores.search(&key).map_or_else(|at| (at, None), |(at, score)| (at, copy(score)));
+        Some((score, Some(Named { key, at })))
     }
 
     /// Adds a member, or changes its score. Returns the old score.
@@ -501,48 +516,56 @@ impl Collection {
             return None;
         }
         let new = score_to_bytes(score);
-        let old = self.score(member);
-        if old.is_some_and(|old| score_to_bytes(old) == new) {
-            return old;
+        let (old, named) = self.find_score(member)?;
+        if old == Some(new) {
+            return Some(score_from_bytes(&new));
         }
-        self.remove_score(member);
+        // Every format level charges for a second lookup, and for removing the old score.
+        if !charge_for(FOUND_NS, member.len()) || old.is_some() && !charge_for(CHANGED_SCORE_NS, member.len())
+        {
+            return None;
+        }
+        old.into_iter().for_each(|old| self.remove_scored(old, member));
         let key = [&new, member].concat();
         if let Err(at) = self.pairs.find(&key) {
             self.pairs.insert(at, (&key, &[]));
             self.digest = self.digest.wrapping_add(digest_of(&key, &[]));
         }
-        if let Some(scores) = &mut self.scores {
-            let name = with_hash(self.seed, member);
-            if let Err(at) = scores.find(&name) {
-                scores.insert(at, (&name, &new));
-            }
+        if let Some((scores, Named { key, at })) = self.scores.as_mut().zip(named) {
+            if old.is_some() { scores.replace(at, (&key, &new)) } else { scores.insert(at, (&key, &new)) }
         }
         self.fit_scores();
-        old
+        old.map(|old| score_from_bytes(&old))
     }
 
     fn remove_score(&mut self, member: &[u8]) -> Option<f64> {
-        let old = self.score(member)?;
+        let (Some(old), named) = self.find_score(member)? else { return None };
         if !charge_for(CHANGED_SCORE_NS, member.len()) {
             return None;
         }
-        let key = [&score_to_bytes(old), member].concat();
+        self.remove_scored(old, member);
+        if let Some((scores, Named { at, .. })) = self.scores.as_mut().zip(named) {
+            scores.remove(at);
+        }
+        self.fit_scores();
+        Some(score_from_bytes(&old))
+    }
+
+    /// Removes a member from the first tree.
+    fn remove_scored(&mut self, score: [u8; SCORE_BYTES], member: &[u8]) {
+        let key = [&score, member].concat();
         if let Ok(at) = self.pairs.find(&key) {
             self.pairs.remove(at);
             self.digest = self.digest.wrapping_sub(digest_of(&key, &[]));
         }
-        if let Some(scores) = &mut self.scores
-            && let Ok(at) = scores.find(&with_hash(self.seed, member))
-        {
-            scores.remove(at);
-        }
-        self.fit_scores();
-        Some(old)
     }
 
-    /// The place of a member in the order of the scores.
-    pub(crate) fn rank(&self, member: &[u8]) -> Option<usize> {
-        self.place_of(self.score(member)?, member).ok()
+    /// The place of a member in the order of the scores, and its score.
+    pub(crate) fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
+        let score = self.score(member)?;
+        let place = self.place_of(score, member).ok()?;
+        // Every format level charges for a second lookup of the score.
+        charge_for(FOUND_NS, member.len()).then_some((place, score))
     }
 
     /// The place of a member with this score: `Ok` if it exists, otherwise `Err` with the place where it

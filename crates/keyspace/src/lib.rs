@@ -33,6 +33,7 @@
 //! | `extensions` | Whether a command may use the options that come from Redis 8 and Valkey |
 //! | `edit` | The interface for writing, with undo |
 //! | `reply`, `error` | Replies and errors, and their stored encoding |
+//! | `encoded_list` | The reply to a read of a collection, encoded for the client at once |
 //! | `data_budget`, `costs` | The budget of a command, and what access to data costs |
 //! | `long_strings` | The limits of values and strings, and the costs of strings that are too long to copy |
 //! | `sizes` | The formulas of accounted memory |
@@ -81,6 +82,7 @@ mod deadlines;
 mod discarded;
 pub mod dump;
 pub mod edit;
+pub mod encoded_list;
 pub mod error;
 mod eviction_policy;
 mod extensions;

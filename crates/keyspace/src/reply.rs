@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut, BytesMut};
 
 use crate::costs::{ITEM_NS, charge_for};
 use crate::data_budget::charge_bytes;
+use crate::encoded_list::EncodedList;
 use crate::error::CommandError;
 use crate::hits::Hits;
 use crate::value::{Value, mix};
@@ -50,11 +51,13 @@ pub enum Reply {
     ByProtocol(Box<[Reply; 2]>),
     /// The reply to a search or an aggregation.
     Hits(Box<Hits>),
+    /// A list whose items are already encoded. Code that examines the items needs [`Reply::expanded`].
+    Encoded(Box<EncodedList>),
 }
 
 /// The accounted size of an item of an array besides its bytes. Part of the replicated state, so it must
 /// never change.
-const ITEM_BYTES: usize = 32;
+pub(crate) const ITEM_BYTES: usize = 32;
 /// The accounted size of a pair of a map besides its bytes. Part of the replicated state, so it must never
 /// change.
 const PAIR_BYTES: usize = 48;
@@ -110,12 +113,17 @@ const BOOL: u8 = 16;
 const KEYED: u8 = 17;
 const BY_PROTOCOL: u8 = 18;
 
+/// Charges for a copy of this many bytes in a reply. Returns whether the budget sufficed.
+#[inline]
+pub(crate) fn charge_for_value(bytes: usize) -> bool {
+    charge_for(ITEM_NS, bytes) && charge_bytes(VALUE_BYTES + bytes)
+}
+
 impl Reply {
     /// A copy of these bytes.
     pub fn bytes(bytes: &[u8]) -> Self {
         // If the budget is exhausted, an error replaces the reply anyway.
-        let has_room = charge_for(ITEM_NS, bytes.len()) && charge_bytes(VALUE_BYTES + bytes.len());
-        if has_room { Self::Value(Value::copy_from(bytes)) } else { Self::Nil }
+        if charge_for_value(bytes.len()) { Self::Value(Value::copy_from(bytes)) } else { Self::Nil }
     }
 
     /// A status with this text.
@@ -164,6 +172,23 @@ impl Reply {
             Self::Map(pairs) => pairs.iter().map(|(_, item)| PAIR_BYTES + item.value_bytes()).sum(),
             Self::ByProtocol(both) => both.iter().map(Self::value_bytes).sum(),
             Self::Hits(hits) => hits.page.iter().map(|hit| ITEM_BYTES + hit.value_bytes()).sum(),
+            Self::Encoded(list) => list.value_bytes(),
+        }
+    }
+
+    /// The same reply without [`Reply::Encoded`]: each item of a list is a reply of its own.
+    #[must_use]
+    pub fn expanded(self) -> Self {
+        let all = |items: Vec<Self>| items.into_iter().map(Self::expanded).collect();
+        // No other variant contains the reply to a read of a collection.
+        if let Self::Encoded(list) = self {
+            list.expanded()
+        } else if let Self::Array(items) = self {
+            Self::Array(all(items))
+        } else if let Self::Keyed(items) = self {
+            Self::Keyed(all(items))
+        } else {
+            self
         }
     }
 
@@ -177,8 +202,8 @@ impl Reply {
         if let Self::Array(items) = self { items.iter().map(Self::shared_bytes).sum() } else { 0 }
     }
 
-    /// A copy of the reply for storing. Its values count as belonging to no key, just like the values of a
-    /// reply that was loaded from a snapshot.
+    /// A copy of the reply for storing. It equals a reply that was loaded from a snapshot: it is expanded,
+    /// and its values count as belonging to no key.
     #[must_use]
     pub fn stored(&self) -> Self {
         // Only a single value, or a value in an array, can belong to a key.
@@ -187,7 +212,7 @@ impl Reply {
         } else if let Self::Value(value) = self {
             Self::Value(Value { is_of_key: false, ..value.clone() })
         } else {
-            self.clone()
+            self.clone().expanded()
         }
     }
 
@@ -213,6 +238,7 @@ impl Reply {
             | Self::Bool(_)
             | Self::ByProtocol(_)
             | Self::Hits(_)
+            | Self::Encoded(_)
             | Self::Error(_) => {
                 let mut bytes = BytesMut::new();
                 self.encode(&mut bytes);
@@ -271,6 +297,7 @@ impl Reply {
             Self::Hits(hits) => {
                 Self::by_protocol(hits.clone().in_resp2(), hits.clone().in_resp3()).encode(out);
             }
+            Self::Encoded(list) => list.expanded().encode(out),
             Self::ByProtocol(both) => {
                 out.put_u8(BY_PROTOCOL);
                 both.iter().for_each(|reply| reply.encode(out));

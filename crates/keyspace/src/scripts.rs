@@ -8,7 +8,7 @@
 pub(crate) mod dump;
 pub(crate) mod inside;
 pub(crate) mod libraries;
-mod replies;
+pub(crate) mod replies;
 pub(crate) mod run;
 pub mod scope;
 pub mod shares;

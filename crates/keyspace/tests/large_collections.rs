@@ -23,7 +23,7 @@ const ADDING: [&str; 5] = ["rpush k L", "xadd k N job L", "hset k N L", "sadd k 
 
 fn run_in(keyspace: &mut Keyspace, line: &str, context: &Context) -> Reply {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    keyspace.write(&Command::of(&words).unwrap(), context)
+    keyspace.write(&Command::of(&words).unwrap(), context).expanded()
 }
 
 fn context(level: u16) -> Context {

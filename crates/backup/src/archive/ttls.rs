@@ -70,7 +70,7 @@ fn fields(machine: &Machine, database: u8, key: &[u8]) -> anyhow::Result<Vec<Vec
 
 fn ask(machine: &Machine, database: u8, words: &[&[u8]]) -> anyhow::Result<Data> {
     match machine.answer(&Caller::owner(), &command(database, words)?, (0, 0), u64::MAX) {
-        Some(Reply::Data(data)) => Ok(data),
+        Some(Reply::Data(data)) => Ok(data.expanded()),
         other => Err(anyhow!("unexpected answer: {other:?}")),
     }
 }

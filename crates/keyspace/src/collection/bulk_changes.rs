@@ -9,10 +9,11 @@
 
 use std::ops::Range;
 
-use super::{Collection, HASH_BYTES, Kind, SCORE_BYTES, digest_of, score_to_bytes, with_hash};
+use super::{Collection, HASH_BYTES, Kind, SCORE_BYTES, digest_of, hash_of, score_to_bytes};
 use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS, ns_to_check, require};
 use crate::data_budget::{charge_bytes, charge_ns};
-use crate::tree::{Pair, Tree};
+use crate::database::Hasher;
+use crate::tree::{Pair, Tree, TreeBuilder, put_length};
 
 /// The most bytes of a collection that `fill_leaves` rebuilds. Unlike the other thresholds, this limit is not
 /// part of the log format: `fill_leaves` charges nothing, and changes only the shape of the trees.
@@ -74,8 +75,24 @@ impl Collection {
 
     /// Adds distinct members to an empty set.
     pub(crate) fn fill(&mut self, members: &[&[u8]]) {
-        let pairs = members.iter().map(|member| (with_hash(self.seed, member), &b""[..])).collect();
-        self.fill_pairs(pairs);
+        debug_assert!(self.is_empty(), "what was there is lost");
+        charge_ns(members.len() as u64 * SORTED_KEY_NS);
+        let hasher = Hasher::new(self.seed);
+        let hashed = members.iter().map(|member| (u32::from_be_bytes(hash_of(hasher, member)), *member));
+        let mut sorted = Vec::from_iter(hashed);
+        sorted.sort_unstable();
+        let mut pairs = TreeBuilder::default();
+        for (hash, member) in sorted {
+            pairs.add(|out| {
+                put_length(out, HASH_BYTES + member.len());
+                put_length(out, 0);
+                let start = out.len();
+                out.extend_from_slice(&hash.to_be_bytes());
+                out.extend_from_slice(member);
+                self.digest = self.digest.wrapping_add(digest_of(&out[start..], &[]));
+            });
+        }
+        self.pairs = pairs.finish();
     }
 
     /// Adds distinct members to an empty sorted set.
@@ -84,12 +101,8 @@ impl Collection {
         charge_ns(members.len() as u64 * SORTED_KEY_NS);
         let pair =
             |(member, score): &(Vec<u8>, f64)| ([&score_to_bytes(*score), &member[..]].concat(), &b""[..]);
-        self.fill_pairs(members.iter().map(pair).collect());
-    }
-
-    fn fill_pairs(&mut self, pairs: Vec<(Vec<u8>, &[u8])>) {
         debug_assert!(self.is_empty(), "what was there is lost");
-        let filled = Self::of_pairs(Self::new(self.kind, self.seed), pairs);
+        let filled = Self::of_pairs(Self::new(self.kind, self.seed), members.iter().map(pair).collect());
         *self = filled.expect("the items are different");
     }
 

@@ -116,7 +116,7 @@ proptest! {
         let found: Vec<(f64, u8)> = set.scored(0..set.len()).map(|(member, score)| (score, member[0])).collect();
         prop_assert_eq!(found, sorted.clone());
         for (place, (score, member)) in sorted.iter().enumerate() {
-            prop_assert_eq!((set.rank(&[*member]), set.score(&[*member])), (Some(place), Some(*score)));
+            prop_assert_eq!((set.rank(&[*member]), set.score(&[*member])), (Some((place, *score)), Some(*score)));
             prop_assert_eq!(set.place_after(*score), sorted.iter().filter(|(other, _)| other <= score).count());
         }
     }

@@ -178,15 +178,16 @@ pub(super) fn common<'a>(
     Ok(found)
 }
 
-/// Adds the work of reading these items to the command's estimate.
+/// Adds the work of reading these items to the command's estimate, and returns their bytes.
 pub(super) fn charge_names(
     context: &Context,
     collection: &Collection,
     places: Range<usize>,
-) -> Result<(), CommandError> {
+) -> Result<usize, CommandError> {
     context.note_places(collection, &places, Portion::COPIED);
     context.charge(places.len() as u64)?;
-    context.charge_bytes(collection.bytes_between(places))
+    let bytes = collection.bytes_between(places);
+    context.charge_bytes(bytes).map(|()| bytes)
 }
 
 /// A copy of these bytes as a reply.

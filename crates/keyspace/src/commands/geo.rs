@@ -6,6 +6,7 @@ use super::{integer, is_word, syntax};
 use crate::categories::Categories;
 use crate::collection::{self, Collection, Kind};
 use crate::edit::{Edit, ITEM_WORK};
+use crate::encoded_list::{ListKind, ListWriter};
 use crate::error::{CommandError, ErrorText};
 use crate::geohash::{Place, Shape};
 use crate::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE};
@@ -350,8 +351,13 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
+    /// Whether the reply has more than the names of the members.
+    fn shows_details(&self) -> bool {
+        self.shows_distance || self.shows_score || self.shows_place
+    }
+
     fn check(&self, command: u16, query: &Query) -> Result<(), CommandError> {
-        let shows = self.shows_distance || self.shows_score || self.shows_place;
+        let shows = self.shows_details();
         let is_stored = self.destination.is_some() || query.is_search && query.stores;
         match () {
             () if is_stored && shows && query.is_search => Err(ErrorText::GeosearchstoreOptions.into()),
@@ -406,12 +412,15 @@ impl<'a> Options<'a> {
     }
 
     fn reply(&self, found: &[Found<'_>]) -> Reply {
+        if !self.shows_details() {
+            return ListWriter::of(ListKind::Array, found.iter().map(|found| found.member));
+        }
         let one = |found: &Found<'_>| {
             let mut parts = vec![Reply::bytes(found.member)];
             parts.extend(self.shows_distance.then(|| distance_text(found.distance / self.unit)));
             parts.extend(self.shows_score.then_some(Reply::Integer(found.score as i64)));
             parts.extend(self.shows_place.then(|| position(place_of(self.is_corrected, found.score))));
-            if parts.len() > 1 { Reply::Array(parts) } else { parts.remove(0) }
+            Reply::Array(parts)
         };
         Reply::Array(found.iter().map(one).collect())
     }

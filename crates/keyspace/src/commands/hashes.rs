@@ -5,6 +5,7 @@ use super::counters::{decimal_sum, sum};
 use super::integer;
 use crate::collection::{Found, Kind};
 use crate::edit::{Edit, ITEM_WORK};
+use crate::encoded_list::{ListKind, ListWriter};
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::reply::Reply;
@@ -163,17 +164,22 @@ enum Parts {
 }
 
 fn all(view: &View<'_>, args: &Args<'_>, parts: Parts) -> CommandResult {
-    let mut items = Vec::new();
-    if let Some(hash) = find(view, args)? {
-        hash.charge_to_open();
-        view.context.charge(hash.len() as u64)?;
-        view.context.charge_bytes(hash.field_bytes())?;
-        for (field, value) in hash.fields() {
-            items.extend((parts != Parts::Values).then(|| Reply::bytes(field)));
-            items.extend((parts != Parts::Fields).then(|| Reply::bytes(value)));
+    let kind = if parts == Parts::Both { ListKind::Pairs } else { ListKind::Array };
+    let Some(hash) = find(view, args)? else { return Ok(kind.with(Vec::new())) };
+    hash.charge_to_open();
+    view.context.charge(hash.len() as u64)?;
+    let bytes = hash.field_bytes();
+    view.context.charge_bytes(bytes)?;
+    let mut list = ListWriter::new(kind, 2 * hash.len(), bytes);
+    for (field, value) in hash.fields() {
+        if parts != Parts::Values {
+            list.push(field);
+        }
+        if parts != Parts::Fields {
+            list.push(value);
         }
     }
-    Ok(if parts == Parts::Both { Reply::Pairs(items) } else { Reply::Array(items) })
+    Ok(list.finish())
 }
 
 fn hdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {

@@ -6,6 +6,7 @@ use super::collection_commands::{charge_names, copy, counted_keys, not_negative,
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
 use crate::edit::Edit;
+use crate::encoded_list::{ListKind, ListWriter};
 use crate::error::{CommandError, ErrorText};
 use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_LARGE_COLLECTIONS};
 use crate::reply::Reply;
@@ -271,8 +272,10 @@ fn lrange(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let (start, last) = (integer(args[1])?, integer(args[2])?);
     let Some(list) = find(view, args[0])? else { return Ok(Reply::Array(Vec::new())) };
     let places = places(start, last, list.len());
-    charge_names(view.context, &list, places.clone())?;
-    Ok(Reply::Array(list.elements(places).map(Reply::bytes).collect()))
+    let bytes = charge_names(view.context, &list, places.clone())?;
+    let mut found = ListWriter::new(ListKind::Array, places.len(), bytes);
+    list.elements(places).for_each(|element| found.push(element));
+    Ok(found.finish())
 }
 
 fn lpos(view: &View<'_>, args: &Args<'_>) -> CommandResult {

@@ -15,6 +15,7 @@ use super::keys::type_name;
 use crate::KEY_TABLES;
 use crate::costs::{KEY_TABLE_NS, PAGE_NS, SORTED_KEY_NS, charge_for, charged};
 use crate::data_budget::charge_ns;
+use crate::encoded_list::{ListKind, ListWriter};
 use crate::error::CommandError;
 use crate::glob::{matches, steps_max};
 use crate::key_table::{KeyTable, POSITIONS};
@@ -37,8 +38,8 @@ struct Examined<'a> {
     next: Option<u64>,
 }
 
-fn names<'a>(values: impl IntoIterator<Item = Record<'a>>) -> Reply {
-    Reply::Array(values.into_iter().map(|value| Reply::bytes(value.key())).collect())
+fn names(values: &[Record<'_>]) -> Reply {
+    ListWriter::of(ListKind::Array, values.iter().map(|value| value.key()))
 }
 
 fn whole_table<'a>(view: &View<'a>, key_table: usize) -> Result<Examined<'a>, CommandError> {
@@ -95,7 +96,7 @@ pub(super) fn keys(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     for key_table in 0..KEY_TABLES {
         found.append(&mut matching(view, whole_table(view, key_table)?.values, Some(args[0]))?);
     }
-    Ok(names(found))
+    Ok(names(&found))
 }
 
 /// Stops before it has examined `COUNT` keys if it takes long.
@@ -116,7 +117,7 @@ pub(super) fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let is_short = view.state().is_ok_and(|state| state.level() >= LEVEL_OF_SHORT_SCANS)
         && view.context.has_level(LEVEL_OF_SHORT_SCANS);
     let mut next = Some(cursor).filter(|cursor| *cursor < TABLES * if is_short { POSITIONS } else { 1 });
-    let (mut examined, mut found) = (0, Vec::new());
+    let (mut examined, mut found) = (0, Vec::with_capacity(count));
     while let Some(at) = next
         && examined < count
         && (at == cursor || !view.context.is_half_used())
@@ -131,7 +132,7 @@ pub(super) fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         let next_table = Some(key_table + 1).filter(|next| *next < TABLES);
         next = step.next.map(|position| position * TABLES + key_table).or(next_table);
     }
-    Ok(Reply::Array(vec![Reply::bytes(next.unwrap_or(0).to_string().as_bytes()), names(found)]))
+    Ok(Reply::Array(vec![Reply::bytes(next.unwrap_or(0).to_string().as_bytes()), names(&found)]))
 }
 
 pub(super) fn randomkey(view: &View<'_>, _: &Args<'_>) -> CommandResult {

@@ -5,6 +5,7 @@ use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
 use crate::costs::SORTED_KEY_NS;
 use crate::edit::{Edit, ITEM_WORK};
+use crate::encoded_list::{ListKind, ListWriter};
 use crate::error::{CommandError, ErrorText};
 use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::reply::Reply;
@@ -158,11 +159,11 @@ fn combine<R>(
     view: &View<'_>,
     keys: &[&[u8]],
     combination: Combination,
-    then: fn(Vec<&[u8]>) -> R,
+    then: fn(&[&[u8]]) -> R,
 ) -> Result<R, CommandError> {
     let found = keys.iter().map(|key| find(view, key)).collect::<Result<Vec<_>, _>>()?;
     let sets: Vec<Option<&Collection>> = found.iter().map(Option::as_deref).collect();
-    members_of(view.context, &sets, combination).map(then)
+    members_of(view.context, &sets, combination).map(|members| then(&members))
 }
 
 fn members_of<'a>(
@@ -176,7 +177,7 @@ fn members_of<'a>(
     };
     if combination == Combination::Union {
         if let [set] = *sets {
-            return Ok(set.map(members).transpose()?.into_iter().flatten().collect());
+            return Ok(set.map(members).transpose()?.map(Vec::from_iter).unwrap_or_default());
         }
         let mut all = Vec::new();
         for set in sets.iter().copied().flatten() {
@@ -196,13 +197,13 @@ fn members_of<'a>(
     Ok(members(first)?.filter(|member| !is_in(member)).collect())
 }
 
-fn to_reply(members: Vec<&[u8]>) -> Reply {
-    Reply::Set(members.into_iter().map(Reply::bytes).collect())
+fn to_reply(members: &[&[u8]]) -> Reply {
+    ListWriter::of(ListKind::Set, members.iter().copied())
 }
 
 fn store(edit: &mut Edit<'_>, args: &Args<'_>, combination: Combination) -> CommandResult {
     // The copies share one buffer, which is much faster than an allocation for each.
-    let copy = |all: Vec<&[u8]>| (all.concat(), Vec::from_iter(all.iter().map(|member| member.len())));
+    let copy = |all: &[&[u8]]| (all.concat(), Vec::from_iter(all.iter().map(|member| member.len())));
     let (bytes, lengths) = combine(&edit.view(), &args[1..], combination, copy)?;
     let mut rest = &bytes[..];
     let members: Vec<&[u8]> = lengths.into_iter().filter_map(|length| rest.split_off(..length)).collect();

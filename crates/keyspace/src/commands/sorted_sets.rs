@@ -14,6 +14,7 @@ use super::zadd::zadd;
 use super::{collection_commands, integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind, Portion, score_from_bytes};
 use crate::edit::{Edit, ITEM_WORK};
+use crate::encoded_list::{ListKind, ListWriter};
 use crate::error::{CommandError, ErrorText};
 use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::reply::Reply;
@@ -249,11 +250,11 @@ fn rank(view: &View<'_>, args: &Args<'_>, command: u16) -> CommandResult {
         _ => return Err(CommandError::ArgumentCount { command }),
     };
     let set = find(view, args[0])?;
-    let found = set.as_deref().and_then(|set| Some((set.len(), set.rank(args[1])?, set.score(args[1])?)));
+    let found = set.as_deref().and_then(|set| Some((set.len(), set.rank(args[1])?)));
     Ok(match found {
         None if has_score => Reply::NilArray,
         None => Reply::Nil,
-        Some((length, place, score)) => {
+        Some((length, (place, score))) => {
             let place = Reply::count(if command == ZREVRANK { length - 1 - place } else { place });
             if has_score { Reply::Array(vec![place, Reply::double(score)]) } else { place }
         }
@@ -477,12 +478,19 @@ fn items(set: &Collection, places: Range<usize>, is_reverse: bool, has_scores: b
 
 fn select(view: &View<'_>, key: &[u8], limits: [&[u8]; 2], options: &Options) -> CommandResult {
     let places = places(view, key, limits, options)?;
-    let mut found = Vec::new();
-    if let Some(set) = find(view, key)? {
-        charge_names(view.context, &set, places.clone())?;
-        found = items(&set, places, options.is_reverse, options.has_scores);
+    let kind = if options.has_scores { ListKind::Scored } else { ListKind::Array };
+    let Some(set) = find(view, key)? else { return Ok(kind.with(Vec::new())) };
+    let bytes = charge_names(view.context, &set, places.clone())?;
+    let mut list = ListWriter::new(kind, places.len() * (1 + usize::from(options.has_scores)), bytes);
+    let push = |(member, score)| match options.has_scores {
+        true => list.push_scored(member, score),
+        false => list.push(member),
+    };
+    match options.is_reverse {
+        true => Vec::from_iter(set.scored(places)).into_iter().rev().for_each(push),
+        false => set.scored(places).for_each(push),
     }
-    Ok(if options.has_scores { Reply::Couples(found) } else { Reply::Array(found) })
+    Ok(list.finish())
 }
 
 fn by(view: &View<'_>, args: &Args<'_>, by: By, is_reverse: bool) -> CommandResult {

@@ -11,6 +11,7 @@ use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Id, Kind, Portion};
 use crate::database::Hasher;
 use crate::edit::{Edit, ITEM_WORK};
+use crate::encoded_list::{ListKind, ListWriter};
 use crate::error::{CommandError, ErrorText};
 use crate::feed::{Feed, read_feeds};
 use crate::flags::Flags;
@@ -111,9 +112,23 @@ pub(super) fn interval(start: &[u8], end: &[u8]) -> Result<(Id, Id), CommandErro
     Ok((start, end))
 }
 
+/// Passes the text of an id to `then`.
+fn with_id_text<R>(id: Id, then: impl FnOnce(&[u8]) -> R) -> R {
+    // Each of the two numbers has at most 20 digits.
+    let mut text = [b'-'; 41];
+    let mut put = |at: usize, number: u64| {
+        let mut buffer = itoa::Buffer::new();
+        let digits = buffer.format(number).as_bytes();
+        text[at..at + digits.len()].copy_from_slice(digits);
+        at + digits.len()
+    };
+    let dash = put(0, id.ms);
+    let end = put(dash + 1, id.seq);
+    then(&text[..end])
+}
+
 pub(crate) fn id_reply(id: Id) -> Reply {
-    let (mut ms, mut seq) = (itoa::Buffer::new(), itoa::Buffer::new());
-    Reply::bytes(&[ms.format(id.ms).as_bytes(), b"-", seq.format(id.seq).as_bytes()].concat())
+    with_id_text(id, Reply::bytes)
 }
 
 /// The places of the entries from one id to another.
@@ -122,15 +137,44 @@ pub(super) fn places(stream: &Collection, start: Id, end: Id) -> Range<usize> {
     stream.place_from(start).min(end)..end
 }
 
-/// Entries with their ids, as clients get them.
+/// Adds the work of reading these entries to the command's estimate, and returns their bytes.
+fn charge_entries(
+    context: &Context,
+    stream: &Collection,
+    places: Range<usize>,
+) -> Result<usize, CommandError> {
+    context.note_places(stream, &places, Portion::COPIED);
+    context.charge(places.len() as u64 * ITEM_WORK)?;
+    let bytes = stream.bytes_between(places);
+    context.charge_bytes(bytes).map(|()| bytes)
+}
+
+/// The reply to a read of these entries.
+fn entry_list(
+    context: &Context,
+    stream: &Collection,
+    places: Range<usize>,
+    is_reversed: bool,
+) -> CommandResult {
+    /// An entry with one field has two arrays and three texts, and its id is longer as text.
+    const TEXTS_OF_ENTRY: usize = 6;
+    let bytes = charge_entries(context, stream, places.clone())?;
+    let mut list = ListWriter::new(ListKind::Array, TEXTS_OF_ENTRY * places.len(), bytes);
+    let push = |(id, fields): (Id, Vec<_>)| with_id_text(id, |id| list.push_entry(id, &fields));
+    match is_reversed {
+        true => Vec::from_iter(stream.entries(places)).into_iter().rev().for_each(push),
+        false => stream.entries(places).for_each(push),
+    }
+    Ok(list.finish())
+}
+
+/// Entries with their ids, for a command that examines or changes them before it replies.
 pub(super) fn entries(
     context: &Context,
     stream: &Collection,
     places: Range<usize>,
 ) -> Result<Vec<Reply>, CommandError> {
-    context.note_places(stream, &places, Portion::COPIED);
-    context.charge(places.len() as u64 * ITEM_WORK)?;
-    context.charge_bytes(stream.bytes_between(places.clone()))?;
+    charge_entries(context, stream, places.clone())?;
     let entries = stream.entries(places);
     let entries = entries.map(|(id, fields)| {
         let fields = fields.iter().map(|field| Reply::bytes(field)).collect();
@@ -314,11 +358,7 @@ fn range(view: &View<'_>, args: &Args<'_>, is_reversed: bool) -> CommandResult {
     } else {
         places.end = places.end.min(places.start.saturating_add(count_max));
     }
-    let mut found = entries(view.context, stream, places)?;
-    if is_reversed {
-        found.reverse();
-    }
-    Ok(Reply::Array(found))
+    entry_list(view.context, stream, places, is_reversed)
 }
 
 fn xdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
@@ -504,7 +544,7 @@ fn xread(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         };
         let places = room.take(stream, from..stream.len().min(from.saturating_add(options.count)));
         if !places.is_empty() {
-            found.extend([Reply::bytes(key), Reply::Array(entries(view.context, stream, places)?)]);
+            found.extend([Reply::bytes(key), entry_list(view.context, stream, places, false)?]);
         }
     }
     Ok(if found.is_empty() { Reply::NilArray } else { Reply::Keyed(found) })

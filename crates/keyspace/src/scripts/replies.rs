@@ -3,10 +3,12 @@
 use quorate_lua::Reply as Lua;
 use quorate_resp::double_text;
 
+use crate::costs::charge_to_read;
+use crate::encoded_list::{Conversion, EncodedList, Item, ListKind, parse_score};
 use crate::reply::Reply;
 
 /// The cost of copying a reply for a script, in nanoseconds, from format level 11 on.
-pub(super) fn cost_ns(reply: &Reply) -> u64 {
+pub(crate) fn cost_ns(reply: &Reply) -> u64 {
     const ITEM_NS: u64 = 60;
     const BYTES_PER_NS: usize = 8;
     ITEM_NS
@@ -21,6 +23,10 @@ pub(super) fn cost_ns(reply: &Reply) -> u64 {
             Reply::Map(pairs) => pairs.iter().map(|(_, reply)| ITEM_NS + cost_ns(reply)).sum(),
             Reply::ByProtocol(both) => both.iter().map(cost_ns).sum(),
             Reply::Hits(hits) => hits.page.iter().map(cost_ns).sum(),
+            Reply::Encoded(list) => {
+                let bytes = |item| if let Item::Text(text) = item { text.len() } else { 0 };
+                list.walk().map(|item| ITEM_NS + (bytes(item) / BYTES_PER_NS) as u64).sum()
+            }
             Reply::Ok
             | Reply::Nil
             | Reply::NilArray
@@ -33,7 +39,7 @@ pub(super) fn cost_ns(reply: &Reply) -> u64 {
 }
 
 /// Converts the reply of a command for a script that wants this protocol version.
-pub(super) fn reply_for_script(reply: Reply, protocol: u8) -> Lua {
+pub(crate) fn reply_for_script(reply: Reply, protocol: u8) -> Lua {
     let all = |replies: Vec<Reply>| replies.into_iter().map(|reply| reply_for_script(reply, protocol));
     match reply {
         Reply::Ok => Lua::Status(b"OK".to_vec()),
@@ -48,19 +54,10 @@ pub(super) fn reply_for_script(reply: Reply, protocol: u8) -> Lua {
         }
         Reply::Pairs(replies) => Lua::Map(all(replies).collect()),
         Reply::Set(replies) => Lua::Set(all(replies).collect()),
-        Reply::Couples(replies) if protocol >= 3 => {
-            let (mut couples, mut replies) = (Vec::with_capacity(replies.len() / 2), all(replies));
-            while let (Some(first), Some(second)) = (replies.next(), replies.next()) {
-                couples.push(Lua::Array(vec![first, second]));
-            }
-            Lua::Array(couples)
-        }
+        Reply::Couples(replies) if protocol >= 3 => couples(all(replies)),
         Reply::Keyed(replies) if protocol >= 3 => Lua::Map(all(replies).collect()),
-        Reply::Keyed(replies) => {
-            let mut replies = all(replies);
-            let couples = std::iter::from_fn(|| Some(Lua::Array(vec![replies.next()?, replies.next()?])));
-            Lua::Array(couples.collect())
-        }
+        Reply::Keyed(replies) => couples(all(replies)),
+        Reply::Encoded(list) => list_for_script(&list, protocol),
         Reply::Array(replies) | Reply::Couples(replies) => Lua::Array(all(replies).collect()),
         Reply::Map(pairs) => Lua::Map(
             pairs
@@ -82,6 +79,32 @@ pub(super) fn reply_for_script(reply: Reply, protocol: u8) -> Lua {
         }
         Reply::Error(error) => Lua::Error(error.to_string().into_bytes()),
         Reply::OtherError(text) => Lua::Error(text.to_vec()),
+    }
+}
+
+/// An array of arrays with two elements each.
+fn couples(mut items: impl Iterator<Item = Lua>) -> Lua {
+    Lua::Array(std::iter::from_fn(|| Some(Lua::Array(vec![items.next()?, items.next()?]))).collect())
+}
+
+fn list_for_script(list: &EncodedList, protocol: u8) -> Lua {
+    let items = list.convert(&Conversion {
+        text: |text| {
+            charge_to_read(text.len());
+            Lua::Text(text.to_vec())
+        },
+        score: if protocol >= 3 {
+            |text| Lua::Double(parse_score(text))
+        } else {
+            |text| Lua::Text(text.to_vec())
+        },
+        array: Lua::Array,
+    });
+    match list.kind() {
+        ListKind::Scored if protocol >= 3 => couples(items.into_iter()),
+        ListKind::Array | ListKind::Scored => Lua::Array(items),
+        ListKind::Set => Lua::Set(items),
+        ListKind::Pairs => Lua::Map(items),
     }
 }
 

@@ -128,6 +128,8 @@ fn shown(reply: &Reply) -> String {
         format!("{} bytes", value.len())
     } else if let Reply::Array(items) = reply {
         format!("{} items", items.len())
+    } else if let Reply::Encoded(list) = reply {
+        format!("{} items", list.count())
     } else if let Reply::Error(error) = reply {
         error.to_string()
     } else if let Reply::OtherError(error) = reply {

@@ -25,7 +25,9 @@ pub(crate) fn transaction(commands: Vec<Call>) -> Command {
 }
 
 pub(crate) fn run_in(keyspace: &mut Keyspace, command: &Command, context: &Context) -> Reply {
-    if command.is_write() { keyspace.write(command, context) } else { keyspace.read(command, context) }
+    let reply =
+        if command.is_write() { keyspace.write(command, context) } else { keyspace.read(command, context) };
+    reply.expanded()
 }
 
 pub(crate) fn run_command(keyspace: &mut Keyspace, command: &Command, limits: Limits) -> Reply {

@@ -27,6 +27,7 @@ pub(crate) fn text(reply: &Reply) -> String {
         Reply::Hits(hits) => {
             format!("{} or {}", text(&hits.clone().in_resp2()), text(&hits.clone().in_resp3()))
         }
+        Reply::Encoded(_) => text(&reply.clone().expanded()),
         Reply::ByProtocol(both) => format!("{} or {}", text(&both[0]), text(&both[1])),
     }
 }

@@ -154,7 +154,7 @@ const CHEAPER_LINES: [&str; 26] = [
     "xgroup destroy s g",
 ];
 /// The scripts in [`EXTENSION_LINES`].
-const SCRIPTS: [(&str, &str); 6] = [
+const SCRIPTS: [(&str, &str); 10] = [
     ("CALL", "return redis.pcall(unpack(ARGV))"),
     ("SERVER", "return server.call('incr', 'n')"),
     ("GLOBALS", "local all = {} for name in pairs(_G) do all[#all + 1] = name end return all"),
@@ -165,7 +165,71 @@ const SCRIPTS: [(&str, &str); 6] = [
          redis.call('xclaim', 's', 'g', 'c', 0, id, 'retrycount', '9223372036854775807') \
          redis.call('xclaim', 's', 'g', 'c', 0, id)",
     ),
+    ("R", "return redis.call(unpack(ARGV))"),
+    ("R3", "redis.setresp(3) return redis.call(unpack(ARGV))"),
+    (
+        "CHANGED",
+        "local at = 16 + ARGV[1] if redis.call('strlen', 'dense') < 12304 then return redis.call('pfcount', 'none') end \
+         local function after(...) redis.call(...) return redis.call('pfcount', 'dense') end \
+         return {after('ping'), after('setrange', 'dense', at, '\\0\\0\\0'), after('setbit', 'dense', 8 * at + 5, 1), \
+         after('bitfield', 'dense', 'set', 'u32', 8 * at, 0)}",
+    ),
+    (
+        "UNDONE",
+        "for i = 1, 50 do redis.call('pfadd', 'dense', ARGV[1] .. i) end redis.call('pfcount', 'dense') \
+         return string.rep('x', 2^30)",
+    ),
     ("RESTORE", "return redis.call('restore', 't', 0, redis.call('dump', 's'), 'replace')"),
+];
+/// Reads whose replies are encoded at once, and commands that do less work than they are charged for. `R` is a
+/// script that returns the reply of a command, and `R3` does so with RESP3.
+const TUNED_LINES: [&str; 46] = [
+    "hset hash * M V",
+    "hdel hash * M",
+    "hgetall Q",
+    "hkeys hash",
+    "hvals hash",
+    "sadd set * M",
+    "srem set * M",
+    "sadd other M V",
+    "smembers set",
+    "sdiff set other",
+    "sunionstore K set other",
+    "sinterstore K set set",
+    "rpush list M V",
+    "ltrim list -40 -1",
+    "lrange list 2 -2",
+    "zadd sorted * N M",
+    "zincrby sorted 0.1 M",
+    "zrem sorted * M",
+    "zpopmin sorted N",
+    "zrank sorted M",
+    "zrange sorted 0 N",
+    "zrange Q N 0 byscore rev withscores",
+    "xadd stream maxlen 30 ID M V N N",
+    "xrange stream - +",
+    "xrevrange Q + - count 3",
+    "xread streams stream 0",
+    "scan 0 count 20",
+    "keys key*",
+    "geoadd places X X M X X M",
+    "geosearch places fromlonlat X X byradius N km",
+    "geosearch places fromlonlat X X bybox N N km asc withdist",
+    "pfadd dense * E",
+    "pfadd dense * E E E",
+    "pfadd sparse M",
+    "pfcount dense",
+    "pfcount sparse",
+    "pfcount dense sparse missing",
+    "eval CHANGED 0 N",
+    "eval UNDONE 0 E",
+    "eval R 0 hgetall hash",
+    "eval R3 0 hgetall hash",
+    "eval R3 0 smembers set",
+    "eval R 0 zrange sorted 0 9 withscores",
+    "eval R3 0 zrange sorted 0 9 withscores",
+    "eval R 0 xread streams stream 0",
+    "eval R 0 scan 0",
 ];
 /// Around the lengths at which the form of a key or value changes.
 const LENGTHS: [u64; 10] = [0, 0, 0, 0, 0, 90, 245, 2_030, 4_080, 32_760];
@@ -189,6 +253,8 @@ impl Random {
             "M" => format!("{}{}", ["", "member"][self.below(2) as usize], self.below(300)).into_bytes(),
             "N" => (1 + self.below(5_000)).to_string().into_bytes(),
             "Q" => ["list", "stream", "sorted", "hash", "missing", "missing"][self.below(6) as usize].into(),
+            "E" => self.below(1 << 40).to_string().into_bytes(),
+            "X" => format!("{}.{}", self.below(60), self.below(1_000)).into_bytes(),
             "B" => format!("bits:{}", self.below(4)).into_bytes(),
             "L" => format!("{:3000}", self.below(1_000)).into_bytes(),
             "ID" => b"*".to_vec(),
@@ -275,6 +341,22 @@ fn logs_of_format_level_12_replay_as_they_were_written() {
         replay(12, &EXTENSION_LINES, unlimited, 1_200).0,
     ];
     assert_eq!(digests, [6_928_660_881_134_290_062, 14_886_376_954_213_367_593, 14_407_368_405_033_399_982]);
+}
+
+/// The numbers are those of this file in commit 01815a7e.
+#[test]
+fn tuned_commands_keep_their_replies_and_costs() {
+    let limits = Limits { memory_bytes_max: 0, ..LIMITS };
+    let digests = [9, 10, 12, 13].map(|level| replay(level, &TUNED_LINES, limits, 1_500).0);
+    assert_eq!(
+        digests,
+        [
+            7_722_217_828_110_774_159,
+            15_267_434_408_165_363_489,
+            5_841_045_394_774_403_499,
+            10_118_572_828_868_562_531
+        ]
+    );
 }
 
 /// The numbers are those of this file in commit 0c807959.

@@ -13,7 +13,7 @@ const LIMITS: Limits =
 /// Returns the reply and the work.
 fn run(keyspace: &mut Keyspace, line: &str, seed: u64) -> (Reply, u64) {
     let context = Context::new(LIMITS, 0, seed).at_level(LEVEL_MAX);
-    (keyspace.write(&command(line), &context), context.charged().0)
+    (keyspace.write(&command(line), &context).expanded(), context.charged().0)
 }
 
 fn text(reply: &Reply) -> String {

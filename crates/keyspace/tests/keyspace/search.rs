@@ -34,7 +34,7 @@ impl Store {
         if command.is_write() {
             self.0.write(command, &context.at_level(self.0.level()))
         } else {
-            self.0.read(command, &context)
+            self.0.read(command, &context).expanded()
         }
     }
 

@@ -206,7 +206,10 @@ impl Cluster {
         let server = self.servers.get_mut(&node).unwrap();
         assert_eq!(actions.halt, None);
         server.disk.extend(actions.persist);
-        server.answers.extend(actions.answers);
+        let expanded = |reply| if let Reply::Data(data) = reply { data.expanded().into() } else { reply };
+        server
+            .answers
+            .extend(actions.answers.into_iter().map(|it| Answer { reply: expanded(it.reply), ..it }));
         server.notices.extend(actions.notices);
         let mut log_reads = Vec::new();
         for job in actions.snapshot_jobs {

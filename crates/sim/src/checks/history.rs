@@ -130,6 +130,7 @@ impl Outcome {
                 | Data::Bool(_)
                 | Data::ByProtocol(_)
                 | Data::Hits(_)
+                | Data::Encoded(_)
                 | Data::Map(_),
             )
             | Reply::Session(_)

@@ -22,7 +22,7 @@ pub(crate) fn read(keyspace: &Keyspace, words: &[&str]) -> Reply {
         Limits { key_bytes_max: u64::MAX, value_bytes_max: u64::MAX, memory_bytes_max: 0, other_bytes: 0 };
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let command = Command::of(&words).expect("a valid command");
-    keyspace.read(&command, &Context::new(limits, keyspace.now_ms(), 0))
+    keyspace.read(&command, &Context::new(limits, keyspace.now_ms(), 0)).expanded()
 }
 
 fn text_of(reply: &Reply) -> Bytes {

@@ -45,7 +45,7 @@ impl Database {
             self.machine.answer(&Caller::default(), &command, (NOW_MS, 1), u64::MAX)
         };
         let Some(Reply::Data(data)) = reply else { panic!("the command has not run: {reply:?}") };
-        data
+        data.expanded()
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) fn call_in(database: u8, words: &[&str]) -> Call {
 fn read(machine: &Machine, call: Call) -> Data {
     let StateLimits { key_bytes_max, value_bytes_max, .. } = StateLimits::default();
     let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
-    machine.keyspace().read(&Command::Single(call), &Context::new(limits, 0, 0))
+    machine.keyspace().read(&Command::Single(call), &Context::new(limits, 0, 0)).expanded()
 }
 
 fn text_of(reply: &Data) -> Option<String> {

@@ -10,6 +10,7 @@ use quorate_keyspace::Published;
 use quorate_raft::Role;
 use quorate_raft::sabotage::correctly;
 use quorate_replica::Machine;
+use quorate_replica::command::Reply;
 use quorate_replica::event::{ChangedKey, Heard};
 use quorate_replica::replica::{Actions, Answer, Event, Notice, PeerReport, Replica, Request, TICK_MS};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
@@ -502,6 +503,8 @@ impl World {
             }
             // The connection is gone, so its replies are dropped.
             let Some(accepted) = process.accepted.get_mut(&connection.0) else { continue };
+            // These clients examine the items of a reply. The others get its bytes from the frontend.
+            let reply = if let Reply::Data(data) = reply { data.expanded().into() } else { reply };
             let is_new = tag > accepted.answered && tag <= accepted.asked;
             if !is_new || accepted.ready.insert(tag, reply).is_some() {
                 let details = format!(

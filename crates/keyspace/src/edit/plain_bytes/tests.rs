@@ -16,7 +16,7 @@ fn context() -> Context {
 
 fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    keyspace.write(&Command::of(&words).unwrap(), &context())
+    keyspace.write(&Command::of(&words).unwrap(), &context()).expanded()
 }
 
 /// A keyspace in which the key `k` has this type and this number of digits.

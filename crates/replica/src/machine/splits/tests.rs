@@ -136,7 +136,7 @@ impl Group {
     fn read(&self, line: &str) -> Data {
         let reply = self.machine.answer(&Caller::owner(), &command(line), (0, 0), u64::MAX);
         let Some(Reply::Data(data)) = reply else { panic!("{reply:?}") };
-        data
+        data.expanded()
     }
 
     /// Checks that `DBSIZE`, `KEYS` and `SCAN` all see this number of keys.
