@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use quorate_keyspace::Command;
 use quorate_raft::{ENTRY_OVERHEAD_BYTES, Input, NodeId, Refusal};
 
 use super::eviction::{Growth, items_of};
@@ -154,22 +155,18 @@ impl Group {
         let commands = bundle.writes.iter().filter_map(|write| write.write.command());
         commands
             .filter(|command| self.machine.can_be_long(command))
-            .any(|command| self.machine.past_work.most(command) >= Some(self.lanes.slow_work()))
+            .any(|command| self.past_work(command) >= Some(self.lanes.slow_work()))
+    }
+
+    fn past_work(&self, command: &Command) -> Option<u64> {
+        self.machine.past_work.most(command, self.machine.keyspace())
     }
 
     /// What a write adds to [`Staged::long_writes`].
     fn long_writes(&self, write: &UserWrite) -> usize {
         match write.write.command().filter(|command| self.machine.can_be_long(command)) {
             None => 0,
-            Some(command)
-                if self
-                    .machine
-                    .past_work
-                    .most(command)
-                    .is_some_and(|work| self.apply_slice.is_short(work)) =>
-            {
-                1
-            }
+            Some(command) if self.past_work(command).is_some_and(|work| self.apply_slice.is_short(work)) => 1,
             Some(_) => LONG_WRITES_MAX,
         }
     }

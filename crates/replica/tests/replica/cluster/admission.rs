@@ -142,6 +142,26 @@ fn a_bulk_load_has_several_entries_in_flight() {
 }
 
 #[test]
+fn small_json_writes_share_entries_again_after_a_large_one() {
+    let mut cluster = founded_with(1, |config| config.work_in_flight_ns = 1 << 40..=1 << 40);
+    let large = format!("[{}0]", "1234,".repeat(100_000));
+    let mut entries_for = |count: u64, words: &[&str]| {
+        let before = raft(&cluster, id(1)).last().index;
+        cluster.step_at_once(id(1), pipeline(1, count, &operation_in(0, words)));
+        assert_eq!(answered(&mut cluster, id(1)).len() as u64, count);
+        raft(&cluster, id(1)).last().index.distance_from(before)
+    };
+    let small = ["json.set", "small", "$", "[1]"];
+    entries_for(1, &small);
+    assert_eq!(entries_for(32, &small), 2);
+    entries_for(1, &["json.set", "large", "$", &large]);
+    assert_eq!(entries_for(32, &small), 32, "the next write may make a document large again");
+    entries_for(1_000, &small);
+    assert_eq!(entries_for(32, &small), 2);
+    assert_eq!(entries_for(4, &["json.set", "large", "$[*]", "1235"]), 4);
+}
+
+#[test]
 fn followers_need_not_wait_until_the_leader_has_applied_a_slow_write() {
     let slow = operation_in(0, &["eval", "for i = 1, 1000000 do end return redis.call('incr', 'n')", "0"]);
     let mut cluster = Cluster::new(3);
