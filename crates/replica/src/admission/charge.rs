@@ -18,6 +18,9 @@ impl Lane {
     pub(crate) const BOTH: [Self; 2] = [Self::Write, Self::Read];
 }
 
+/// The work of checking a write against its session, and of storing its reply there.
+const SESSION_NS: u32 = 1_000;
+
 /// What a request counts while it is in flight. The server's own requests count nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Charge {
@@ -34,6 +37,12 @@ pub(crate) struct Charge {
 }
 
 impl Charge {
+    /// Adds the work for a write in a client's session.
+    #[inline]
+    pub(crate) fn add_session(&mut self) {
+        self.fixed_ns = self.fixed_ns.saturating_add(SESSION_NS);
+    }
+
     #[inline]
     pub(crate) fn ns(self) -> u64 {
         u64::from(self.fixed_ns) + u64::from(self.expected_ns)

@@ -15,7 +15,7 @@ const WRITE_NS: usize = 3_000;
 const READ_NS: usize = 1_000;
 /// The work for each byte of a write, which crosses the network and reaches the disk of every server. A byte
 /// of a read or of its reply counts one nanosecond.
-const WRITTEN_BYTE_NS: usize = 4;
+const WRITTEN_BYTE_NS: usize = 3;
 /// The mean work follows about this many of the latest requests.
 const REMEMBERED_CALLS: u64 = 64;
 /// Only this many cheap failures confirm an estimate. They allow 64 calls in flight.

@@ -33,6 +33,9 @@ impl Group {
         let encoded = self.gateway.encode(caller, write);
         let can_be_long = command.is_some_and(|command| self.machine.can_be_long(command));
         let mut charge = self.gateway.meter.charge(Lane::Write, command, encoded.len(), can_be_long);
+        if write.session().is_some() {
+            charge.add_session();
+        }
         charge.follows_scripts =
             command.is_some_and(|it| self.gateway.key_uses.note_command(self.machine.keyspace(), caller, it));
         let arrived_ms = self.gateway.request_clock_ms();
