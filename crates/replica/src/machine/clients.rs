@@ -96,7 +96,7 @@ impl Clients {
     pub(crate) fn get_mut(&mut self, key: SessionKey) -> Option<&mut Client> {
         let table = &mut self.tables[table_of(key)];
         // `make_mut` would copy a shared table even if the key is missing.
-        if Arc::get_mut(table).is_none() && !table.contains_key(&key) {
+        if Arc::strong_count(table) > 1 && !table.contains_key(&key) {
             return None;
         }
         Arc::make_mut(table).get_mut(&key).map(|client| &mut **client)

@@ -95,8 +95,8 @@ const BUNDLE_HEAD_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 4;
 /// Bytes of a bundle besides its writes.
 pub(crate) const BUNDLE_OVERHEAD_BYTES: usize = 1 + 4 + BUNDLE_HEAD_BYTES;
 
-/// The most writes for which memory is reserved before they are parsed. Most bundles have one write.
-const WRITES_EXPECTED_MAX: usize = 16;
+/// The most writes for which memory is reserved before they are parsed.
+const WRITES_EXPECTED_MAX: usize = 4_096;
 
 /// The decoded payload of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

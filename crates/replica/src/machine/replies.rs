@@ -5,9 +5,9 @@
 //! So a single reply needs no allocation of its own.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use quorate_keyspace::Reply;
+use triomphe::Arc;
 
 use crate::command::Seq;
 

@@ -126,8 +126,11 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
     let output = &mut *server.clients.output.borrow_mut();
     let now_since = now.saturating_duration_since(server.process.started);
     answered.append(&mut output.answered);
-    let times = output.done.iter().map(|done| now_since.saturating_sub(done.asked.arrived));
-    let displaced = server.figures.slow_commands.skip_displaced(times);
+    let time_of = |done: &Done| now_since.saturating_sub(done.asked.arrived);
+    let displaced = server.figures.slow_commands.skip_displaced(output.done.iter().map(time_of));
+    for alike in output.done.chunk_by(|one, next| std::ptr::eq(one.asked.name, next.asked.name)) {
+        server.figures.latencies.note(alike[0].asked.name, alike.iter().map(time_of));
+    }
     for (place, Done { from, asked, is_error, errors, is_hit }) in output.done.drain(..).enumerate() {
         if asked.looks_up {
             Counters::count(if is_hit {
@@ -136,8 +139,6 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
                 &server.figures.counters.misses
             });
         }
-        let took = now_since.saturating_sub(asked.arrived);
-        server.figures.latencies.note(asked.name, took);
         if let [first, ..] = &errors[..] {
             errors.iter().for_each(|error| note_error(server, error));
             server.figures.failures.ends(asked.name, first.starts_with("OOM "));
@@ -145,6 +146,7 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
         if place < displaced {
             continue;
         }
+        let took = now_since.saturating_sub(asked.arrived);
         // The duration of a failed command is not split into stages, such as disk and replication.
         let log = Some(&server.figures.log_times).filter(|_| !is_error);
         server.figures.slow_commands.note(&asked, (took, now), log, || {

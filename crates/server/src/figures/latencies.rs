@@ -71,8 +71,11 @@ pub(crate) struct Latencies {
 }
 
 impl Latencies {
-    pub(crate) fn note(&self, command: &'static str, took: Duration) {
-        self.asked.borrow_mut().entry(command).or_default().note(took);
+    /// Records the durations of several commands with this name.
+    pub(crate) fn note(&self, command: &'static str, all: impl IntoIterator<Item = Duration>) {
+        let mut asked = self.asked.borrow_mut();
+        let latency = asked.entry(command).or_default();
+        all.into_iter().for_each(|took| latency.note(took));
     }
 
     /// Records a command that this server has answered without the replica.
@@ -139,13 +142,13 @@ mod tests {
     #[test]
     fn the_total_includes_all_commands() {
         let latencies = Latencies::default();
-        latencies.note("get", Duration::from_micros(5));
-        latencies.note("set", Duration::from_micros(7));
+        latencies.note("get", [Duration::from_micros(5)]);
+        latencies.note("set", [Duration::from_micros(7)]);
         assert_eq!((latencies.total().count(), latencies.total().sum_us), (2, 12));
         latencies.note_own("ping", Duration::from_micros(1));
         assert_eq!(latencies.latest().len(), 3);
         latencies.reset();
-        latencies.note("get", Duration::from_micros(9));
+        latencies.note("get", [Duration::from_micros(9)]);
         let latest = latencies.latest();
         assert_eq!((latest.len(), latest["get"].sum_us, latencies.total().count()), (1, 9, 3));
     }
