@@ -54,7 +54,7 @@ check_tests() {
     step doctests
     cargo test "${all_packages[@]}" --locked --doc --quiet
 
-    step "instructions of SET and GET; order, limits, TLS and shutdown with socket threads"
+    step "instructions of typical commands; order, limits, TLS and shutdown with socket threads"
     # The count mostly waits, and does not depend on other load.
     scripts/instructions --keep "$target/logs/instructions" &
     local counting=$!

@@ -14,7 +14,7 @@ lint_workspace() {
 }
 
 lint_python() {
-    local typed=(scripts/comparison/large.py scripts/{disks,distance,documents,everyday,footprint,groups,guide,harness,idle,instructions})
+    local typed=(scripts/comparison/{applications,everyday_commands,large}.py scripts/{disks,distance,documents,everyday,footprint,groups,guide,harness,idle,instructions})
     typed+=(scripts/{large_values,machines,manual,memory,migrating,migration,outages,pipelines,pods,proxy,queues,refusals,s3,size,small})
     typed+=(scripts/{crowding,daily,databases,day,neighbours,search,searching,split,splitting,tenants,test-deploy,test-release,threads,upgrade})
     step "lint the Python files"
@@ -27,7 +27,7 @@ lint_javascript() {
     step "lint the package for JavaScript"
     NODE_PATH=$javascript_linter/node_modules "$javascript_linter/node_modules/.bin/eslint" \
         --config clients/javascript/eslint.config.cjs clients/javascript crates/quorate/tests/clients/{idle_clients,machine_*,pipelines,slow_server}.cjs \
-        scripts/daily/programs crates/server/console/{charts,lists,work}.js
+        scripts/{comparison,daily}/programs crates/server/console/{charts,lists,work}.js
 }
 
 # Needs cargo-deny.

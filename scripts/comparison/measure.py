@@ -8,13 +8,13 @@ import os
 import signal
 import time
 
-from harness import control_groups
+from harness import control_groups, script
 from harness.client import encode
 from harness.load import Bench
 from harness.processes import Scope, processor_seconds
 from harness.steps import require, say, wait_until
 
-from . import large
+from . import applications, everyday_commands, large
 
 # Name: command, connections, commands at once per connection.
 TESTS = {
@@ -131,6 +131,35 @@ class Measurement:
             for cluster in clusters:
                 self.fill(cluster, self.options.keys)
             self.compare("commands", self.options.keys, clusters, COMMAND_TESTS, self.options.keys)
+
+    def costs(self):
+        """Processor time of one server for everyday commands."""
+        with self.running([name for name in self.options.systems if name in ("redis", "baseline", "quorate")], 1) as clusters:
+            for cluster in clusters:
+                if cluster.name == "redis":
+                    # The table leaves out the process that rewrites the append-only file.
+                    cluster.leader().call("CONFIG", "SET", "auto-aof-rewrite-percentage", 0)
+                cluster.leader().send_all(everyday_commands.contents(self.options.keys))
+                # This only names the machine.
+                self.run(cluster, "get", "--duration", "10ms")
+            for row in everyday_commands.ROWS:
+                for number in range(self.options.rounds):
+                    for cluster in clusters if number % 2 else reversed(clusters):
+                        cpu_us = everyday_commands.measure(cluster.leader(), row, self.options.seconds)
+                        self.keep("costs", 1, cluster.name, row.name, cpu_us=cpu_us)
+
+    def applications(self):
+        """Throughput of real applications, and the processor time of all servers for each job."""
+        script.needs_programs("node", "sidekiq")
+        with self.running([name for name in self.options.systems if name != "etcd"]) as clusters:
+            for name, jobs in applications.JOBS.items():
+                jobs = round(jobs * self.options.seconds)
+                for number in range(self.options.rounds):
+                    for cluster in clusters if number % 2 else reversed(clusters):
+                        before = processor_seconds(cluster.servers)
+                        per_second = jobs / applications.seconds_of(name, cluster.leader(), jobs)
+                        cpu_us = (processor_seconds(cluster.servers) - before) * 1e6 / jobs
+                        self.keep("applications", 3, cluster.name, name, per_second=per_second, cpu_us=cpu_us)
 
     def large(self):
         """Large everyday commands. One server has a core of its own, as it should; three show whether the leader keeps its office."""

@@ -6,6 +6,8 @@ import subprocess
 
 from harness.script import BENCH
 
+from .applications import JOBS
+from .everyday_commands import ROWS
 from .measure import COMMAND_TESTS, FAILURES, QUOTAS, SCALING_TESTS, TESTS
 
 BEGIN, END = "<!-- scripts/compare writes from here -->", "<!-- to here -->"
@@ -56,10 +58,14 @@ class Results:
         """The systems that a part measured."""
         return [name for name in NAMES if self.values(part, "system", system=name)]
 
-    def ratio(self, part, test, figure, other):
-        """Median and range of Quorate's figure divided by the other system's, for runs that followed each other."""
+    def ratios(self, part, test, figure, other):
+        """Quorate's figure divided by the other system's, for runs that followed each other."""
         ours, theirs = (self.values(part, figure, test=test, system=name) for name in ("quorate", other))
-        ratios = [our / their for our, their in zip(ours, theirs) if their]
+        return [our / their for our, their in zip(ours, theirs) if their]
+
+    def ratio(self, part, test, figure, other):
+        """Median and range of the ratios."""
+        ratios = self.ratios(part, test, figure, other)
         return f"{statistics.median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f})" if ratios else "–"
 
 
@@ -94,6 +100,41 @@ def throughput(results, part, tests):
         ratios = [results.ratio(part, test, "per_second", other) for test in tests]
         rows.append([f"Quorate / {other.title()}", *ratios])
     return rows
+
+
+def costs(results):
+    """The processor time for each command, and the geometric mean of the ratios."""
+    systems = results.systems("costs")
+    others = [name for name in systems if name != "quorate"]
+
+    def line(row):
+        times = [short(results.median("costs", "cpu_us", test=row.name, system=name)) for name in systems]
+        return [row.name, *times, *(results.ratio("costs", row.name, "cpu_us", other) for other in others)]
+
+    def mean(other):
+        medians = [statistics.median(results.ratios("costs", row.name, "cpu_us", other)) for row in ROWS if not row.is_apart]
+        return f"**{statistics.geometric_mean(medians):.2f}**"
+
+    rows = [["", *(name.title() for name in systems), *(f"Quorate / {other.title()}" for other in others)]]
+    rows += [line(row) for row in ROWS if not row.is_apart]
+    rows.append(["**geometric mean**", *[""] * len(systems), *map(mean, others)])
+    rows += [line(row) for row in ROWS if row.is_apart]
+    note = "One server of each database. The rows below the mean are commands that Quorate must log, but Redis does not."
+    return Table("Processor time for each command, in µs", note, rows)
+
+
+def applications(results):
+    """The jobs in a second, and their processor time."""
+    systems = results.systems("applications")
+    cells = [(figure, name) for figure in ("per_second", "cpu_us") for name in JOBS]
+    rows = [["", *(f"{name}: {'jobs a second' if figure == 'per_second' else 'µs a job'}" for figure, name in cells)]]
+    # The applications send no `WAIT`.
+    names = {system: NAMES[system].removesuffix(", `WAIT 1`") for system in systems}
+    for system in systems:
+        rows.append([names[system], *(short(results.median("applications", f, test=name, system=system)) for f, name in cells)])
+    for other in (system for system in systems if system != "quorate"):
+        rows.append([f"Quorate / {names[other]}", *(results.ratio("applications", name, f, other) for f, name in cells)])
+    return Table("Applications", "The processor time is the sum over all servers of a database.", rows)
 
 
 def tables(results):
@@ -138,6 +179,12 @@ def tables(results):
         note = "With 64 clients. A transaction is `GET`, `SET` and `INCR` between `MULTI` and `EXEC`."
         others = [test for test in COMMAND_TESTS if test not in tests]
         yield Table("Other commands per second", note, throughput(results, "commands", others))
+
+    if results.steps("costs"):
+        yield costs(results)
+
+    if results.steps("applications"):
+        yield applications(results)
 
     if results.steps("large"):
         systems = results.systems("large")
