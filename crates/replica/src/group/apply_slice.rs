@@ -6,6 +6,9 @@
 //!
 //! The commit index also leaves only between two steps. So a leader applies a slow write one step after it
 //! has committed the write. Otherwise, the followers could only begin when the leader has finished.
+//!
+//! While slow writes pass through the log, a step also ends after each entry that answers a client. Otherwise,
+//! the reply to a quick write would wait for the slow write behind it.
 
 use quorate_raft::{Entry, Index, Input};
 
@@ -18,6 +21,8 @@ const BYTES_PER_WORK: u64 = 10;
 /// A slice counts as long at this multiple of its usual size. That is about 10 ms, after which ticks are
 /// late.
 const LONG_WORK: u64 = 16;
+/// For this many milliseconds after a slow write, the next entry may be slow too.
+const AFTER_SLOW_MS: u64 = 250;
 
 /// Measures how much the current step has applied.
 #[derive(Debug)]
@@ -34,11 +39,21 @@ pub(super) struct ApplySlice {
     pub(super) slow_until: Index,
     /// The commit index at the beginning of this step, if this leader may commit a slow write in it.
     commit_before: Option<Index>,
+    /// Until this uptime, the server expects further slow writes.
+    expects_slow_until_ms: u64,
 }
 
 impl ApplySlice {
     pub(super) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, has_more: false, bytes: 0, rests: false, slow_until: Index(0), commit_before: None }
+        Self {
+            bytes_max,
+            has_more: false,
+            bytes: 0,
+            rests: false,
+            slow_until: Index(0),
+            commit_before: None,
+            expects_slow_until_ms: 0,
+        }
     }
 
     fn is_long(&self) -> bool {
@@ -72,9 +87,16 @@ impl Group {
         let work = self.machine.take_work();
         self.apply_slice.bytes += entry.cost() as u64 + work * BYTES_PER_WORK;
         self.gateway.long_reads.note_applied(entry.cost() as u64, work);
+        if work >= self.lanes.slow_work() {
+            self.apply_slice.expects_slow_until_ms = self.uptime_ms + AFTER_SLOW_MS;
+        }
         if self.apply_slice.is_long() {
             // Stop applying explicitly. Otherwise, the next event of this step could apply another entry.
             self.step(Input::ApplyLater, out);
+        } else if self.uptime_ms < self.apply_slice.expects_slow_until_ms && !self.gateway.answers.is_empty()
+        {
+            self.apply_slice.rests = true;
+            self.step(Input::AnnounceCommit, out);
         }
     }
 

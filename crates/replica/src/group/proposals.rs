@@ -37,6 +37,9 @@ struct Staged {
     items: Bytes,
     /// The weight of the potentially long writes in `items`, which is compared with [`LONG_WRITES_MAX`].
     long_writes: usize,
+    /// `items` begins with a slow write, which must begin an entry. Replies leave only between two entries, so
+    /// those of earlier writes would wait for it.
+    is_slow: bool,
 }
 
 /// What a leader proposes next, and when it did so last.
@@ -67,17 +70,23 @@ impl Proposals {
     }
 
     pub(crate) fn stage(&mut self, items: Bytes, long_writes: usize) {
-        self.staged_bytes += items.len();
-        self.staged.push_back(Staged { items, long_writes });
+        self.push(Staged { items, long_writes, is_slow: false });
+    }
+
+    fn push(&mut self, staged: Staged) {
+        self.staged_bytes += staged.items.len();
+        self.has_slow_write |= staged.is_slow;
+        self.staged.push_back(staged);
     }
 
     /// The staged items that fit into the next entry.
     fn next(&self) -> Vec<Bytes> {
         let (mut bytes, mut long_writes) = (0, 0);
         let fits = |staged: &&Staged| {
+            let may_join = !staged.is_slow || bytes == 0;
             bytes += staged.items.len();
             long_writes += staged.long_writes;
-            bytes <= BUNDLE_BYTES_MAX && long_writes <= LONG_WRITES_MAX
+            may_join && bytes <= BUNDLE_BYTES_MAX && long_writes <= LONG_WRITES_MAX
         };
         let count = self.staged.iter().take_while(fits).count().max(1);
         self.staged.iter().take(count).map(|staged| staged.items.clone()).collect()
@@ -149,13 +158,10 @@ impl Group {
         self.proposals.has_long_writes &= self.gateway.waiting() > 0;
     }
 
-    /// Whether the followers should apply this item at the same time as the leader (`apply_slice.rs`).
-    fn has_slow_write(&self, item: &Item) -> bool {
-        let Item::Bundle(bundle) = item else { return false };
-        let commands = bundle.writes.iter().filter_map(|write| write.write.command());
-        commands
-            .filter(|command| self.machine.can_be_long(command))
-            .any(|command| self.past_work(command) >= Some(self.lanes.slow_work()))
+    /// Whether this write has been slow before, so that it needs the care that `apply_slice.rs` describes.
+    fn is_slow(&self, write: &UserWrite) -> bool {
+        let command = write.write.command().filter(|command| self.machine.can_be_long(command));
+        command.is_some_and(|command| self.past_work(command) >= Some(self.lanes.slow_work()))
     }
 
     fn past_work(&self, command: &Command) -> Option<u64> {
@@ -179,9 +185,8 @@ impl Group {
             Item::OpenGateway { .. } | Item::Evict(_) | Item::Check => 0,
         });
         let long_writes = long_writes.sum::<usize>();
-        self.proposals.has_slow_write |=
-            long_writes >= LONG_WRITES_MAX && parsed.iter().any(|item| self.has_slow_write(item));
-        if long_writes <= LONG_WRITES_MAX {
+        let is_slow = |item: &Item| matches!(item, Item::Bundle(it) if it.writes.iter().any(|write| self.is_slow(write)));
+        if long_writes < LONG_WRITES_MAX || long_writes == LONG_WRITES_MAX && !parsed.iter().any(is_slow) {
             return self.proposals.stage(items, long_writes);
         }
         for item in parsed {
@@ -199,14 +204,16 @@ impl Group {
             let (mut count, mut long_writes) = (0, 0);
             for write in &bundle.writes {
                 let more = long_writes + self.long_writes(write);
-                if more > LONG_WRITES_MAX {
+                if more > LONG_WRITES_MAX || count > 0 && self.is_slow(write) {
                     break;
                 }
                 (count, long_writes) = (count + 1, more);
             }
             let rest = bundle.writes.split_off(count);
             let next = Bundle { first: Seq(bundle.first.0 + count as u64), writes: rest, ..bundle };
-            self.proposals.stage(disk_refusals::lay_out(&Item::Bundle(bundle)), long_writes);
+            let is_slow = self.is_slow(&bundle.writes[0]);
+            let items = disk_refusals::lay_out(&Item::Bundle(bundle));
+            self.proposals.push(Staged { items, long_writes, is_slow });
             bundle = next;
         }
     }

@@ -162,6 +162,22 @@ fn small_json_writes_share_entries_again_after_a_large_one() {
 }
 
 #[test]
+fn the_reply_to_a_quick_write_does_not_wait_for_the_slow_write_behind_it() {
+    let slow = operation_in(1, &["eval", "for i = 1, 500000 do end return 1", "0"]);
+    let mut cluster = founded_with(1, |_| {});
+    assert_eq!(cluster.call(id(1), slow.clone()), Reply::integer(1));
+    cluster.busy.insert(id(1));
+    cluster.step_at_once(id(1), vec![request_event(1, 0, put("k", "v")), request_event(2, 0, slow)]);
+    // Both writes are committed in one step.
+    cluster.late.insert(id(1), Vec::new());
+    while cluster.sync(id(1)) {}
+    let synced = cluster.late.remove(&id(1)).unwrap();
+    cluster.step_at_once(id(1), synced);
+    cluster.step_at_once(id(1), Vec::new());
+    assert_eq!(cluster.take_answers(id(1)), [(0, Reply::OK)]);
+}
+
+#[test]
 fn followers_need_not_wait_until_the_leader_has_applied_a_slow_write() {
     let slow = operation_in(0, &["eval", "for i = 1, 1000000 do end return redis.call('incr', 'n')", "0"]);
     let mut cluster = Cluster::new(3);
