@@ -88,13 +88,15 @@ impl Large {
 }
 
 /// The output of one client that was not written to its socket yet. It is written in the order `encoded`,
-/// `large`, `lists`, `later`.
+/// `large`, `scored`, `lists`, `later`.
 #[derive(Debug, Default)]
 pub struct Page {
     /// Bytes that are already encoded.
     encoded: BytesMut,
     /// Written from the given offset on.
     large: Option<(Large, usize)>,
+    /// The members that are not converted to RESP3 yet, and the memory of their whole list.
+    scored: Option<(EncodedList, usize)>,
     /// The remaining items of the nested lists that are being encoded. The innermost list is last, and is
     /// written first.
     lists: Vec<std::vec::IntoIter<Data>>,
@@ -120,7 +122,8 @@ impl Page {
     /// Bytes that were not written to the socket yet.
     pub fn unsent_bytes(&self) -> usize {
         let large = self.large.as_ref().map_or(0, |(large, written)| large.len() - written);
-        self.held_bytes + self.encoded.len() + large
+        let scored = self.scored.as_ref().map_or(0, |(list, _)| list.encoded_bytes());
+        self.held_bytes + self.encoded.len() + large + scored
     }
 
     /// Whether too many answers are unread.
@@ -132,7 +135,8 @@ impl Page {
     pub fn memory_bytes_max(&self) -> usize {
         let encoded = if self.encoded.is_empty() { 0 } else { self.encoded.capacity() };
         let large = self.large.as_ref().map_or(0, |(large, _)| large.len());
-        self.held_bytes + encoded + large
+        let scored = self.scored.as_ref().map_or(0, |(_, bytes)| *bytes);
+        self.held_bytes + encoded + large + scored
     }
 
     /// Memory in bytes. The size of a value that the database or other clients also hold is divided by the
@@ -151,7 +155,7 @@ impl Page {
 
     /// Whether the rest of an answer is still to be encoded.
     fn is_within_answer(&self) -> bool {
-        self.large.is_some() || !self.lists.is_empty()
+        self.large.is_some() || self.scored.is_some() || !self.lists.is_empty()
     }
 
     /// The buffer for encoded bytes. Several sockets share one buffer.
@@ -173,10 +177,11 @@ impl Page {
         if let Some((large, written)) = &mut self.large {
             *written += bytes - encoded;
             assert!(*written <= large.len(), "wrote more bytes than there were");
-            if *written == large.len()
-                && let Some((Large::Value(_), _)) = self.large.take()
-            {
-                self.encoded.put_slice(b"\r\n");
+            if *written == large.len() {
+                if matches!(large, Large::Value(_)) {
+                    self.encoded.put_slice(b"\r\n");
+                }
+                self.large = None;
             }
         } else {
             assert!(encoded == bytes, "wrote more bytes than there were");
@@ -201,6 +206,10 @@ impl Page {
     /// Encodes until there are enough bytes to write.
     fn fill(&mut self) {
         while self.encoded.len() < ENCODED_BYTES_MAX && self.large.is_none() {
+            if let Some((list, bytes)) = self.scored.take() {
+                self.put_scored(list, bytes);
+                continue;
+            }
             if let Some(list) = self.lists.last_mut() {
                 match list.next() {
                     Some(item) => {
@@ -303,12 +312,25 @@ impl Page {
     fn put_encoded_list(&mut self, list: EncodedList) {
         let mut encoder = Encoder::new(&mut self.encoded, self.protocol);
         match list.kind() {
-            ListKind::Scored if self.protocol == Protocol::Resp3 => encoder.array(list.count() / 2),
+            ListKind::Scored if self.protocol == Protocol::Resp3 => {
+                encoder.array(list.count() / 2);
+                let bytes = list.encoded_bytes();
+                return self.put_scored(list, bytes);
+            }
             ListKind::Array | ListKind::Scored => encoder.array(list.count()),
             ListKind::Set => encoder.set(list.count()),
             ListKind::Pairs => encoder.map(list.count() / 2),
         }
-        let items = if self.protocol == Protocol::Resp3 { list.in_resp3() } else { list.in_resp2() };
+        self.put_items(list.into_items());
+    }
+
+    /// Converts the next members of a list to RESP3. `bytes` is the memory of the whole list.
+    fn put_scored(&mut self, mut list: EncodedList, bytes: usize) {
+        self.put_items(list.take_scored(ENCODED_BYTES_MAX));
+        self.scored = (list.encoded_bytes() > 0).then_some((list, bytes));
+    }
+
+    fn put_items(&mut self, items: Bytes) {
         if items.len() > VALUE_COPIED_BYTES_MAX {
             self.large = Some((Large::Items(items), 0));
         } else {
@@ -320,7 +342,12 @@ impl Page {
     fn put_list(&mut self, items: Vec<Data>) {
         let depth = self.lists.len();
         let mut items = items.into_iter();
-        while self.encoded.len() < ENCODED_BYTES_MAX && self.large.is_none() && self.lists.len() == depth {
+        // Pauses as soon as an item is not completely encoded.
+        while self.encoded.len() < ENCODED_BYTES_MAX
+            && self.large.is_none()
+            && self.scored.is_none()
+            && self.lists.len() == depth
+        {
             let Some(item) = items.next() else { return };
             self.put_data(item);
         }
@@ -332,6 +359,8 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
+    use quorate_keyspace::{Command, Context, Keyspace, Limits};
+
     use super::*;
 
     /// Writes everything, at most `step` bytes at a time.
@@ -366,6 +395,46 @@ mod tests {
                 "*3\r\n$100000\r\n{text}\r\n$-1\r\n*2\r\n$5\r\nsmall\r\n$100000\r\n{text}\r\n_\r\n$100000\r\n{text}\r\n"
             );
             assert!(drain(&mut page, step) == expected.as_bytes(), "in steps of {step}");
+        }
+    }
+
+    #[test]
+    fn encoded_lists_have_the_bytes_of_their_trees() {
+        let limits = Limits { key_bytes_max: 99, value_bytes_max: 99, memory_bytes_max: 0, other_bytes: 0 };
+        let mut keyspace = Keyspace::new(1);
+        let mut run = |line: &str| {
+            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            keyspace.write(&Command::of(&words).unwrap(), &Context::new(limits, 1, 1))
+        };
+        for number in 0..3_000 {
+            run(&format!("zadd z {number}.5 {number:040}"));
+            run(&format!("hset h {} {number:040}", number % 500));
+            run(&format!("sadd s {}", number % 5));
+        }
+        let reads = [
+            "zrange z 0 -1 withscores",
+            "smembers s",
+            "hgetall h",
+            "zrange z 0 2 withscores",
+            "zrange z 0 -1",
+        ];
+        let lists = reads.map(run).to_vec();
+        assert!(lists.iter().all(|list| matches!(list, Data::Encoded(_))));
+        let inner = Data::Array([&lists[..], &[Data::Nil]].concat());
+        let reply = Data::Array(vec![Data::Ok, inner.clone(), Data::Integer(1), inner, Data::Integer(2)]);
+        for protocol in [Protocol::Resp2, Protocol::Resp3] {
+            let output = |reply: Data, step| {
+                let mut page = Page::default();
+                page.put(Part::Data(protocol, reply));
+                page.put(Part::Data(protocol, Data::Ok));
+                assert!(page.unsent_bytes() > 500_000 && page.memory_bytes() > 500_000);
+                drain(&mut page, step)
+            };
+            let expected = output(reply.clone().expanded(), usize::MAX);
+            assert!(expected.starts_with(b"*5\r\n+OK\r\n*6\r\n") && expected.ends_with(b":2\r\n+OK\r\n"));
+            for step in [7, 4_096, usize::MAX] {
+                assert!(output(reply.clone(), step) == expected, "{protocol:?} in steps of {step}");
+            }
         }
     }
 

@@ -6,10 +6,11 @@
 //! **The size and the charges of a list equal those of its [expanded](Reply::expanded) form.** They are part
 //! of the log format, because a read can run in a script or a transaction.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use quorate_resp::{put_bulk, put_length, with_double_text};
 
 use crate::data_budget::BYTES_MAX;
+use crate::geohash::NO_DISTANCE;
 use crate::reply::{ITEM_BYTES, Reply, charge_for_value};
 use crate::value::Value;
 
@@ -74,53 +75,37 @@ impl EncodedList {
         self.value_bytes
     }
 
-    /// The items in RESP2, without the head of the list.
-    pub fn in_resp2(self) -> Bytes {
+    /// The items in RESP2, without the head of the list. Unless the list has scores, they are equal in RESP3.
+    pub fn into_items(self) -> Bytes {
         self.items
     }
 
-    /// The items in RESP3, without the head of the list. A member with its score is one item there.
-    pub fn in_resp3(self) -> Bytes {
-        if self.kind != ListKind::Scored {
-            return self.items;
+    /// Removes members from the front of a list with scores, until their size reaches `bytes`. Returns each
+    /// member with its score as an array in RESP3.
+    pub fn take_scored(&mut self, bytes: usize) -> Bytes {
+        let mut out = Vec::with_capacity(bytes.min(self.items.len()) + self.count.min(bytes));
+        let mut rest = &self.items[..];
+        while out.len() < bytes
+            && let Some(Item::Text(member)) = take_item(&mut rest)
+            && let Some(Item::Text(score)) = take_item(&mut rest)
+        {
+            put_length(&mut out, b'*', 2);
+            put_bulk(&mut out, member);
+            out.push(b',');
+            out.extend_from_slice(score);
+            out.extend_from_slice(b"\r\n");
         }
-        let mut out = Vec::with_capacity(self.items.len() + self.count);
-        for item in self.walk() {
-            match item {
-                Item::Text(member) => {
-                    put_length(&mut out, b'*', 2);
-                    put_bulk(&mut out, member);
-                }
-                Item::Score(score) => {
-                    out.push(b',');
-                    out.extend_from_slice(score);
-                    out.extend_from_slice(b"\r\n");
-                }
-                Item::Array(_) => unreachable!("a list with scores has no inner arrays"),
-            }
-        }
+        self.items.advance(self.items.len() - rest.len());
         out.into()
     }
 
     /// All items, including those of inner arrays.
     pub(crate) fn walk(&self) -> impl Iterator<Item = Item<'_>> {
         let mut rest = &self.items[..];
-        let mut is_score = false;
-        std::iter::from_fn(move || {
-            let marker = *rest.split_off_first()?;
-            let mut length = 0;
-            while let digit @ b'0'..=b'9' = *rest.split_off_first()? {
-                length = length * 10 + usize::from(digit - b'0');
-            }
-            rest = &rest[b"\n".len()..];
-            if marker == b'*' {
-                return Some(Item::Array(length));
-            }
-            let text = &rest[..length];
-            rest = &rest[length + b"\r\n".len()..];
-            let item = if is_score { Item::Score(text) } else { Item::Text(text) };
-            is_score = self.kind == ListKind::Scored && !is_score;
-            Some(item)
+        let items = std::iter::from_fn(move || take_item(&mut rest));
+        items.enumerate().map(|(place, item)| match item {
+            Item::Text(text) if self.kind == ListKind::Scored && place % 2 == 1 => Item::Score(text),
+            Item::Text(_) | Item::Score(_) | Item::Array(_) => item,
         })
     }
 
@@ -139,8 +124,29 @@ impl EncodedList {
     }
 }
 
+/// Removes a bulk string or the head of an array from the front of `rest`.
+#[inline]
+fn take_item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
+    let marker = *rest.split_off_first()?;
+    let mut length = 0;
+    while let digit @ b'0'..=b'9' = *rest.split_off_first()? {
+        length = length * 10 + usize::from(digit - b'0');
+    }
+    rest.advance(b"\n".len());
+    if marker == b'*' {
+        return Some(Item::Array(length));
+    }
+    let text = rest.split_off(..length)?;
+    rest.advance(b"\r\n".len());
+    Some(Item::Text(text))
+}
+
 /// The number in an [`Item::Score`].
 pub(crate) fn parse_score(text: &[u8]) -> f64 {
+    // The text of a NaN has no sign. Only `STOREDIST` can store a NaN, and always this one.
+    if text == b"nan" {
+        return NO_DISTANCE;
+    }
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     number.expect("the text of a double parses to the same number")
 }

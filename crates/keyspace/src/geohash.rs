@@ -20,7 +20,7 @@ const HALF_EQUATOR: f64 = 20_037_726.37;
 const ROUNDING_METERS: f64 = 1.0;
 /// The NaN that x86-64 computes. Other processors give it another sign, which would change the order of
 /// distances, and a score that `STOREDIST` stores.
-const NO_DISTANCE: f64 = f64::from_bits(0xfff8 << 48);
+pub(crate) const NO_DISTANCE: f64 = f64::from_bits(0xfff8 << 48);
 
 /// Longitude and latitude in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -44,9 +44,11 @@ fn text() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn score() -> impl Strategy<Value = f64> {
-    let any_number = any::<u64>().prop_map(f64::from_bits).prop_filter("no score is NaN", |it| !it.is_nan());
+    let any_number =
+        any::<u64>().prop_map(f64::from_bits).prop_filter("only one NaN is a score", |it| !it.is_nan());
     let whole = any::<i64>().prop_map(|number| (number >> (number & 63)) as f64);
-    prop_oneof![any_number, whole, Just(f64::INFINITY), Just(f64::NEG_INFINITY), Just(0.0), Just(-0.0)]
+    let special = proptest::sample::select(&[f64::INFINITY, f64::NEG_INFINITY, NO_DISTANCE, 0.0, -0.0][..]);
+    prop_oneof![any_number, whole, special]
 }
 
 fn values(texts: &[Vec<u8>]) -> Vec<Reply> {
@@ -92,7 +94,9 @@ fn resp3_pairs_each_member_with_its_score() {
     let mut list = ListWriter::new(ListKind::Scored, 0, 0);
     list.push_scored(b"a", 1.5);
     list.push_scored(b"", f64::NEG_INFINITY);
-    let Reply::Encoded(list) = list.finish() else { panic!("the list is not empty") };
-    assert_eq!(list.clone().in_resp2(), "$1\r\na\r\n$3\r\n1.5\r\n$0\r\n\r\n$4\r\n-inf\r\n");
-    assert_eq!(list.in_resp3(), "*2\r\n$1\r\na\r\n,1.5\r\n*2\r\n$0\r\n\r\n,-inf\r\n");
+    let Reply::Encoded(mut list) = list.finish() else { panic!("the list is not empty") };
+    assert_eq!(list.clone().into_items(), "$1\r\na\r\n$3\r\n1.5\r\n$0\r\n\r\n$4\r\n-inf\r\n");
+    assert_eq!(list.take_scored(1), "*2\r\n$1\r\na\r\n,1.5\r\n");
+    assert_eq!(list.take_scored(100), "*2\r\n$0\r\n\r\n,-inf\r\n");
+    assert_eq!(list.encoded_bytes(), 0);
 }

@@ -7,7 +7,7 @@
 //! The commit index also leaves only between two steps. So a leader applies a slow write one step after it
 //! has committed the write. Otherwise, the followers could only begin when the leader has finished.
 //!
-//! While slow writes pass through the log, a step also ends after each entry that answers a client. Otherwise,
+//! While slow writes pass through the log, a step also stops applying as soon as a reply waits. Otherwise,
 //! the reply to a quick write would wait for the slow write behind it.
 
 use quorate_raft::{Entry, Index, Input};

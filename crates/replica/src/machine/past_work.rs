@@ -43,8 +43,10 @@ impl PastWork {
 
     /// The most work that this command has needed; `None` if unknown.
     ///
-    /// For a small JSON write, only the recent calls count, because the work follows the size of the document.
-    /// The size alone would not be safe: a write that is not applied yet may make the document large.
+    /// For a small JSON write, only the recent calls count, because the work follows the size of the
+    /// document. The size is that of the applied state, so an earlier write may still make the document
+    /// large. Several slow writes then share one entry, as they do when a command is slow for the first time.
+    /// The recent calls keep that from happening often.
     pub(crate) fn most(&self, command: &Command, keyspace: &Keyspace) -> Option<u64> {
         let MostWork { of_all, of_recent: [earlier, latest], .. } = *self.0.get(&kind_of(command))?;
         let of_recent = earlier.max(latest);
