@@ -222,7 +222,7 @@ fn a_read_that_is_stopped_at_any_point_is_an_error_and_never_a_part() {
         let is_whole = |portions: &i32| {
             let left = Cell::new(*portions);
             let may_go_on = Box::new(move || left.replace(left.get() - 1) > 0);
-            let reply = store.0.read_while(&read, &Context::new(LIMITS, 1_000, 1), may_go_on);
+            let reply = store.0.read_while(&read, &Context::new(LIMITS, 1_000, 1), may_go_on).expanded();
             assert!(reply == whole || text(&reply).starts_with("(ERR"), "{}", text(&reply));
             reply == whole
         };
