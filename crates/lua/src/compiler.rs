@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use crate::edition::Edition;
 use crate::lexer::{Lexer, Token};
-use crate::opcode::{Capture, Constant, Op, Program, Prototype, Variable};
+use crate::opcode::{Capture, Op, Program, Prototype, Variable};
 use expressions::Expression;
 
 /// The deepest nesting of blocks, functions and expressions.
@@ -335,18 +335,14 @@ impl<'a> Compiler<'a> {
         if let Some(number) = self.texts.get(text) {
             return *number;
         }
-        let number = self.program.constants.len() as u32;
-        self.program.constants.push(Constant::Text(text.to_vec()));
+        let number = self.program.constants.push_text(text);
         self.texts.insert(text.to_vec(), number);
         number
     }
 
     fn number(&mut self, number: f64) -> u32 {
         let constants = &mut self.program.constants;
-        *self.numbers.entry(number.to_bits()).or_insert_with(|| {
-            constants.push(Constant::Number(number));
-            constants.len() as u32 - 1
-        })
+        *self.numbers.entry(number.to_bits()).or_insert_with(|| constants.push_number(number))
     }
 
     // --- variables ---

@@ -23,6 +23,7 @@
 //! | `lexer` | Splits source text into tokens |
 //! | `compiler` | Compiles tokens to instructions |
 //! | `opcode` | The instructions, and the compiled program |
+//! | `constants` | The numbers and strings of a program, prepared for loading |
 //! | `machine` | The virtual machine: calls, operators, errors and replies |
 //! | `value` | The values of a script |
 //! | `strings` | The storage of all strings |
@@ -38,6 +39,7 @@
 )]
 
 mod compiler;
+mod constants;
 mod data_budget;
 mod edition;
 mod lexer;

@@ -16,9 +16,10 @@ mod replies;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::constants::Charge;
 use crate::edition::Edition;
 use crate::library::{self, Libraries};
-use crate::opcode::{Constant, Program};
+use crate::opcode::Program;
 use crate::strings::{Mark, Strings, grow};
 use crate::table::{Cost, Table};
 use crate::value::{Text, Value};
@@ -372,18 +373,14 @@ impl Machine {
     /// Loads a program, and returns its main function.
     pub(crate) fn load(&mut self, program: Arc<Program>, name: ChunkName) -> Result<Value> {
         let constants = self.constants.len();
-        for constant in &program.constants {
-            let value = match constant {
-                Constant::Number(number) => Value::Number(*number),
-                Constant::Text(text) => {
-                    self.charge(1 + text.len() as u64 / 16, text.len() as u64 + 16)?;
-                    let text = self.strings.add(text)?;
-                    self.strings.hash(text)?;
-                    Value::Text(text)
-                }
-            };
-            self.constants.push(value);
+        let all = program.constants.charge();
+        if self.can_pay(all) {
+            self.pay(all)?;
+        } else {
+            // The first string that exceeds a limit decides why the script is stopped.
+            program.constants.charges().try_for_each(|charge| self.pay(charge))?;
         }
+        program.constants.load(&mut self.strings, &mut self.constants);
         self.chunks.push(Chunk { program, constants, name });
         self.closures.push(Closure { chunk: self.chunks.len() as u32 - 1, prototype: 0, cells: 0 });
         Ok(Value::Function(self.closures.len() as u32 - 1))
@@ -474,6 +471,16 @@ impl Machine {
         }
         self.budget.bytes -= bytes;
         Ok(())
+    }
+
+    fn can_pay(&self, Charge { steps, bytes, cost_units }: Charge) -> bool {
+        let left = self.left();
+        bytes <= self.budget.bytes && steps + cost_units.saturating_sub(left.data_budget) <= left.steps
+    }
+
+    fn pay(&mut self, Charge { steps, bytes, cost_units }: Charge) -> Result<()> {
+        self.charge(steps, bytes)?;
+        self.burn(cost_units)
     }
 
     #[cold]

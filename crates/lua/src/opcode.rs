@@ -1,5 +1,6 @@
 //! The instructions of the register-based virtual machine.
 
+use crate::constants::Constants;
 use crate::edition::Edition;
 
 /// The number of a register, or [`CONSTANT`] plus the number of a constant.
@@ -219,17 +220,11 @@ pub(crate) struct Prototype {
     pub(crate) variables: Vec<Variable>,
 }
 
-#[derive(Debug)]
-pub(crate) enum Constant {
-    Number(f64),
-    Text(Vec<u8>),
-}
-
 /// A script that was compiled. It can run any number of times, on any `Machine`.
 #[derive(Debug, Default)]
 pub struct Program {
     pub(crate) edition: Edition,
     /// The functions of the source. The first is the script itself.
     pub(crate) functions: Vec<Prototype>,
-    pub(crate) constants: Vec<Constant>,
+    pub(crate) constants: Constants,
 }

@@ -31,6 +31,32 @@ pub(crate) struct Strings {
     pub(crate) data_budget: DataBudget,
 }
 
+/// Strings with their hashes, which [`Strings::add_hashed`] adds together.
+#[derive(Debug, Default)]
+pub(crate) struct HashedTexts {
+    bytes: Vec<u8>,
+    slots: Vec<Slot>,
+}
+
+impl HashedTexts {
+    /// The cost units for adding and hashing a string of this length.
+    pub(crate) fn cost_units(length: usize) -> u64 {
+        (length / COPIED_BYTES + length / READ_BYTES) as u64
+    }
+
+    /// Returns the index of the string among these strings.
+    pub(crate) fn push(&mut self, text: &[u8]) -> Text {
+        let start = self.bytes.len() as u32;
+        self.slots.push(Slot { start, length: text.len() as u32, hash: Some(hash_of(text)) });
+        self.bytes.extend_from_slice(text);
+        Text(self.slots.len() as u32 - 1)
+    }
+
+    pub(crate) fn lengths(&self) -> impl Iterator<Item = usize> {
+        self.slots.iter().map(|slot| slot.length as usize)
+    }
+}
+
 /// The size of the storage at one time, to which [`Strings::truncate`] returns.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mark {
@@ -45,6 +71,18 @@ impl Strings {
         grow(&mut self.bytes, text.len());
         self.bytes.extend_from_slice(text);
         Ok(self.slot(start))
+    }
+
+    /// Adds strings in their order, and returns the first. The caller has charged
+    /// [`HashedTexts::cost_units`] for each.
+    pub(crate) fn add_hashed(&mut self, texts: &HashedTexts) -> Text {
+        let first = Text(self.slots.len() as u32);
+        let offset = self.bytes.len() as u32;
+        grow(&mut self.bytes, texts.bytes.len());
+        self.bytes.extend_from_slice(&texts.bytes);
+        grow(&mut self.slots, texts.slots.len());
+        self.slots.extend(texts.slots.iter().map(|slot| Slot { start: offset + slot.start, ..*slot }));
+        first
     }
 
     /// Registers the bytes from `start` to the end of the buffer as a string.
@@ -94,11 +132,13 @@ impl Strings {
     }
 
     /// The bytes, for functions that only copy them.
+    #[inline]
     pub(crate) fn copied(&self, text: Text) -> Charged<&[u8]> {
         self.copied_part(text, 0..self.length(text))
     }
 
     /// A part of the bytes, for functions that only copy them.
+    #[inline]
     pub(crate) fn copied_part(&self, text: Text, part: Range<usize>) -> Charged<&[u8]> {
         self.data_budget.burn((part.len() / COPIED_BYTES) as u64)?;
         Ok(&self.uncharged(text)[part])

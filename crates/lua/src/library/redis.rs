@@ -1,12 +1,16 @@
 //! The `redis` library, such as `redis.call`.
 
 use sha1::{Digest, Sha1};
+use smallvec::SmallVec;
 
 use super::Row;
 use crate::data_budget::Charged;
 use crate::machine::{Arguments, Fail, Host, Machine, Reply, Result};
 use crate::number;
 use crate::value::{Text, Value};
+
+/// The words of a command. Most commands have so few that they need no allocation.
+type Words<T> = SmallVec<[T; 12]>;
 
 pub(super) const FUNCTIONS: &[Row] = &[
     ("redis", "acl_check_cmd", is_allowed),
@@ -51,11 +55,11 @@ pub(super) fn constants(mut set: impl FnMut(&str, f64)) {
 fn words(
     machine: &mut Machine,
     arguments: Arguments,
-) -> Result<std::result::Result<Vec<Text>, &'static str>> {
+) -> Result<std::result::Result<Words<Text>, &'static str>> {
     if arguments.count == 0 {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
-    let mut words = Vec::with_capacity(arguments.count);
+    let mut words = Words::with_capacity(arguments.count);
     for number in 1..=arguments.count {
         match machine.argument(arguments, number) {
             Value::Text(text) => words.push(text),
@@ -75,6 +79,14 @@ fn words(
     Ok(Ok(words))
 }
 
+fn bytes_of<'a>(machine: &'a Machine, words: &[Text]) -> Charged<Words<&'a [u8]>> {
+    let mut bytes = Words::with_capacity(words.len());
+    for word in words {
+        bytes.push(machine.strings.copied(*word)?);
+    }
+    Ok(bytes)
+}
+
 fn call(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments, raises: bool) -> Result<usize> {
     let reply = match words(machine, arguments)? {
         Err(text) => Reply::Error(text.as_bytes().to_vec()),
@@ -82,9 +94,7 @@ fn call(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments, raises
             let protocol = machine.protocol;
             let mut left = machine.left();
             // The host charges for the arguments of a command.
-            let words: Vec<&[u8]> =
-                words.iter().map(|word| machine.strings.copied(*word)).collect::<Charged<_>>()?;
-            let result = host.call(&words, protocol, &mut left);
+            let result = host.call(&bytes_of(machine, &words)?, protocol, &mut left);
             machine.set_left(left);
             result.map_err(Fail::Stopped)?
         }

@@ -99,3 +99,22 @@ fn old_logs_have_no_fuel() {
 
 /// The steps as counted by the first version that could run scripts.
 const STEPS: u64 = 8_560;
+
+/// The first constant costs 11 steps, 176 bytes and 22 cost units, and the second exceeds every limit here.
+#[test]
+fn the_first_constant_that_exceeds_a_limit_stops_the_script() {
+    let script = format!("return '{}', '{}'", "a".repeat(160), "b".repeat(160_000));
+    let program = compile(script.as_bytes(), "user_script", Edition::Exact).unwrap().into();
+    for (steps, bytes, data_budget, why) in [
+        (10, 176, 22, Stopped::Steps),
+        (11, 175, 22, Stopped::Bytes),
+        (11, 176, 21, Stopped::DataBudget),
+        (32, 176, 0, Stopped::DataBudget),
+        (33, 176, 0, Stopped::Bytes),
+        (11, 176, 22, Stopped::Bytes),
+    ] {
+        let budget = Budget { steps, bytes, data_budget };
+        let outcome = Machine::new().run(&program, &mut Commands::default(), (&[], &[]), 1, budget);
+        assert_eq!(outcome, Outcome::Stopped(why), "{budget:?}");
+    }
+}
