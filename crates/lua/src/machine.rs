@@ -10,6 +10,7 @@ mod calls;
 mod execute;
 mod functions;
 mod names;
+mod numeric_loop;
 mod operators;
 mod replies;
 

@@ -3,6 +3,7 @@
 use std::hint::cold_path;
 use std::sync::Arc;
 
+use super::numeric_loop::NumericLoop;
 use super::operators::Arithmetic;
 use super::{Arguments, Fail, Frame, Host, Machine, Result};
 use crate::opcode::{ALL, CONSTANT, Op, Operand};
@@ -278,15 +279,13 @@ impl Machine {
                     jump!(distance);
                 }
                 Op::For(first, distance) => {
-                    let first = base + usize::from(first);
-                    if let [Value::Number(index), Value::Number(limit), Value::Number(step), variable] =
-                        &mut self.stack[first..first + 4]
-                    {
-                        let new = *index + *step;
-                        if if *step > 0.0 { new <= *limit } else { *limit <= new } {
-                            (*index, *variable) = (new, Value::Number(new));
-                            jump!(distance);
-                        }
+                    let registers = &mut self.stack[base..];
+                    let mut body = NumericLoop { registers, constants: &self.constants[constants..] };
+                    if body.advance(first) {
+                        jump!(distance);
+                        let mut left = self.strings.data_budget.left();
+                        next = body.run(code, next, &mut left.steps);
+                        self.strings.data_budget.set(left);
                     }
                 }
                 Op::ForEach(first, count) => {

@@ -118,3 +118,24 @@ fn the_first_constant_that_exceeds_a_limit_stops_the_script() {
         assert_eq!(outcome, Outcome::Stopped(why), "{budget:?}");
     }
 }
+
+/// Arithmetic in the body of a `for` has a fast path, which a text in place of a number leaves.
+#[test]
+fn each_instruction_of_a_loop_costs_one_step() {
+    let run_within = |count: u32, operand: &str, steps: u64| {
+        let script = format!("local x = 0 for i = 1, {count} do x = x + i % {operand} end return x");
+        let program = compile(script.as_bytes(), "user_script", Edition::Exact).unwrap().into();
+        let mut machine = Machine::new();
+        let budget = Budget { steps, ..BUDGET };
+        let outcome = machine.run(&program, &mut Commands::default(), (&[], &[]), 1, budget);
+        (outcome, steps - machine.left().steps)
+    };
+    for (operand, steps_of_round) in [("7", 3), ("'7'", 11)] {
+        let (_, outside) = run_within(0, operand, BUDGET.steps);
+        let needed = outside + 14 * steps_of_round;
+        assert_eq!(run_within(14, operand, needed), (Outcome::Reply(Reply::Integer(42)), needed));
+        for steps in 0..needed {
+            assert_eq!(run_within(14, operand, steps), (Outcome::Stopped(Stopped::Steps), steps));
+        }
+    }
+}
