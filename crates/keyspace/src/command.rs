@@ -259,20 +259,30 @@ impl Call {
 
     /// The first argument; for most commands, that is the key.
     pub fn first_argument(&self) -> Option<&[u8]> {
-        let (length, rest) = self.arguments.split_first_chunk()?;
-        Some(&rest[..u32::from_le_bytes(*length) as usize])
+        self.each_argument().next()
     }
 
     /// The arguments without the name of the command or subcommand.
     pub fn arguments(&self) -> SmallVec<[&[u8]; 6]> {
-        let mut rest = &self.arguments[..];
+        let mut rest = self.each_argument();
         let mut arguments = SmallVec::new();
-        while let Some((length, more)) = rest.split_first_chunk() {
-            let (argument, more) = more.split_at(u32::from_le_bytes(*length) as usize);
+        while let Some(argument) = rest.next() {
+            if arguments.len() == arguments.capacity() {
+                arguments.reserve_exact(1 + rest.clone().count());
+            }
             arguments.push(argument);
-            rest = more;
         }
         arguments
+    }
+
+    fn each_argument(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        let mut rest = &self.arguments[..];
+        std::iter::from_fn(move || {
+            let (length, more) = rest.split_first_chunk()?;
+            let (argument, more) = more.split_at(u32::from_le_bytes(*length) as usize);
+            rest = more;
+            Some(argument)
+        })
     }
 
     fn encode(&self, out: &mut BytesMut) {

@@ -2,10 +2,10 @@
 //! to put several short writes into one entry. The figures are not part of the replicated state.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
+use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
-use quorate_keyspace::{Call, Command, Keyspace, Record};
+use quorate_keyspace::{Call, Command, Keyspace, Record, mix};
 
 /// The most commands and scripts that are tracked. At this limit, the table is cleared.
 const NAMES_MAX: usize = 1_000;
@@ -69,12 +69,8 @@ fn is_small_json(call: &Call, keyspace: &Keyspace) -> bool {
 /// The key in the table: a hash of the script, or of the command's name if it runs no script. Commands
 /// that are long only because they change an index share one key.
 pub(crate) fn kind_of(command: &Command) -> u64 {
-    let mut hasher = FixedState::default().build_hasher();
-    for call in command.calls().iter().filter(|call| call.spec.can_be_long()) {
-        call.spec.number.hash(&mut hasher);
-        if call.spec.runs_script() {
-            call.arguments().first().hash(&mut hasher);
-        }
-    }
-    hasher.finish()
+    command.calls().iter().filter(|call| call.spec.can_be_long()).fold(0, |kind, call| {
+        let script = call.spec.runs_script().then(|| FixedState::default().hash_one(call.first_argument()));
+        mix(kind ^ u64::from(call.spec.number) ^ script.unwrap_or(0))
+    })
 }
