@@ -13,6 +13,7 @@ use crate::data_budget::BYTES_MAX;
 use crate::geohash::NO_DISTANCE;
 use crate::reply::{ITEM_BYTES, Reply, charge_for_value};
 use crate::value::Value;
+use crate::view::Context;
 
 /// The most bytes of a text's length and line ends, if the text has less than 1,000 bytes.
 const FRAMING_BYTES: usize = 8;
@@ -186,21 +187,26 @@ pub(crate) struct ListWriter {
     kind: ListKind,
     count: usize,
     value_bytes: usize,
-    items: Vec<u8>,
+    /// `None` if the reply is [unused](Context::without_reply).
+    items: Option<Vec<u8>>,
 }
 
 impl ListWriter {
     /// A writer for about `texts` texts, which have at most about `bytes` bytes together.
-    pub(crate) fn new(kind: ListKind, texts: usize, bytes: usize) -> Self {
+    pub(crate) fn new(context: &Context, kind: ListKind, texts: usize, bytes: usize) -> Self {
         // A buffer that grows needs its memory twice while it is copied.
         let wanted = bytes + bytes / LONG_FRAMING_PART + texts * FRAMING_BYTES;
-        let items = Vec::with_capacity(wanted.min(BYTES_MAX as usize));
+        let items = (!context.is_reply_unused).then(|| Vec::with_capacity(wanted.min(BYTES_MAX as usize)));
         Self { kind, count: 0, value_bytes: 0, items }
     }
 
     /// A list of these texts.
-    pub(crate) fn of<'a>(kind: ListKind, texts: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Reply {
-        let mut list = Self::new(kind, texts.len(), texts.clone().map(<[u8]>::len).sum());
+    pub(crate) fn of<'a>(
+        context: &Context,
+        kind: ListKind,
+        texts: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    ) -> Reply {
+        let mut list = Self::new(context, kind, texts.len(), texts.clone().map(<[u8]>::len).sum());
         texts.for_each(|text| list.push(text));
         list.finish()
     }
@@ -218,7 +224,9 @@ impl ListWriter {
         self.count += 2;
         self.put_text(member);
         self.value_bytes += ITEM_BYTES;
-        with_double_text(score, |text| put_bulk(&mut self.items, text));
+        if let Some(items) = &mut self.items {
+            with_double_text(score, |text| put_bulk(items, text));
+        }
     }
 
     /// Appends an entry of a stream: an array of its id, and of an array of its fields and values.
@@ -234,7 +242,9 @@ impl ListWriter {
     #[inline]
     fn put_array(&mut self, count: usize) {
         self.value_bytes += ITEM_BYTES;
-        put_length(&mut self.items, b'*', count);
+        if let Some(items) = &mut self.items {
+            put_length(items, b'*', count);
+        }
     }
 
     #[inline]
@@ -242,14 +252,24 @@ impl ListWriter {
         // If the budget is exhausted, an error replaces the reply anyway.
         let text = if charge_for_value(text.len()) { text } else { &[] };
         self.value_bytes += ITEM_BYTES + text.len();
-        put_bulk(&mut self.items, text);
+        if let Some(items) = &mut self.items {
+            put_bulk(items, text);
+        }
     }
 
     pub(crate) fn finish(self) -> Reply {
-        let Self { kind, count, value_bytes, mut items } = self;
+        let Self { kind, count, value_bytes, items } = self;
         if count == 0 {
             return kind.with(Vec::new());
         }
+        let Some(mut items) = items else {
+            return Reply::Encoded(Box::new(EncodedList {
+                kind,
+                count: 0,
+                value_bytes,
+                items: Bytes::new(),
+            }));
+        };
         // Only the length counts towards the memory of a client that does not read.
         if items.capacity() - items.len() > SPARE_BYTES_MAX.max(items.len() / 2) {
             items.shrink_to_fit();

@@ -20,6 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::collection::{Collection, Found, Kind, Portion};
+use crate::command::Command;
 use crate::costs::{CHANGED_ITEM_NS, KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, charged, require};
 use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
@@ -106,6 +107,8 @@ pub struct Context {
     pub(crate) touched: Touched,
     /// A write with a larger reply is refused, see [`Context::storing`].
     pub(crate) reply_bytes_max: Option<u64>,
+    /// See [`Context::without_reply`].
+    pub(crate) is_reply_unused: bool,
     /// `None` if a script may do everything.
     permissions: Option<Arc<dyn Permissions>>,
     /// The user in whose share the scripts and libraries count that this command loads.
@@ -129,6 +132,7 @@ impl Context {
             refusal: Cell::new(None),
             touched: Touched::default(),
             reply_bytes_max: None,
+            is_reply_unused: false,
             permissions: None,
             script_owner: None,
         }
@@ -172,6 +176,15 @@ impl Context {
     #[inline]
     pub fn storing(mut self, reply_bytes_max: Option<u64>) -> Self {
         self.reply_bytes_max = reply_bytes_max.filter(|_| self.has_level(LEVEL_OF_LARGE_VALUES));
+        self
+    }
+
+    /// Notes that no client or session gets the reply to `command`. Its lists then have no items, but keep
+    /// their size and their charges. A script reads the replies to its own commands, so it builds them all.
+    #[must_use]
+    #[inline]
+    pub fn without_reply(mut self, command: &Command) -> Self {
+        self.is_reply_unused = !command.runs_script();
         self
     }
 

@@ -61,6 +61,11 @@ const EXPIRED_KEYS_PER_COMMAND: u64 = 2;
 pub trait ApplyObserver {
     /// A gateway's session was opened. The boot nonce and the opening identify the request.
     fn opened(&mut self, _node: NodeId, _boot_nonce: u64, _opening: u64, _session: SessionKey) {}
+    /// Whether [`Self::after`] reads the replies to the writes of this gateway's session. If not, they may be
+    /// incomplete.
+    fn answers(&self, _session: SessionKey) -> bool {
+        true
+    }
     /// This write runs next: if the process crashes before [`Self::has_run`], the write may be the reason.
     fn runs(&mut self, _: WritePlace) {}
     /// The write has run.
@@ -497,6 +502,7 @@ impl Machine {
             return;
         }
         self.sessions.begin_bundle(bundle.session, self.now_ms(), limits);
+        batch.is_answered = observer.answers(bundle.session);
         let mut ran = 0;
         let mut fetched = 0;
         // A write is fresh if it has not run yet. All writes after a fresh write are fresh too.

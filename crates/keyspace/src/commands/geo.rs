@@ -411,9 +411,9 @@ impl<'a> Options<'a> {
         }
     }
 
-    fn reply(&self, found: &[Found<'_>]) -> Reply {
+    fn reply(&self, context: &Context, found: &[Found<'_>]) -> Reply {
         if !self.shows_details() {
-            return ListWriter::of(ListKind::Array, found.iter().map(|found| found.member));
+            return ListWriter::of(context, ListKind::Array, found.iter().map(|found| found.member));
         }
         let one = |found: &Found<'_>| {
             let mut parts = vec![Reply::bytes(found.member)];
@@ -448,7 +448,7 @@ fn run<'a, 's>(
 fn search(view: &View<'_>, args: &Args<'_>, query: &Query) -> CommandResult {
     let set = find(view, args[0]);
     let (options, found) = run(view, (&set, &args[1..]), (274, query))?;
-    Ok(options.reply(&found))
+    Ok(options.reply(view.context, &found))
 }
 
 /// The key in which `GEORADIUS` and `GEORADIUSBYMEMBER` store what they find.
@@ -466,7 +466,9 @@ fn store(edit: &mut Edit<'_>, args: &Args<'_>, destination: Option<&[u8]>, query
     let view = edit.view();
     let set = find(&view, args[source_at - 1]);
     let (options, found) = run(&view, (&set, &args[source_at..]), (275, query))?;
-    let Some(destination) = destination.or(options.destination) else { return Ok(options.reply(&found)) };
+    let Some(destination) = destination.or(options.destination) else {
+        return Ok(options.reply(edit.context, &found));
+    };
     let members: Vec<(Vec<u8>, f64)> =
         found.iter().map(|found| (found.member.to_vec(), options.score(found))).collect();
     edit.check_key(destination)?;

@@ -170,7 +170,7 @@ fn all(view: &View<'_>, args: &Args<'_>, parts: Parts) -> CommandResult {
     view.context.charge(hash.len() as u64)?;
     let bytes = hash.field_bytes();
     view.context.charge_bytes(bytes)?;
-    let mut list = ListWriter::new(kind, 2 * hash.len(), bytes);
+    let mut list = ListWriter::new(view.context, kind, 2 * hash.len(), bytes);
     for (field, value) in hash.fields() {
         if parts != Parts::Values {
             list.push(field);

@@ -273,7 +273,7 @@ fn lrange(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let Some(list) = find(view, args[0])? else { return Ok(Reply::Array(Vec::new())) };
     let places = places(start, last, list.len());
     let bytes = charge_names(view.context, &list, places.clone())?;
-    let mut found = ListWriter::new(ListKind::Array, places.len(), bytes);
+    let mut found = ListWriter::new(view.context, ListKind::Array, places.len(), bytes);
     list.elements(places).for_each(|element| found.push(element));
     Ok(found.finish())
 }

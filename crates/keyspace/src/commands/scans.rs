@@ -38,8 +38,8 @@ struct Examined<'a> {
     next: Option<u64>,
 }
 
-fn names(values: &[Record<'_>]) -> Reply {
-    ListWriter::of(ListKind::Array, values.iter().map(|value| value.key()))
+fn names(view: &View<'_>, values: &[Record<'_>]) -> Reply {
+    ListWriter::of(view.context, ListKind::Array, values.iter().map(|value| value.key()))
 }
 
 fn whole_table<'a>(view: &View<'a>, key_table: usize) -> Result<Examined<'a>, CommandError> {
@@ -96,7 +96,7 @@ pub(super) fn keys(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     for key_table in 0..KEY_TABLES {
         found.append(&mut matching(view, whole_table(view, key_table)?.values, Some(args[0]))?);
     }
-    Ok(names(&found))
+    Ok(names(view, &found))
 }
 
 /// Stops before it has examined `COUNT` keys if it takes long.
@@ -132,7 +132,7 @@ pub(super) fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         let next_table = Some(key_table + 1).filter(|next| *next < TABLES);
         next = step.next.map(|position| position * TABLES + key_table).or(next_table);
     }
-    Ok(Reply::Array(vec![Reply::bytes(next.unwrap_or(0).to_string().as_bytes()), names(&found)]))
+    Ok(Reply::Array(vec![Reply::bytes(next.unwrap_or(0).to_string().as_bytes()), names(view, &found)]))
 }
 
 pub(super) fn randomkey(view: &View<'_>, _: &Args<'_>) -> CommandResult {

@@ -50,13 +50,13 @@ pub(super) static COMMANDS: &[Spec] = &[
         .since("6.2.0")
         .access(TOUCHES)
         .about("key member [member ...]", "Returns for each of these whether it is a member."),
-    read(145, "smembers", 2, Keys::FIRST, |view, args| combine(view, args, Combination::Union, to_reply))
+    read(145, "smembers", 2, Keys::FIRST, |view, args| list(view, args, Combination::Union))
         .about("key", "Returns all members."),
-    read(146, "sinter", -2, Keys::ALL, |view, args| combine(view, args, Combination::Intersection, to_reply))
+    read(146, "sinter", -2, Keys::ALL, |view, args| list(view, args, Combination::Intersection))
         .about("key [key ...]", "Returns the members that all sets have."),
-    read(147, "sunion", -2, Keys::ALL, |view, args| combine(view, args, Combination::Union, to_reply))
+    read(147, "sunion", -2, Keys::ALL, |view, args| list(view, args, Combination::Union))
         .about("key [key ...]", "Returns the members of all sets."),
-    read(148, "sdiff", -2, Keys::ALL, |view, args| combine(view, args, Combination::Difference, to_reply))
+    read(148, "sdiff", -2, Keys::ALL, |view, args| list(view, args, Combination::Difference))
         .about("key [key ...]", "Returns the members of the first set that no other set has."),
     write(149, "sinterstore", -3, Keys::ALL, |edit, args| store(edit, args, Combination::Intersection))
         .grows()
@@ -159,7 +159,7 @@ fn combine<R>(
     view: &View<'_>,
     keys: &[&[u8]],
     combination: Combination,
-    then: fn(&[&[u8]]) -> R,
+    then: impl FnOnce(&[&[u8]]) -> R,
 ) -> Result<R, CommandError> {
     let found = keys.iter().map(|key| find(view, key)).collect::<Result<Vec<_>, _>>()?;
     let sets: Vec<Option<&Collection>> = found.iter().map(Option::as_deref).collect();
@@ -197,8 +197,8 @@ fn members_of<'a>(
     Ok(members(first)?.filter(|member| !is_in(member)).collect())
 }
 
-fn to_reply(members: &[&[u8]]) -> Reply {
-    ListWriter::of(ListKind::Set, members.iter().copied())
+fn list(view: &View<'_>, keys: &[&[u8]], combination: Combination) -> CommandResult {
+    combine(view, keys, combination, |all| ListWriter::of(view.context, ListKind::Set, all.iter().copied()))
 }
 
 fn store(edit: &mut Edit<'_>, args: &Args<'_>, combination: Combination) -> CommandResult {

@@ -482,7 +482,8 @@ fn select(view: &View<'_>, key: &[u8], limits: [&[u8]; 2], options: &Options) ->
     let Some(set) = find(view, key)? else { return Ok(kind.with(Vec::new())) };
     let bytes = charge_names(view.context, &set, places.clone())?;
     // As text, a score can be twice as long as in the set, and so needs the room of two items.
-    let mut list = ListWriter::new(kind, places.len() * if options.has_scores { 3 } else { 1 }, bytes);
+    let mut list =
+        ListWriter::new(view.context, kind, places.len() * if options.has_scores { 3 } else { 1 }, bytes);
     let push = |(member, score)| match options.has_scores {
         true => list.push_scored(member, score),
         false => list.push(member),

@@ -159,7 +159,7 @@ fn entry_list(
     /// An entry with one field has two arrays and three texts, and its id is longer as text.
     const TEXTS_OF_ENTRY: usize = 6;
     let bytes = charge_entries(context, stream, places.clone())?;
-    let mut list = ListWriter::new(ListKind::Array, TEXTS_OF_ENTRY * places.len(), bytes);
+    let mut list = ListWriter::new(context, ListKind::Array, TEXTS_OF_ENTRY * places.len(), bytes);
     let push = |(id, fields): (Id, Vec<_>)| with_id_text(id, |id| list.push_entry(id, &fields));
     match is_reversed {
         true => Vec::from_iter(stream.entries(places)).into_iter().rev().for_each(push),

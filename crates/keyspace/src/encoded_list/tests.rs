@@ -5,6 +5,11 @@ use proptest::prelude::*;
 use super::*;
 use crate::data_budget::DataBudget;
 use crate::scripts::replies::{cost_ns, reply_for_script};
+use crate::{Command, Limits};
+
+fn context() -> Context {
+    Context::new(Limits { key_bytes_max: 9, value_bytes_max: 9, memory_bytes_max: 0, other_bytes: 0 }, 0, 0)
+}
 
 /// The result of `run`, and the nanoseconds and bytes that it was charged.
 fn charged<R>(run: impl FnOnce() -> R) -> (R, (u64, u64)) {
@@ -16,8 +21,14 @@ fn charged<R>(run: impl FnOnce() -> R) -> (R, (u64, u64)) {
 }
 
 /// Checks that no script, session or budget can tell the two replies apart.
-fn check(list: impl FnOnce() -> Reply, tree: impl FnOnce() -> Reply) {
-    let (list, list_charges) = charged(list);
+fn check(list: impl Fn(&Context) -> Reply, tree: impl FnOnce() -> Reply) {
+    let unused_context = context().without_reply(&Command::of(&[b"get", b"k"]).unwrap());
+    let (unused, unused_charges) = charged(|| list(&unused_context));
+    let (list, list_charges) = charged(|| list(&context()));
+    assert_eq!((unused.value_bytes(), unused_charges), (list.value_bytes(), list_charges));
+    assert!(
+        matches!(unused.expanded(), Reply::Array(it) | Reply::Set(it) | Reply::Pairs(it) | Reply::Couples(it) if it.is_empty())
+    );
     let (tree, tree_charges) = charged(tree);
     assert_eq!(list_charges, tree_charges);
     assert_eq!(list.clone().expanded(), tree);
@@ -61,14 +72,14 @@ proptest! {
     #[test]
     fn texts_equal_their_tree(texts in vec(text(), 0..12)) {
         for kind in [ListKind::Array, ListKind::Set, ListKind::Pairs] {
-            check(|| ListWriter::of(kind, texts.iter().map(Vec::as_slice)), || kind.with(values(&texts)));
+            check(|context| ListWriter::of(context, kind, texts.iter().map(Vec::as_slice)), || kind.with(values(&texts)));
         }
     }
 
     #[test]
     fn scored_members_equal_their_tree(members in vec((text(), score()), 0..12)) {
-        let list = || {
-            let mut list = ListWriter::new(ListKind::Scored, 0, 0);
+        let list = |context: &Context| {
+            let mut list = ListWriter::new(context, ListKind::Scored, 0, 0);
             members.iter().for_each(|(member, score)| list.push_scored(member, *score));
             list.finish()
         };
@@ -78,8 +89,8 @@ proptest! {
 
     #[test]
     fn entries_equal_their_tree(entries in vec((text(), vec(text(), 0..12)), 0..4)) {
-        let list = || {
-            let mut list = ListWriter::new(ListKind::Array, 0, 0);
+        let list = |context: &Context| {
+            let mut list = ListWriter::new(context, ListKind::Array, 0, 0);
             entries.iter().for_each(|(id, fields)| list.push_entry(id, fields));
             list.finish()
         };
@@ -91,7 +102,7 @@ proptest! {
 
 #[test]
 fn resp3_pairs_each_member_with_its_score() {
-    let mut list = ListWriter::new(ListKind::Scored, 0, 0);
+    let mut list = ListWriter::new(&context(), ListKind::Scored, 0, 0);
     list.push_scored(b"a", 1.5);
     list.push_scored(b"", f64::NEG_INFINITY);
     let Reply::Encoded(mut list) = list.finish() else { panic!("the list is not empty") };

@@ -25,6 +25,10 @@ pub(crate) struct LongWrite {
 }
 
 impl ApplyObserver for Gateway {
+    fn answers(&self, session: SessionKey) -> bool {
+        self.session == Some(session)
+    }
+
     fn runs(&mut self, place: WritePlace) {
         self.writes += 1;
         self.marks.runs(place);

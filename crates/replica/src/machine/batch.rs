@@ -23,6 +23,8 @@ pub(crate) struct Batch {
     pub(super) is_import: bool,
     /// The client has wrapped the current command in `ONCE`.
     pub(super) is_wrapped: bool,
+    /// This server answers the clients of the current bundle.
+    pub(super) is_answered: bool,
     /// The number of commands of this entry that have run.
     pub(super) commands: u64,
     /// The number of writes in the entry's bundles up to the current bundle, whether or not they have run.
@@ -41,6 +43,7 @@ impl Batch {
             is_exhausted: false,
             is_import: false,
             is_wrapped: false,
+            is_answered: true,
             commands: 0,
             writes: 0,
         }
@@ -49,6 +52,13 @@ impl Batch {
     #[cfg(feature = "sabotage")]
     pub(crate) fn index(&self) -> Index {
         Index(self.next_key.index)
+    }
+
+    /// Whether a client or a session needs the reply of the current command.
+    #[inline]
+    pub(super) fn needs_reply(&self) -> bool {
+        sabotage!(needs_reply(self.is_answered));
+        self.is_answered || self.reply_bytes_max.is_some()
     }
 
     pub(super) fn take_session_key(&mut self) -> SessionKey {

@@ -123,6 +123,9 @@ impl Machine {
         if self.has_user_shares(batch) {
             context.script_owner = script_owner(caller, command);
         }
+        if !batch.needs_reply() {
+            context = context.without_reply(command);
+        }
         if let Some(work_max) = batch.work_max {
             context = context.within(work_max);
         }

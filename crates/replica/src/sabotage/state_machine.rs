@@ -187,6 +187,11 @@ pub(crate) fn next_seed() -> Option<u64> {
     is_on("own-random-choices").then(|| SERVER.get())
 }
 
+/// A server leaves out a reply that it does not send, although a session stores it.
+pub(crate) fn needs_reply(is_answered: bool) -> Option<bool> {
+    is_on("stored-reply-left-out").then_some(is_answered)
+}
+
 /// A server that has skipped entries passes later messages on as if nothing had happened.
 pub(crate) fn take_published(machine: &mut Machine) -> Option<Published> {
     is_on("messages-skipped").then(|| Published { has_gap: false, ..correctly(|| machine.take_published()) })
