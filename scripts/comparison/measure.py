@@ -141,7 +141,7 @@ class Measurement:
                     cluster.leader().call("CONFIG", "SET", "auto-aof-rewrite-percentage", 0)
                 cluster.leader().send_all(everyday_commands.contents(self.options.keys))
                 # This only names the machine.
-                self.run(cluster, "get", "--duration", "10ms")
+                self.run(cluster, "set", "--keys", "1", "--duration", "10ms")
             for row in everyday_commands.ROWS:
                 for number in range(self.options.rounds):
                     for cluster in clusters if number % 2 else reversed(clusters):
