@@ -34,3 +34,5 @@ export class Redis extends IORedis {
   /** The state of a client from `continued()`. Save it before you send commands. */
   state(): Promise<string>;
 }
+
+export default Redis;

@@ -155,4 +155,9 @@ class AllServers extends Redis {
   }
 }
 
-module.exports = { Redis, NoAnswer };
+// As in ioredis, the module is the class itself. The class inherits read-only properties with these names from ioredis.
+// Node.js finds the names for `import { … }` only if each has a statement of its own.
+module.exports = Redis;
+Object.defineProperty(module.exports, "default", { value: Redis });
+Object.defineProperty(module.exports, "Redis", { value: Redis, enumerable: true });
+Object.defineProperty(module.exports, "NoAnswer", { value: NoAnswer, enumerable: true });

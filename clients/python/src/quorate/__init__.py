@@ -33,7 +33,7 @@ from .servers import (
     split_url,
 )
 
-__all__ = ["ConnectionPool", "NoAnswer", "Redis", "SessionExpired"]
+__all__ = ["ConnectionPool", "NoAnswer", "Redis", "SessionExpired", "from_url"]
 
 
 class Opener(Connection):
@@ -249,3 +249,8 @@ class Redis(redis.Redis):
         if not self._is_continued or not isinstance(self.connection, Relayed):
             raise ValueError("only a client from continued() has a state")
         return self.connection.state()
+
+
+def from_url(url: str, **options: Any) -> Redis:
+    """Creates a client from a URL, as `redis.from_url` does."""
+    return Redis.from_url(url, **options)

@@ -32,7 +32,7 @@ from .servers import (
 )
 from .streams import Channel, Streams
 
-__all__ = ["NoAnswer", "Redis", "SessionExpired"]
+__all__ = ["NoAnswer", "Redis", "SessionExpired", "from_url"]
 
 
 class Opener(Connection):
@@ -201,3 +201,8 @@ class Redis(redis.Redis):
         if not self._is_continued or not isinstance(self.connection, Relayed):
             raise ValueError("only a client from continued() has a state")
         return self.connection.state()
+
+
+def from_url(url: str, **options: Any) -> Redis:
+    """Creates a client from a URL, as `redis.asyncio.from_url` does."""
+    return Redis.from_url(url, **options)

@@ -2,6 +2,7 @@
 "use strict";
 
 const assert = require("node:assert");
+const { pathToFileURL } = require("node:url");
 
 const { Redis } = require(process.argv[2]);
 const servers = process.argv[3];
@@ -23,7 +24,15 @@ const FORMS = [
   [[`redis://default:any%40thing@${servers.replaceAll(" ", "")}/2?connectionName=test`], 2],
 ];
 
+async function checkImports() {
+  const required = require(process.argv[2]);
+  const imported = await import(pathToFileURL(require.resolve(process.argv[2])));
+  for (const form of [required, required.default, imported.default, imported.Redis]) assert.strictEqual(form, Redis);
+  assert.ok(new imported.NoAnswer("a text") instanceof required.NoAnswer);
+}
+
 async function main() {
+  await checkImports();
   for (const number of [0, 2]) {
     const db = new Redis(servers, { db: number });
     await db.set("place", number);

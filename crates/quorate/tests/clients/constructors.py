@@ -33,6 +33,7 @@ def check_pool(db, number):
 async def check_async():
     clients = [(quorate.asyncio.Redis(*args, **options), number) for args, options, number in FORMS]
     clients += [(quorate.asyncio.Redis.from_url(f"redis://{servers}{end}"), 2) for end in ("/2", "?db=2&retry_for=20")]
+    clients += [(quorate.asyncio.from_url(f"redis://{servers}", db=2), 2)]
     clients += [(quorate.asyncio.Redis(connection_pool=clients[1][0].connection_pool), 2)]
     for db, number in clients:
         check_pool(db, number)
@@ -47,6 +48,7 @@ for number in (0, 2):
     quorate.Redis(servers, db=number).set("place", number)
 clients = [(quorate.Redis(*args, **options), number) for args, options, number in FORMS]
 clients += [(quorate.Redis.from_url(f"redis://{servers}{end}"), 2) for end in ("/2", "?db=2&retry_for=20")]
+clients += [(quorate.from_url(f"redis://{servers}", db=2), 2)]
 clients += [(clients[1][0].client(), 2), (quorate.Redis(connection_pool=clients[1][0].connection_pool), 2)]
 for db, number in clients:
     check_pool(db, number)

@@ -7,12 +7,13 @@ const path = require("node:path");
 const typescript = require("typescript");
 
 const PROGRAM = `
-import { Redis, NoAnswer, Options } from "quorate";
+import Default, { Redis, NoAnswer, Options } from "quorate";
 import IORedis from "ioredis";
 
 const options: Options = { retryFor: 3, db: 1, commandTimeout: 1000, retryStrategy: (times) => times };
 const clients: Redis[] = [new Redis(), new Redis("a, b", options), new Redis(["a", { host: "b", port: 1 }]), new Redis(6379, "a", options)];
 clients.push(clients[0].duplicate(), clients[0].duplicate({ db: 2, retryFor: 1 }), clients[0].continued("s:1"), Redis.createClient("a", options));
+clients.push(new Default("a", options));
 const plain: IORedis = clients[0];
 
 export async function main(): Promise<string> {
