@@ -41,7 +41,7 @@ class Row:
     words: Sequence[object]
     # The commands of one measurement, which takes about a second.
     count: int
-    # A command that runs as often before each measurement, to give this one something to remove.
+    # A command that runs as often before each measurement, to give this one something to change.
     refill: Sequence[object] = ()
     # Redis does not log this command, and Quorate must. So the row is left out of the mean.
     is_apart: bool = False
@@ -60,7 +60,7 @@ ROWS = [
     Row("`HSET` in a large hash", ["HSET", "big", N, 1], 120_000),
     Row("`HGET` among 50 fields", ["HGET", "hash", "field:25"], 250_000),
     Row("`HGETALL` of 50 fields", ["HGETALL", "hash"], 25_000),
-    Row("`SADD`", ["SADD", "s", f"m{N}"], 120_000),
+    Row("`SADD`", ["SADD", "s", f"m{N}"], 120_000, refill=["DEL", "s"]),
     Row("`SMEMBERS` of 100", ["SMEMBERS", "set"], 30_000),
     Row("`ZADD`", ["ZADD", "z", N, f"m{N}"], 80_000),
     Row("`ZRANK`", ["ZRANK", "z", f"m{N}"], 200_000),
