@@ -375,11 +375,11 @@ impl Machine {
     pub(crate) fn load(&mut self, program: Arc<Program>, name: ChunkName) -> Result<Value> {
         let constants = self.constants.len();
         let all = program.constants.charge();
-        if self.can_pay(all) {
-            self.pay(all)?;
+        if self.has_budget_for(all) {
+            self.charge_constants(all)?;
         } else {
             // The first string that exceeds a limit decides why the script is stopped.
-            program.constants.charges().try_for_each(|charge| self.pay(charge))?;
+            program.constants.charges().try_for_each(|charge| self.charge_constants(charge))?;
         }
         program.constants.load(&mut self.strings, &mut self.constants);
         self.chunks.push(Chunk { program, constants, name });
@@ -474,12 +474,12 @@ impl Machine {
         Ok(())
     }
 
-    fn can_pay(&self, Charge { steps, bytes, cost_units }: Charge) -> bool {
+    fn has_budget_for(&self, Charge { steps, bytes, cost_units }: Charge) -> bool {
         let left = self.left();
         bytes <= self.budget.bytes && steps + cost_units.saturating_sub(left.data_budget) <= left.steps
     }
 
-    fn pay(&mut self, Charge { steps, bytes, cost_units }: Charge) -> Result<()> {
+    fn charge_constants(&mut self, Charge { steps, bytes, cost_units }: Charge) -> Result<()> {
         self.charge(steps, bytes)?;
         self.burn(cost_units)
     }
