@@ -164,8 +164,8 @@ impl Registers {
     }
 }
 
-/// [`Registers::count`] after [`Registers::parse`], with the same result and charges. `known` keeps the result
-/// for these bytes.
+/// [`Registers::count`] after [`Registers::parse`], with the same result and charges. `known` keeps the
+/// result for these bytes.
 pub(crate) fn count_of(bytes: &[u8], known: Option<&OnceLock<u64>>) -> Option<u64> {
     charge_ns(REGISTERS_NS).then_some(())?;
     let count = match known.and_then(OnceLock::get) {

@@ -181,8 +181,8 @@ const SCRIPTS: [(&str, &str); 10] = [
     ),
     ("RESTORE", "return redis.call('restore', 't', 0, redis.call('dump', 's'), 'replace')"),
 ];
-/// Reads whose replies are encoded at once, and commands that do less work than they are charged for. `R` is a
-/// script that returns the reply of a command, and `R3` does so with RESP3.
+/// Reads whose replies are encoded at once, and commands that do less work than they are charged for. `R` is
+/// a script that returns the reply of a command, and `R3` does so with RESP3.
 const TUNED_LINES: [&str; 46] = [
     "hset hash * M V",
     "hdel hash * M",

@@ -1,8 +1,8 @@
 //! A numeric `for`, and a fast path for the arithmetic in its body.
 //!
-//! Arithmetic on numbers cannot fail, call a function or move the stack. So a loop for these instructions alone
-//! keeps its state in the processor's registers, which the loop for [all instructions](super::execute) cannot.
-//! Both loops must give an instruction the same effect, and charge one step for it.
+//! Arithmetic on numbers cannot fail, call a function or move the stack. So a loop for these instructions
+//! alone keeps its state in the processor's registers, which the loop for [all instructions](super::execute)
+//! cannot. Both loops must give an instruction the same effect, and charge one step for it.
 
 use super::operators::Arithmetic;
 use crate::opcode::{CONSTANT, Op, Operand};

@@ -37,8 +37,8 @@ struct Staged {
     items: Bytes,
     /// The weight of the potentially long writes in `items`, which is compared with [`LONG_WRITES_MAX`].
     long_writes: usize,
-    /// `items` begins with a slow write, which must begin an entry. Replies leave only between two entries, so
-    /// those of earlier writes would wait for it.
+    /// `items` begins with a slow write, which must begin an entry. Replies leave only between two entries,
+    /// so those of earlier writes would wait for it.
     is_slow: bool,
 }
 
