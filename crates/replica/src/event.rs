@@ -96,6 +96,9 @@ pub enum Event {
     /// The microseconds that network and disk need for a write of this server's clients if nothing is queued.
     /// Arrives about once per second.
     CommitTime(u64),
+    /// The nanoseconds of processor time that this process has used since its start. Arrives about once per
+    /// second.
+    ProcessorTime(u64),
     /// Begins or ends the collection of [`Actions::samples`].
     SampleWork(bool),
     /// The status report of another server, about once per second.

@@ -269,6 +269,9 @@ impl Replica {
                 Event::Snapshot(news) => self.with_member(|member, out| member.snapshot_news(news, out)),
                 Event::Read(read) => self.finish_long_read(read),
                 Event::CommitTime(us) => self.with_member(|member, _| member.group.set_commit_time(us)),
+                Event::ProcessorTime(ns) => {
+                    self.with_member(|member, _| member.group.note_processor_time(ns));
+                }
                 Event::SampleWork(is_on) => {
                     self.with_member(|member, _| member.group.gateway.meter.samples = is_on.then(Vec::new));
                 }

@@ -82,6 +82,8 @@ pub(crate) struct Meter {
     pub(crate) has_advanced: [bool; 2],
     /// The work of all reads since the start.
     pub(crate) read_ns: u64,
+    /// The work that follows from the sizes of the writes since the caller has reset this.
+    pub(crate) fixed_write_ns: u64,
     /// `None` unless an operator is looking. The caller takes the samples after each step.
     pub(crate) samples: Option<Vec<WorkSample>>,
     random: u64,
@@ -98,6 +100,7 @@ impl Meter {
             databases: Box::default(),
             has_advanced: [false; 2],
             read_ns: 0,
+            fixed_write_ns: 0,
             samples: None,
             random: 0,
         }
@@ -158,6 +161,7 @@ impl Meter {
     #[inline]
     pub(crate) fn note_write(&mut self, charge: Charge, work: u64, reply: &Reply) {
         self.has_advanced[Lane::Write as usize] = true;
+        self.fixed_write_ns += u64::from(charge.fixed_ns);
         if charge.can_be_long() {
             self.learn(charge, work * WORK_NS, Some(reply));
         }

@@ -22,12 +22,24 @@ const FOLLOWER_PART: u64 = 2;
 /// One step admits waiting writes for at most this fraction (1/n) of the bound. The writes of a step share an
 /// entry, and with only one entry in flight, the servers would be idle until it is committed.
 const STEP_PART: u64 = 3;
+/// The estimates of work fit a slow machine. A faster machine would run out of work during each commit,
+/// because its disk is not faster by as much. So for each percent by which the estimates exceed the processor
+/// time, the lowest bound rises by this many percent.
+const RAISE_FACTOR: u64 = 4;
+/// The highest such rise, in percent. Beyond it, neighbours wait longer, and writers gain little.
+const RAISE_PERCENT_MAX: u64 = 275;
+/// The least processor time between two reports from which the speed of the machine is calculated.
+const SPEED_SAMPLE_NS_MIN: u64 = 50_000_000;
 
 /// The bound for the work in flight in each lane, and whether the lanes advance.
 #[derive(Debug)]
 pub(super) struct Lanes {
     bound_ns: u64,
     range_ns: RangeInclusive<u64>,
+    /// How far the speed of this machine raises the lowest bound.
+    raise_percent: u64,
+    /// The processor time at the last report.
+    processor_ns: u64,
     /// For each lane: when it last advanced or was idle, on the clock of requests. The time limit of a
     /// waiting request counts from then, so a request that only waits for its turn gets no error.
     advanced_ms: [u64; 2],
@@ -36,12 +48,23 @@ pub(super) struct Lanes {
 impl Lanes {
     pub(super) fn new(config: &Config) -> Self {
         let range_ns = config.work_in_flight_ns.clone();
-        Self { bound_ns: *range_ns.start(), range_ns, advanced_ms: [0; 2] }
+        Self { bound_ns: *range_ns.start(), range_ns, raise_percent: 0, processor_ns: 0, advanced_ms: [0; 2] }
+    }
+
+    /// `fixed_ns` is what the writes since the last report have cost by their sizes alone. So the bound rises
+    /// only while cheap writes take most of the processor time, and never because of scripts or reads.
+    fn note_processor_time(&mut self, processor_ns: u64, fixed_ns: u64) {
+        let used_ns = processor_ns.saturating_sub(std::mem::replace(&mut self.processor_ns, processor_ns));
+        if used_ns >= SPEED_SAMPLE_NS_MIN {
+            let excess_percent = fixed_ns.saturating_sub(used_ns) / (used_ns / 100);
+            self.raise_percent = (RAISE_FACTOR * excess_percent).min(RAISE_PERCENT_MAX);
+        }
     }
 
     fn set_commit_time(&mut self, time_us: u64, is_leader: bool) {
         let (start_ns, end_ns) = (*self.range_ns.start(), *self.range_ns.end());
-        let lowest_ns = if is_leader { start_ns } else { start_ns + start_ns / FOLLOWER_PART };
+        let of_role = if is_leader { 0 } else { start_ns / FOLLOWER_PART };
+        let lowest_ns = start_ns + of_role.max(start_ns / 100 * self.raise_percent);
         self.bound_ns = time_us.saturating_mul(COMMIT_TIME_FACTOR * 1_000).max(lowest_ns).min(end_ns);
     }
 
@@ -53,6 +76,11 @@ impl Lanes {
 }
 
 impl Group {
+    /// Learns how fast this machine is. The next [`Self::set_commit_time`] adapts the bound.
+    pub(crate) fn note_processor_time(&mut self, processor_ns: u64) {
+        self.lanes.note_processor_time(processor_ns, std::mem::take(&mut self.gateway.meter.fixed_write_ns));
+    }
+
     /// Adapts the bound to the shortest possible time for a commit, and to the role of this server.
     pub(crate) fn set_commit_time(&mut self, time_us: u64) {
         self.lanes.set_commit_time(time_us, self.is_leader());
@@ -190,9 +218,32 @@ mod tests {
     use super::*;
     use crate::config::WORK_IN_FLIGHT_NS;
 
+    fn lanes() -> Lanes {
+        Lanes {
+            bound_ns: 0,
+            range_ns: WORK_IN_FLIGHT_NS,
+            raise_percent: 0,
+            processor_ns: 0,
+            advanced_ms: [0; 2],
+        }
+    }
+
+    #[test]
+    fn the_bound_rises_only_while_writes_need_less_time_than_their_estimates() {
+        let mut lanes = lanes();
+        // The processor time so far, and the estimates since the report before.
+        let reports_ms = [(1_000, 500), (2_000, 1_250), (2_010, 0), (2_110, 9_000), (3_110, 5), (0, 5)];
+        let bounds_ms = reports_ms.map(|(processor_ms, fixed_ms)| {
+            lanes.note_processor_time(processor_ms * 1_000_000, fixed_ms * 1_000_000);
+            lanes.set_commit_time(500, true);
+            lanes.bound_ns / 1_000_000
+        });
+        assert_eq!(bounds_ms, [10, 20, 20, 37, 10, 10]);
+    }
+
     #[test]
     fn the_bound_follows_the_role_and_the_commit_time() {
-        let mut lanes = Lanes { bound_ns: 0, range_ns: WORK_IN_FLIGHT_NS, advanced_ms: [0; 2] };
+        let mut lanes = lanes();
         let cases = [(500, false), (500, true), (30_000, false), (u64::MAX, true)];
         let bounds_ms = cases.map(|(time_us, is_leader)| {
             lanes.set_commit_time(time_us, is_leader);

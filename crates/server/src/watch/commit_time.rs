@@ -5,13 +5,15 @@ use quorate_raft::NodeId;
 use quorate_replica::cluster::members::quorum;
 use quorate_replica::{Event, Status};
 
+use crate::figures::work::processor_time;
 use crate::server::Server;
 
 /// The quantile of all syncs, in thousandths, that stands for a sync of little data.
 const QUICK_SYNCS: u64 = 50;
 
-/// Tells the replica the current estimate.
+/// Tells the replica the current estimate, and the processor time, which shows how fast this machine is.
 pub(super) fn update(server: &Server, status: &Status) {
+    server.inbox.event(Event::ProcessorTime(processor_time().as_nanos().try_into().unwrap_or(u64::MAX)));
     let Some(leader) = status.leader else { return };
     let round_trip_ms = |id: NodeId| {
         if id == status.id { Some(0) } else { server.peers.reports.round_trip_ms(status.id, id) }
