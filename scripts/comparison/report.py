@@ -1,4 +1,4 @@
-"""Tables of the results: as text, and with charts in docs/guides/performance.md. All figures are medians."""
+"""Tables of the results: as text, and in the manual. All figures are medians."""
 
 import json
 import statistics
@@ -11,6 +11,7 @@ from .everyday_commands import ROWS
 from .measure import COMMAND_TESTS, FAILURES, QUOTAS, SCALING_TESTS, TESTS
 
 BEGIN, END = "<!-- scripts/compare writes from here -->", "<!-- to here -->"
+GUIDE, REFERENCE = "docs/guides/performance.md", "docs/reference/measurements.md"
 NAMES = {
     "quorate": "Quorate, 3 servers",
     "baseline": "Quorate, other build",
@@ -72,8 +73,8 @@ class Results:
 class Table:
     """A title, a note, and rows of cells; the first row is the header."""
 
-    def __init__(self, title, note, rows, chart=None):
-        self.title, self.note, self.rows, self.chart = title, note, rows, chart
+    def __init__(self, title, note, rows, chart=None, page=REFERENCE):
+        self.title, self.note, self.rows, self.chart, self.page = title, note, rows, chart, page
 
     def text(self):
         """For a terminal."""
@@ -119,8 +120,18 @@ def costs(results):
     rows += [line(row) for row in ROWS if not row.is_apart]
     rows.append(["**geometric mean**", *[""] * len(systems), *map(mean, others)])
     rows += [line(row) for row in ROWS if row.is_apart]
-    note = "One server of each database. The rows below the mean are commands that Quorate must log, but Redis does not."
-    return Table("Processor time for each command, in µs", note, rows)
+    note = "One server of each database, in µs. The rows below the mean are commands that Quorate must log, but Redis does not."
+    return Table("Processor time for each command", note, rows)
+
+
+def costs_in_short(results):
+    """The mean of the costs as a part of Redis's, and the commands with the lowest and the highest ratio."""
+    ratios = {row.name: statistics.median(results.ratios("costs", row.name, "cpu_us", "redis")) for row in ROWS if not row.is_apart}
+    lowest, highest = min(ratios, key=ratios.get), max(ratios, key=ratios.get)
+    rows = [["", "Quorate / Redis"], [f"geometric mean of {len(ratios)} commands", f"{statistics.geometric_mean(ratios.values()):.2f}"]]
+    rows += [[f"lowest: {lowest}", f"{ratios[lowest]:.2f}"], [f"highest: {highest}", f"{ratios[highest]:.2f}"]]
+    note = "One server of each database. The reference lists [each command](../reference/measurements.md#processor-time-for-each-command)."
+    return Table("Processor time of everyday commands", note, rows, page=GUIDE)
 
 
 def applications(results):
@@ -134,7 +145,8 @@ def applications(results):
         rows.append([names[system], *(short(results.median("applications", f, test=name, system=system)) for f, name in cells)])
     for other in (system for system in systems if system != "quorate"):
         rows.append([f"Quorate / {names[other]}", *(results.ratio("applications", name, f, other) for f, name in cells)])
-    return Table("Applications", "The processor time is the sum over all servers of a database.", rows)
+    note = "The processor time is the sum over all servers of a database. The applications do not wait for the replicas of Redis."
+    return Table("Applications", note, rows, page=GUIDE)
 
 
 def tables(results):
@@ -143,14 +155,14 @@ def tables(results):
     if systems:
         rows = throughput(results, "table", tests)
         note = "×64 means 64 clients, each of which waits for its answer. Each ratio is the median of all runs, with the range in brackets."
-        yield Table("Commands per second", note, rows, "throughput.svg")
+        yield Table("Commands per second", note, rows, "throughput.svg", page=GUIDE)
 
         shown = [test for test in SCALING_TESTS if test in tests]
         rows = [["", *(f"{test}, {name}" for test in shown for name in ("p50", "p99"))]]
         for name in systems:
             figures = [results.median("table", f, test=t, system=name) for t in shown for f in ("p50_ms", "p99_ms")]
             rows.append([NAMES[name], *map(short, figures)])
-        yield Table("Latency in milliseconds", "Each client sends commands as fast as it can. p50 is the median, and p99 the 99th percentile.", rows, "latency.svg")
+        yield Table("Latency in milliseconds", "Each client sends commands as fast as it can. p50 is the median, and p99 the 99th percentile.", rows, page=GUIDE)
 
         if "baseline" in systems:
             rows = [["", *tests]]
@@ -182,6 +194,8 @@ def tables(results):
 
     if results.steps("costs"):
         yield costs(results)
+        if "redis" in results.systems("costs"):
+            yield costs_in_short(results)
 
     if results.steps("applications"):
         yield applications(results)
@@ -246,27 +260,33 @@ def text(runs):
     return "\n".join([conditions(results), "", *(table.text() for table in tables(results))])
 
 
+def chart(results):
+    """The throughput of each system, as an SVG image."""
+    systems = results.systems("table")
+    groups = []
+    for test in ["SET ×1", "SET ×64", "SET 64 × pipeline 16", "GET ×64"]:
+        groups.append({"name": test, "values": [rounded(results.median("table", "per_second", test=test, system=name)) for name in systems]})
+    names = [NAMES[system].replace(", `WAIT 1`", "") for system in systems]
+    description = json.dumps({"title": "Commands per second", "systems": names, "groups": groups})
+    return subprocess.run([BENCH, "--chart", "/dev/stdin"], input=description.encode(), stdout=subprocess.PIPE, check=True).stdout
+
+
+def without_baseline(run):
+    """The results of a run, without those of the other build."""
+    versions = {name: version for name, version in run["versions"].items() if name != "baseline"}
+    return run | {"versions": versions, "results": [result for result in run["results"] if result["system"] != "baseline"]}
+
+
 def document(runs, root):
-    """Replaces the tables and charts of docs/guides/performance.md."""
+    """Replaces the tables and the chart in the manual. The manual compares only with other databases."""
+    runs = [without_baseline(run) for run in runs]
     results = Results(runs)
     folder = root / "docs/guides/performance"
-    systems = results.systems("table")
-    tests = ["SET ×1", "SET ×64", "SET 64 × pipeline 16", "GET ×64"]
-    for name, title, figures, tests in (
-        ("throughput", "Commands per second", {"per_second": ""}, tests),
-        ("latency", "Latency in milliseconds", {"p50_ms": ", p50", "p99_ms": ", p99"}, ["SET ×64", "GET ×64"]),
-    ):
-        groups = []
-        for test in tests:
-            for figure, label in figures.items():
-                values = [rounded(results.median("table", figure, test=test, system=system)) for system in systems]
-                groups.append({"name": test + label, "values": values})
-        names = [NAMES[system].replace(", `WAIT 1`", "") for system in systems]
-        chart = {"title": title, "systems": names, "groups": groups}
-        with open(folder / f"{name}.svg", "wb") as file:
-            subprocess.run([BENCH, "--chart", "/dev/stdin"], input=json.dumps(chart).encode(), stdout=file, check=True)
+    (folder / "throughput.svg").write_bytes(chart(results))
     (folder / "figures.json").write_text(json.dumps(runs).replace("}, {", "},\n{") + "\n")
-    page = root / "docs/guides/performance.md"
-    before, rest = page.read_text().split(BEGIN)
-    parts = [conditions(results) + "\n", *(table.markdown() for table in tables(results))]
-    page.write_text(f"{before}{BEGIN}\n\n" + "\n".join(parts) + f"\n{END}{rest.split(END)[1]}")
+    for name in (GUIDE, REFERENCE):
+        page = root / name
+        before, rest = page.read_text().split(BEGIN)
+        parts = [conditions(results) + "\n"] if name == GUIDE else []
+        parts += [table.markdown() for table in tables(results) if table.page == name]
+        page.write_text(f"{before}{BEGIN}\n\n" + "\n".join(parts) + f"\n{END}{rest.split(END)[1]}")
