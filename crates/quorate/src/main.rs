@@ -6,7 +6,7 @@
 //!
 //! | module | subcommands |
 //! |---|---|
-//! | `demo` | `demo`: three servers on this machine |
+//! | `demo` | `demo`: servers on this machine, for a first look and for tests |
 //! | `keys` | `put`, `append`, `get` and `del` |
 //! | `status` | `status`: the health of the cluster |
 //! | `top` | `top`: what causes the work |
@@ -61,7 +61,7 @@ enum Command {
     /// Runs a proxy that looks like one Redis server to an application, and keeps each write exactly-once
     /// when servers fail
     Proxy(cli::ProxyArgs),
-    /// Runs a cluster of three servers on this machine, until Ctrl-C
+    /// Runs a cluster on this machine, until Ctrl-C. With --temporary, it uses free ports and keeps no data
     Demo(demo::DemoArgs),
     /// Sets the value of a key
     Put(cli::WriteArgs),

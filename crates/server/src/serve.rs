@@ -125,6 +125,10 @@ fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
 async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     // The signal handlers are installed first, so that a signal after `ready` always finds its handler.
     let mut orders = StopRequests::new(config.exit_on_stdin_close)?;
+    if config.exit_on_stdin_close && config.assignment.is_none() {
+        // The demo can freeze this server, which could then not notice that the demo has been killed.
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT))?;
+    }
     // The peer port is reserved here, so that a port in use is reported before anything is read. It listens
     // only later. Until then, the other servers consider this server down.
     let peers = listener::reserve(config.peer_listen())

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::{ChildStdout, Stdio};
 
 use quorate_harness::{
-    Client, Process, assert_says, binary, bulk, eventually, free_ports, quorate, quorate_at, run, wait_for,
+    Client, Dialogue, Process, assert_says, binary, bulk, eventually, free_ports, quorate, quorate_at, run,
+    wait_for,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -137,6 +138,28 @@ fn the_user_can_kill_a_server_and_start_it_again() {
         let answer = Client::try_connect(port)?.try_call(&["GET", "k"])?;
         (answer == bulk("v")).then_some(())
     });
+}
+
+#[test]
+fn a_temporary_demo_prints_its_url_and_deletes_its_data() {
+    let directory = TempDir::new().unwrap();
+    let mut command = quorate();
+    command.args(["demo", "--temporary", "--size", "1"]).env("TMPDIR", directory.path());
+    let mut demo = Dialogue::start(command.current_dir(directory.path()));
+    assert_says(&demo.line(), &["Starting one server"]);
+    let port = demo.line().split_once(" redis://127.0.0.1:").unwrap().1.parse().unwrap();
+    let put = (0..10).map(|_| demo.line()).find(|line| line.contains(" put ")).unwrap();
+    assert_eq!(shell(&put), "OK\n");
+    assert_eq!(Client::connect(port).call(&["GET", "greeting"]), bulk("hello"));
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+    demo.process.signal(Signal::TERM);
+    assert_eq!(demo.process.child.wait().unwrap().code(), Some(0));
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+    for wrong in
+        [&["demo", "--size", "1"][..], &["demo", "--json"], &["demo", "--temporary", "--data", "kept"]]
+    {
+        assert_eq!(run(wrong, b"").0, 2, "{wrong:?}");
+    }
 }
 
 #[test]
