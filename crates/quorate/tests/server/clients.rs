@@ -1,6 +1,7 @@
 //! Client libraries, the proxy, and the ports on which clients find a server.
 
 pub(crate) mod cluster_port;
+pub(crate) mod fixtures;
 mod idle_clients;
 pub(crate) mod javascript_library;
 mod lost_replies;

@@ -1,6 +1,7 @@
 //! The frameworks of other projects, such as Celery, Django, Bull and Sidekiq. Only `./check --long` runs
 //! these tests, so no other test may need their packages.
 
+mod fixtures;
 mod libraries;
 mod proxy;
 mod servers;

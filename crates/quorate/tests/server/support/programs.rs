@@ -55,14 +55,19 @@ pub(crate) fn package(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients").join(path)
 }
 
-/// Runs a script that can import these packages, and our client library.
-pub(crate) fn python(packages: &[&str], file: &str) -> Command {
-    let directory = installed(&packages.join("+"), |directory| {
+/// Installs packages for Python, and returns their directory.
+pub(crate) fn python_packages(packages: &[&str]) -> PathBuf {
+    installed(&packages.join("+"), |directory| {
         // Python compiles the few modules that a test imports.
         let pip =
             ["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check", "--target"];
         run(Command::new("python3").args(pip).arg(directory).args(packages));
-    });
+    })
+}
+
+/// Runs a script that can import these packages, and our client library.
+pub(crate) fn python(packages: &[&str], file: &str) -> Command {
+    let directory = python_packages(packages);
     let mut python = Command::new("python3");
     python.env("PYTHONPATH", std::env::join_paths([directory, package("python/src")]).unwrap());
     python.arg(script(file));
