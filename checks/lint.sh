@@ -14,19 +14,20 @@ lint_workspace() {
 }
 
 lint_python() {
-    local typed=(scripts/comparison/{applications,everyday_commands,large}.py scripts/{disks,distance,documents,everyday,footprint,groups,guide,harness,idle,instructions})
+    local typed=(scripts/comparison/{applications,everyday_commands,large}.py scripts/{disks,distance,documents,everyday,fixtures,footprint,groups,guide,harness,idle,instructions})
     typed+=(scripts/{large_values,machines,manual,memory,migrating,migration,outages,pipelines,pods,proxy,queues,refusals,s3,size,small})
     typed+=(scripts/{crowding,daily,databases,day,neighbours,search,searching,split,splitting,tenants,test-deploy,test-release,threads,upgrade})
     step "lint the Python files"
-    "$python_linters/bin/ruff" check --no-cache crates/quorate/tests/clients clients/python "${typed[@]}"
+    "$python_linters/bin/ruff" check --no-cache crates/quorate/tests/clients clients/python clients/testing "${typed[@]}"
     PYTHONPATH=$python_linters MYPYPATH=scripts python3 -m mypy --cache-dir=/dev/null --config-file clients/python/pyproject.toml \
-        --scripts-are-modules --follow-imports=silent clients/python/src "${typed[@]}"
+        --scripts-are-modules --follow-imports=silent clients/python/src clients/testing/python/{src,hatch_build.py} "${typed[@]}"
 }
 
 lint_javascript() {
     step "lint the package for JavaScript"
     NODE_PATH=$javascript_linter/node_modules "$javascript_linter/node_modules/.bin/eslint" \
-        --config clients/javascript/eslint.config.cjs clients/javascript crates/quorate/tests/clients/{idle_clients,machine_*,pipelines,slow_server}.cjs \
+        --config clients/javascript/eslint.config.cjs clients/{,testing/}javascript \
+        crates/quorate/tests/clients/{fixture*,idle_clients,machine_*,pipelines,slow_server}.cjs \
         scripts/{comparison,daily}/programs crates/server/console/{charts,lists,work}.js
 }
 
@@ -45,7 +46,7 @@ check_lint() {
     need python3 python3-pip npm shellcheck ruff-and-mypy eslint
 
     step "lint the checks"
-    shellcheck --external-sources --check-sourced check checks/rustc
+    shellcheck --external-sources --check-sourced check checks/rustc scripts/library-packages
 
     lint_python
     lint_javascript

@@ -7,10 +7,11 @@ PATH=$tools/bin:$PATH:/usr/sbin
 
 ruff_version=0.17.8
 mypy_version=2.5.0
+pytest_version=9.2.0
 redis_py_version=8.1.0
 ioredis_version=6.2.0
 eslint_version=10.17.0
-python_linters=$tools/ruff-$ruff_version-mypy-$mypy_version
+python_linters=$tools/ruff-$ruff_version-mypy-$mypy_version-pytest-$pytest_version
 javascript_linter=$tools/eslint-$eslint_version
 redis_py=$tools/redis-py-$redis_py_version
 ioredis=$tools/ioredis-$ioredis_version
@@ -46,7 +47,7 @@ origin() {
         eslint) echo npm "eslint@$eslint_version" @eslint/js@10.0.1 ;;
         ioredis) echo npm "ioredis@$ioredis_version" ;;
         redis-py) echo pip "redis==$redis_py_version" ;;
-        ruff-and-mypy) echo pip "ruff==$ruff_version" "mypy==$mypy_version" "redis==$redis_py_version" ;;
+        ruff-and-mypy) echo pip "ruff==$ruff_version" "mypy==$mypy_version" "pytest==$pytest_version" "redis==$redis_py_version" ;;
         pip-and-npm-packages) echo tests ;;
         kubernetes) echo conda kubernetes-server kubernetes-client etcd kubernetes-helm seaweedfs ;;
         redis-server-8.8) echo conda redis-server=8.8.0 ;;

@@ -44,13 +44,13 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - if: matrix.part == 'comparison' || matrix.part == 'kubernetes' || matrix.part == 'scripts'
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       # Each night continues from the inputs that the earlier nights have found.
       - if: matrix.part == 'fuzzing'
-        uses: actions/cache@v4
+        uses: actions/cache@v5
         with:
           path: target/fuzz/corpus
           key: corpus-${{ github.run_id }}
@@ -59,7 +59,7 @@ jobs:
         env:
           PART: ${{ matrix.part }}
       - if: failure()
-        uses: actions/upload-artifact@v5
+        uses: actions/upload-artifact@v6
         with:
           name: failures-${{ matrix.part }}
           if-no-files-found: ignore
