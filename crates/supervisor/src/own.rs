@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use quorate::{Assignment, MachineSettings, ServeConfig};
@@ -87,6 +88,11 @@ impl Own {
         let MachineSettings { machines, peers, join, .. } = &self.settings;
         let hosts = machines.iter().chain(peers.values().chain(join).map(|peer| &peer.host));
         hosts.chain([&self.name]).map(|host| host.to_ascii_lowercase()).collect()
+    }
+
+    /// The data directory of the server of this group.
+    pub fn data_of(&self, group: u8) -> PathBuf {
+        Store::new(&self.settings, &self.name).directory(group)
     }
 
     /// The map that this machine has stored; empty if there is none, or if it cannot be read.

@@ -13,12 +13,12 @@ use quorate_basis::address::parse_id;
 use quorate_basis::certificates::{AUTHORITIES_FILE, CERTIFICATE_FILE, KEY_FILE, PEER_NAME};
 use quorate_basis::cluster_key::ClusterKey;
 use quorate_basis::text_file;
-use quorate_basis::wording::shell_word;
+use quorate_basis::wording::{plural, shell_word};
 use quorate_raft::NodeId;
 use rcgen::{Certificate, KeyPair};
 use rustls::pki_types::CertificateDer;
 
-use super::{Failed, print};
+use super::{Failed, installation, print};
 
 /// The most days that a certificate can be valid.
 const DAYS_MAX: i64 = 10_000;
@@ -43,18 +43,24 @@ enum Action {
     Client(ClientArgs),
     /// Prints the certificate of the cluster's authority, with which clients verify the servers
     Ca {
-        /// The cluster key, from `quorate certs init`
-        #[arg(long, value_name = "FILE", default_value = "cluster.key")]
-        cluster_key: PathBuf,
+        #[command(flatten)]
+        key: KeyArgs,
     },
+}
+
+#[derive(Args, Debug)]
+struct KeyArgs {
+    /// The cluster key, from `quorate certs init` [default: cluster.key if that file exists, or else the key
+    /// in the settings of this machine]
+    #[arg(long, value_name = "FILE")]
+    cluster_key: Option<PathBuf>,
 }
 
 /// The key that signs a certificate, and the directory for the result.
 #[derive(Args, Debug)]
 struct CertificateArgs {
-    /// The cluster key, from `quorate certs init`
-    #[arg(long, value_name = "FILE", default_value = "cluster.key")]
-    cluster_key: PathBuf,
+    #[command(flatten)]
+    key: KeyArgs,
     /// The directory to create for the certificate (tls.crt), its private key (tls.key) and the certificate
     /// of the authority (ca.crt)
     #[arg(long, value_name = "DIR")]
@@ -102,15 +108,22 @@ pub(crate) fn certs(args: &CertsArgs) -> Result<(), Failed> {
         }
         Action::Client(ClientArgs { name, certificate: to }) => {
             write_certificate(to, |key, valid_for| key.issue_for_client(name, valid_for))?;
-            format!("The certificate and its key are in {}.\n", shell_word(&to.out))
+            let days = plural(to.days.into(), "day");
+            format!(
+                "The certificate and its key are in {}. The certificate expires in {days}.\n",
+                shell_word(&to.out)
+            )
         }
-        Action::Ca { cluster_key } => authorities(&read(cluster_key)?),
+        Action::Ca { key } => authorities(&read(key)?),
     };
     print(text)?;
     Ok(())
 }
 
-fn read(cluster_key: &Path) -> anyhow::Result<ClusterKey> {
+fn read(args: &KeyArgs) -> anyhow::Result<ClusterKey> {
+    let here = PathBuf::from("cluster.key");
+    let installed = || installation::settings().filter(|_| !here.exists())?.of_machine().cluster_key;
+    let cluster_key = &args.cluster_key.clone().or_else(installed).unwrap_or(here);
     let of_file = || cluster_key.display().to_string();
     let text = text_file::read(cluster_key).with_context(of_file)?;
     ClusterKey::parse(&text).with_context(of_file)
@@ -125,7 +138,7 @@ fn write_certificate(
     to: &CertificateArgs,
     issue: impl Fn(&ClusterKey, Duration) -> anyhow::Result<(Certificate, KeyPair)>,
 ) -> anyhow::Result<()> {
-    let cluster_key = read(&to.cluster_key)?;
+    let cluster_key = read(&to.key)?;
     let valid_for = Duration::from_secs(u64::from(to.days) * 24 * 60 * 60);
     let (certificate, key) = issue(&cluster_key, valid_for)?;
     DirBuilder::new()

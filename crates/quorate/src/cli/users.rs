@@ -10,11 +10,15 @@ use quorate::ADMIN;
 use quorate::random_password;
 use quorate_basis::settings::password_doubt;
 use quorate_basis::text_file;
+use quorate_basis::wording::shell_word;
 use quorate_resp::Frame;
+use quorate_supervisor::own::Own;
 
 use super::server_connection::ServerConnection;
-use super::{Failed, complain, pause, print};
+use super::{Failed, complain, installation, pause, print};
 
+/// The exit code for a command line that is incomplete.
+const EXIT_USAGE: u8 = 2;
 /// Bits of a password that this command chooses.
 const PASSWORD_BITS: usize = 128;
 /// How long to wait for a leader, for the hash of the password, and until the cluster has stored it.
@@ -40,9 +44,9 @@ struct PasswdArgs {
     /// Name of the user
     #[arg(default_value = ADMIN)]
     name: String,
-    /// Data directory of a server that runs on this machine
+    /// Data directory of a server that runs on this machine [default: from the settings of this machine]
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA")]
-    data: PathBuf,
+    data: Option<PathBuf>,
     /// File with the new password, or - for standard input [default: generates a password and prints it]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
@@ -50,6 +54,7 @@ struct PasswdArgs {
 
 pub(crate) fn users(UsersArgs { command: UsersCommand::Passwd(args) }: &UsersArgs) -> Result<(), Failed> {
     let PasswdArgs { name, data, password_file } = args;
+    let data = &data.clone().map_or_else(installed_data, Ok)?;
     let chosen = password_file.is_none().then(|| random_password(PASSWORD_BITS)).transpose()?;
     let password = match password_file {
         Some(path) => read_password(path)?,
@@ -96,6 +101,23 @@ pub(crate) fn users(UsersArgs { command: UsersCommand::Passwd(args) }: &UsersArg
         );
     }
     Ok(())
+}
+
+/// The data directory of the only server in the settings of this machine.
+fn installed_data() -> Result<PathBuf, Failed> {
+    let Some(config) = installation::settings() else {
+        let text = "--data is missing: name the data directory of a server that runs on this machine";
+        return Err(Failed { text: text.to_owned(), code: EXIT_USAGE });
+    };
+    let own = Own::find(&config)?;
+    if own.stored_map().count_groups(own.settings.groups) > 1 {
+        return Err(Failed::not_executed(format!(
+            "each group of a sharded cluster has its own users. Run this for each group on one of its machines, with the \
+             same --password-file, and with --data {} and so on",
+            shell_word(&own.data_of(1))
+        )));
+    }
+    Ok(own.data_of(1))
 }
 
 fn read_password(path: &Path) -> anyhow::Result<String> {

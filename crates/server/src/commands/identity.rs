@@ -110,16 +110,26 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         Err(Denied::Key(key)) => (Reason::Key, key),
         Err(Denied::Channel(channel)) => (Reason::Channel, channel),
     };
+    let text = refusal(reason, &object, call.client.identity.name(), spec);
     call.note_denial(reason, object, call.client.identity.name());
-    Err(CommandError::Text(match reason {
-        Reason::Database => "NOPERM No permissions to access database".to_owned(),
+    Err(CommandError::Text(text))
+}
+
+/// The error reply for a user who lacks the permission for `object`.
+fn refusal(reason: Reason, object: &[u8], user: &[u8], spec: &Spec) -> String {
+    let user = user.escape_ascii();
+    match reason {
+        Reason::Database => format!(
+            "NOPERM No permissions to access database {} as user {user}. Name the user's database at the end of \
+             the URL, or with SELECT",
+            object.escape_ascii()
+        ),
         Reason::Key => "NOPERM No permissions to access a key".to_owned(),
         Reason::Channel => "NOPERM No permissions to access a channel".to_owned(),
         Reason::Command | Reason::Login => {
-            let user = call.client.identity.name().escape_ascii();
             format!("NOPERM User {user} has no permissions to run the '{}' command", spec.name)
         }
-    }))
+    }
 }
 
 /// The command in an audit line. Arguments can be secret, except for the names of indexes and aliases.

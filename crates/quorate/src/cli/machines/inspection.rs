@@ -48,7 +48,8 @@ pub(super) async fn inspect(
             return Ok(inspections);
         }
         if patience.wait("a test has failed").await.is_err() {
-            return Err(refusal(faults.severe));
+            // The operator should open all ports at once.
+            return Err(refusal(faults.severe.into_iter().chain(faults.mild)));
         }
     }
 }

@@ -136,7 +136,7 @@ fn a_user_stays_in_its_databases() {
             ("eval \"redis.call('select', 0)\" 0", "can't access the database"),
             ("acl log 1", "reason $8 database"),
             ("multi", "+OK"),
-            ("select 0", NO_DATABASE),
+            ("select 0", "-NOPERM No permissions to access database 0 as user u. "),
             ("exec", "-EXECABORT"),
             ("acl setuser u alldbs", "+OK"),
             ("select 0", "+OK"),

@@ -191,3 +191,16 @@ fn the_disk_of_a_machine_under_another_name_never_takes_its_place() {
     let paid = shop.close().to_string();
     assert_eq!(payments(&mut fleet.client(4)), [paid.clone(), paid]);
 }
+
+/// Regression: the operator opened only the ports for servers, and the proxies then reached no group.
+#[test]
+fn a_refusal_names_the_closed_ports_for_clients_too() {
+    let mut fleet = Fleet::plan(2);
+    fleet.hidden = vec![4];
+    fleet.start(1..=3);
+    fleet.settings = format!("advertise = \"127.0.2.4:{}\"\n", fleet.ports[0]);
+    fleet.start([4]);
+    open_only_the_supervisors_port(&fleet, 4);
+    let (code, said) = fleet.run(1, "machines bootstrap #4 --copies 4");
+    assert!(code == 1 && said.contains("ports for servers") && said.contains("ports for clients"), "{said}");
+}
