@@ -180,7 +180,7 @@ async fn secure(
             handshake.unwrap_or_else(|_| Err(io::Error::other("the TLS handshake took too long")));
         let mut stream = handshake.inspect_err(|error| warn_of_refusal(address, error))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        return match tls.users.map(|users| users.bearer(chain)).transpose() {
+        return match tls.users.filter(|_| !chain.is_empty()).map(|users| users.bearer(chain)).transpose() {
             Ok(bearer) => Ok((Box::new(stream), bearer.and_then(Bearer::into_user))),
             Err(refusal) => {
                 warn_of_refusal(address, &refusal);

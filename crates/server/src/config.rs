@@ -159,6 +159,10 @@ pub struct ServeConfig {
     /// Refuses clients without a certificate that is signed by a certificate authority in this file
     #[arg(long, value_name = "FILE", env = "QUORATE_CLIENT_CA")]
     pub(crate) client_ca: Option<PathBuf>,
+    /// With --client-ca: also accepts clients without a certificate, which log in as they do without that
+    /// setting. A certificate that a client shows must still be valid
+    #[arg(long, env = "QUORATE_CLIENT_CERT_OPTIONAL", switch = false, hide_default_value = true)]
+    pub(crate) client_cert_optional: bool,
     /// With --client-ca: logs each client in as the user that its certificate names, in its common name (cn)
     /// or its URI (uri). The client then needs no password
     #[arg(long, value_name = "FIELD", env = "QUORATE_CLIENT_CERT_USER")]
@@ -448,7 +452,12 @@ impl ServeConfig {
 
     /// Whether clients must use TLS.
     pub(crate) fn requires_tls(&self) -> bool {
-        self.require_tls || self.client_ca.is_some()
+        self.require_tls || self.requires_certificate()
+    }
+
+    /// Whether clients must have a certificate.
+    pub(crate) fn requires_certificate(&self) -> bool {
+        self.client_ca.is_some() && !self.client_cert_optional
     }
 
     /// The default memory limits. They are divided by the number of groups, because all groups may run on

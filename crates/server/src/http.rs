@@ -88,7 +88,7 @@ async fn answer(server: &Rc<Server>, request: &Request) -> Result<Answer, Answer
             Ok(with_type(StatusCode::OK, content_type, page))
         }
         "/data" => {
-            access::has_certificate(server.config.client_ca.is_some(), request)?;
+            access::has_certificate(server.config.requires_certificate(), request)?;
             commands::answer(request, commands::connect(server, request)).await
         }
         "/machines" if console::Contents::of_server() == console::Contents::MachinesAndServer => {

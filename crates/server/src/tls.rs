@@ -115,10 +115,11 @@ impl Tls {
         }
     }
 
-    /// The bearer of this chain of certificates from a handshake. `None` without `--client-cert-user`. The
-    /// error is the reply with which the client is refused.
+    /// The bearer of this chain of certificates from a handshake. `None` without `--client-cert-user`, or
+    /// without a certificate. The error is the reply with which the client is refused.
     pub(crate) fn bearer(&self, chain: &[CertificateDer<'_>]) -> Result<Option<Bearer>, String> {
-        self.current.borrow().users.as_ref().map(|users| users.bearer(chain)).transpose()
+        let current = self.current.borrow();
+        current.users.as_ref().filter(|_| !chain.is_empty()).map(|users| users.bearer(chain)).transpose()
     }
 
     /// Bytes that identify this installation: the first certificate authority and `--peer-name`. All groups
@@ -215,7 +216,7 @@ impl Files {
         let authority = for_peers.authorities.first().map_or(&[][..], |authority| authority);
         let installation = [authority, config.peer_name.as_bytes()].concat();
         let proxies = proxies::Proxies::new(&for_peers, &config.peer_name)?;
-        let (users, proxies) = (proxies.users(config), config.has_proxy().then_some(proxies));
+        let users = proxies.users(config);
         let for_clients = match client_source {
             Some(source) => source.read(config).context("the certificate for clients")?,
             None => for_peers,
@@ -224,7 +225,7 @@ impl Files {
             let other = for_clients.expires_s().map(|expires| (expires, "client-certs"));
             expiry = expiry.into_iter().chain(other).min();
         }
-        let client_verifier = clients::verifier(config.client_ca.as_deref(), proxies)?;
+        let client_verifier = clients::verifier(config, proxies)?;
         let clients = clients::config(for_clients, Arc::clone(&client_verifier))?.into();
         let current = Current {
             peers,

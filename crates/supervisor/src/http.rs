@@ -105,7 +105,7 @@ async fn data(supervisor: &Supervisor, request: &Request, group: u8, id: u64) ->
     admit(supervisor, request)?;
     comes_from_here(request)?;
     // The server sees only the certificate of this machine.
-    has_certificate(supervisor.own.settings.has_client_ca, request)?;
+    has_certificate(supervisor.own.settings.requires_certificate, request)?;
     let map = supervisor.map();
     let Some(place) = map.groups.get(&group).and_then(|known| known.members.get(&id)) else {
         return Err(refusal(StatusCode::NOT_FOUND, &format!("group {group} has no server on that machine")));

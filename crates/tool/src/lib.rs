@@ -116,7 +116,7 @@ struct Flags {
     #[arg(long, value_name = "FILE", env = "QUORATE_CA", global = true)]
     ca: Option<PathBuf>,
     /// Directory with a client certificate (tls.crt, tls.key), for servers with --client-ca
-    #[arg(long, value_name = "DIR", env = "QUORATE_CERT", global = true, requires = "ca")]
+    #[arg(long, value_name = "DIR", env = "QUORATE_CERT", global = true)]
     cert: Option<PathBuf>,
     /// The user to log in as
     #[arg(long, value_name = "NAME", env = "QUORATE_USER", global = true)]
@@ -141,6 +141,11 @@ impl FromArgMatches for Access {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let Flags { servers, groups, group, no_discovery, ca, cert, user, password_file } =
             Flags::from_arg_matches(matches)?;
+        // This is no rule of the flag, because the settings of the machine can add `--ca` to the command line.
+        if cert.is_some() && ca.is_none() {
+            let help = "--cert needs --ca <FILE>, the authority of the servers' certificates\n";
+            return Err(Error::raw(ErrorKind::MissingRequiredArgument, help));
+        }
         let (machines, discovers) = (servers.clone(), !no_discovery);
         let all = Self { servers, group: None, groups, discovers, machines, ca, cert, user, password_file };
         let Some(group) = group else { return Ok(all) };
@@ -184,6 +189,24 @@ pub static LOGIN: OnceLock<Login> = OnceLock::new();
 
 /// How this process encrypts its connections; unset if it does not. A command has only one [`Target`].
 pub static TLS: OnceLock<Tls> = OnceLock::new();
+
+/// Reads a certificate and its private key, in PEM. `None` if this user may not read them.
+pub type ReadIdentity = dyn Fn() -> Option<(Vec<u8>, Vec<u8>)> + Send + Sync;
+
+/// The certificate that a tool without `--cert` shows, if it takes its defaults from the settings of this
+/// machine. A proxy must never have it: a server lets its bearer name any user.
+pub static MACHINE_IDENTITY: OnceLock<Box<ReadIdentity>> = OnceLock::new();
+
+/// Explains the TLS alert with which a server refuses a client without a certificate.
+pub fn certificate_advice(error: &str) -> &'static str {
+    match error.contains("CertificateRequired") {
+        true => {
+            ". The servers demand a client certificate: name its directory with --cert or QUORATE_CERT. On a \
+             machine of the cluster, root needs none without --servers and QUORATE_SERVERS"
+        }
+        false => "",
+    }
+}
 
 impl Target {
     /// Reads the certificates and the password. Every command calls this before it connects.
@@ -252,9 +275,13 @@ impl Access {
     pub fn tls(&self) -> anyhow::Result<Option<Tls>> {
         let Some(ca) = &self.ca else { return Ok(None) };
         let authorities = text_file::read_bytes(ca).with_context(|| format!("--ca: {}", ca.display()))?;
-        read_tls(&authorities, self.cert.as_deref())
-            .with_context(|| format!("--ca {}", ca.display()))
-            .map(Some)
+        let tls = match MACHINE_IDENTITY.get().filter(|_| self.cert.is_none()).and_then(|read| read()) {
+            Some((certificate, key)) => {
+                Tls::new(&authorities, Some((&certificate, &key))).map_err(Into::into)
+            }
+            None => read_tls(&authorities, self.cert.as_deref()),
+        };
+        tls.with_context(|| format!("--ca {}", ca.display())).map(Some)
     }
 
     /// The files from which [`Self::tls`] reads.

@@ -179,6 +179,8 @@ pub struct ServerConnection {
     has_answered: bool,
     /// Only silence counts towards the timeout, because a large reply takes long.
     is_patient: bool,
+    /// The server belongs to the cluster, so the flags of [`Access`] apply to it.
+    is_of_cluster: bool,
 }
 
 impl ServerConnection {
@@ -194,7 +196,8 @@ impl ServerConnection {
 
     /// Connects to a server or proxy of the cluster, and does not log in.
     pub(crate) fn open_as_stranger(server: &Address, wait: Duration) -> io::Result<Self> {
-        Self::open_to(server, None, secrets().1.as_ref().map(Tls::config), wait)
+        let connection = Self::open_to(server, None, secrets().1.as_ref().map(Tls::config), wait)?;
+        Ok(Self { is_of_cluster: true, ..connection })
     }
 
     /// Connects and logs in without checking the group, for a server that does not belong to the cluster.
@@ -237,6 +240,7 @@ impl ServerConnection {
             read_buffer: vec![0; READ_BYTES],
             has_answered: false,
             is_patient: false,
+            is_of_cluster: false,
         }
     }
 
@@ -274,7 +278,9 @@ impl ServerConnection {
     fn send(&mut self, bytes: &[u8], wait: Duration) -> io::Result<()> {
         // The read timeout is needed here too, because with TLS the first write performs the handshake.
         self.stream.socket().set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
-        self.stream.write_all(bytes).map_err(|error| if is_late(&error) { late() } else { error })
+        self.stream
+            .write_all(bytes)
+            .map_err(|error| if is_late(&error) { late() } else { self.explained(error) })
     }
 
     /// Reads one reply. `left` is the remaining timeout. Time in which this process was suspended does not
@@ -305,8 +311,15 @@ impl ServerConnection {
                 Err(error) if is_late(&error) => return Err(late()),
                 // This process was suspended, and has resumed.
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(self.explained(error)),
             }
+        }
+    }
+
+    fn explained(&self, error: io::Error) -> io::Error {
+        match crate::certificate_advice(&error.to_string()) {
+            advice if advice.is_empty() || !self.is_of_cluster => error,
+            advice => io::Error::new(error.kind(), format!("{error}{advice}")),
         }
     }
 

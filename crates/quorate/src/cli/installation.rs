@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, bail};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use quorate::{ADMIN, ServeConfig};
+use quorate::{ADMIN, MachineTls, ServeConfig};
 use quorate_basis::address::Address;
 use quorate_basis::settings::password_variable;
 use quorate_layout::map::GroupMap;
 use quorate_supervisor::own::Own;
+use quorate_tool::MACHINE_IDENTITY;
 use quorate_tool::discovery::machines_in;
 
 use crate::Command;
@@ -37,8 +38,15 @@ pub(crate) fn settings_file() -> PathBuf {
     std::env::var_os("QUORATE_CONFIG").map_or(PathBuf::from(SETTINGS_PATH), PathBuf::from)
 }
 
+/// The settings of this machine, if it has some with `machines`.
+pub(super) fn settings() -> Option<ServeConfig> {
+    let file = Some(settings_file()).filter(|file| file.is_file())?;
+    read(&file).ok().filter(|config| !config.of_machine().machines.is_empty())
+}
+
 /// The flags that this command line lacks to reach the cluster of this machine. `None` if the user has named
 /// servers, or if this machine has no settings with `machines`. Older settings thus change no tool's default.
+/// Also lets the tool show the certificate of this machine.
 pub(crate) fn defaults(matches: &ArgMatches) -> Option<Vec<OsString>> {
     let (name, given) = matches.subcommand()?;
     let given = given.subcommand().map_or(given, |(_, inner)| inner);
@@ -53,11 +61,13 @@ pub(crate) fn defaults(matches: &ArgMatches) -> Option<Vec<OsString>> {
         _ => true,
     };
     let is_tool = given.ids().any(|id| id == "servers") && needs_cluster;
-    let file = settings_file();
-    if !is_tool || has("servers") || !file.is_file() {
+    if !is_tool || has("servers") {
         return None;
     }
-    let own = Own::find(&read(&file).ok().filter(|config| !config.of_machine().machines.is_empty())?).ok()?;
+    let config = settings()?;
+    let own = Own::find(&config).ok()?;
+    // The certificate is sent only to a server that asks for it. A server may begin to ask while a tool runs.
+    MACHINE_IDENTITY.get_or_init(|| Box::new(move || MachineTls::identity(&config).ok()));
     let mut flags: Vec<OsString> = Vec::new();
     let mut add = |flag: &str, value: &OsStr| flags.extend([flag.into(), value.to_owned()]);
     add("--servers", servers(&own).join(",").as_ref());

@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_client::blocking::Clerk;
 use quorate_client::{Cause, Failure, Why};
 
-use super::{Failed, Target, complain, print};
+use super::{Failed, Target, complain, installation, print};
 
 /// How long to wait for the session to close after the command.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -97,8 +97,14 @@ fn failed(failure: Failure) -> Failed {
         Why::Timeout { causes } => matches!(causes.best(), Some(Cause::ConnectionRefused { .. })),
         Why::Refused { .. } | Why::TooManyCalls { .. } | Why::Closed => false,
     };
-    let hint = "\nIs a server running there? To start a cluster of three on this machine: `quorate demo`";
-    let text = format!("{failure}{}", if is_refused { hint } else { "" });
+    let advice = match is_refused {
+        true if installation::settings().is_some() => {
+            "\nIs the service running? A new cluster serves only after `quorate machines bootstrap`"
+        }
+        true => "\nIs a server running there? To start a cluster of three on this machine: `quorate demo`",
+        false => quorate_tool::certificate_advice(&failure.to_string()),
+    };
+    let text = format!("{failure}{advice}");
     match failure {
         Failure::NotExecuted { .. } => Failed::not_executed(text),
         Failure::InDoubt { .. } => Failed::unknown(text),

@@ -462,17 +462,21 @@ fn refusal_of_client(infos: &[Result<Info, String>]) -> Option<String> {
         ));
     }
     if let Some(error) = errors.clone().find(|error| error.contains("received fatal alert")) {
-        return Some(format!(
-            "the servers do not accept the certificate of this client: {error}. See --cert"
-        ));
+        let advice = if error.contains("--cert") { "" } else { ". See --cert" };
+        return Some(format!("the servers do not accept the certificate of this client: {error}{advice}"));
     }
     let refusal = errors.find(|text| has_class(text))?.trim_end_matches('.');
     if refusal.starts_with("TRYAGAIN") {
         return Some(format!("the servers cannot check a login yet: {refusal}"));
     }
-    Some(format!(
-        "the servers refuse this client: {refusal}. See --ca, --user and --password-file, or run this as root on a machine of the cluster"
-    ))
+    let advice = match refusal.starts_with("WRONGPASS") {
+        true => {
+            "See --user and --password-file. Without them, a machine of the cluster logs in as admin: if that \
+             password has changed, write it into the file admin-password"
+        }
+        false => "See --ca, --user and --password-file, or run this as root on a machine of the cluster",
+    };
+    Some(format!("the servers refuse this client: {refusal}. {advice}"))
 }
 
 /// Why the cluster does not serve. Prefers the explanation of a member, then that of any other server, and

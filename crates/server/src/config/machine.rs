@@ -72,10 +72,11 @@ pub struct MachineSettings {
     /// The file in which clients probably find the authority of the servers' certificates.
     pub authority: Option<PathBuf>,
     pub admin_password_file: Option<PathBuf>,
-    /// `--require-tls` or `--client-ca` is set.
+    pub cluster_key: Option<PathBuf>,
+    /// Clients must use TLS.
     pub requires_tls: bool,
-    /// `--client-ca` is set.
-    pub has_client_ca: bool,
+    /// Clients must have a certificate.
+    pub requires_certificate: bool,
     pub plain_clients: bool,
     pub spread_leaders: bool,
     /// Empty without `--zone`.
@@ -134,8 +135,9 @@ impl ServeConfig {
             config: self.config.clone(),
             authority: directory.map(|directory| directory.join(AUTHORITIES_FILE)),
             admin_password_file: self.admin_password_file.clone(),
+            cluster_key: self.cluster_key.clone(),
             requires_tls: self.requires_tls(),
-            has_client_ca: self.client_ca.is_some(),
+            requires_certificate: self.requires_certificate(),
             plain_clients: self.plain_clients,
             spread_leaders: self.spread_leaders,
             zone: self.zone.clone().unwrap_or_default(),

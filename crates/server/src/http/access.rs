@@ -39,13 +39,13 @@ pub(super) fn admit(server: &Server, request: &Request) -> Result<Admission, Ans
     })
 }
 
-/// With `--client-ca`, only a client with a certificate may access the database. The TLS handshake checks the
+/// If certificates are required, only a client with one may access the database. The TLS handshake checks the
 /// certificate, so the connection must be encrypted.
 ///
 /// # Errors
 /// The refusal, if the certificate is missing.
-pub fn has_certificate(has_client_ca: bool, request: &Request) -> Result<(), Answer> {
-    let is_missing = has_client_ca && !request.is_encrypted;
+pub fn has_certificate(is_required: bool, request: &Request) -> Result<(), Answer> {
+    let is_missing = is_required && !request.is_encrypted;
     if is_missing { Err(text(StatusCode::FORBIDDEN, NO_CERTIFICATE)) } else { Ok(()) }
 }
 

@@ -22,6 +22,7 @@ use crate::config::ServeConfig;
 /// battery, which starts in 1970, does not lock the server out. A short validity would protect nothing: the
 /// server keeps the key with which it issues the next certificate.
 const OWN_VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+const PROXY_SUBJECT: &str = "Quorate proxy";
 /// A server warns if a certificate expires within this number of days.
 pub(crate) const EXPIRY_WARNING_DAYS: u64 = 14;
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -77,13 +78,31 @@ impl CertificateSource {
     pub(super) fn read_for_proxy(&self, config: &ServeConfig) -> anyhow::Result<Certificates> {
         let Self::ClusterKey(path) = self else { return self.read(config) };
         let cluster_key = read_cluster_key(path)?;
-        let names = [names(config), vec![super::proxies::proxy_name(&config.peer_name)]].concat();
-        let (certificate, key) = cluster_key.issue_for_names("Quorate proxy", names, OWN_VALID_FOR)?;
+        let (certificate, key) =
+            cluster_key.issue_for_names(PROXY_SUBJECT, proxy_names(config), OWN_VALID_FOR)?;
         Ok(Certificates {
             chain: vec![certificate.der().clone()],
             key: key.into(),
             authorities: cluster_key.authorities,
         })
+    }
+
+    /// The certificate of [`Self::read_for_proxy`] and its private key, in PEM.
+    pub(super) fn pem_for_proxy(&self, config: &ServeConfig) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
+        match self {
+            Self::ClusterKey(path) => {
+                let (certificate, key) = read_cluster_key(path)?.issue_for_names(
+                    PROXY_SUBJECT,
+                    proxy_names(config),
+                    OWN_VALID_FOR,
+                )?;
+                Ok((certificate.pem().into(), key.serialize_pem().into()))
+            }
+            Self::Directory(directory) => {
+                let read = |name| text_file::read_bytes(&directory.join(name));
+                Ok((read(CERTIFICATE_FILE)?, read(KEY_FILE)?))
+            }
+        }
     }
 
     /// The modification times of the files, to detect changes.
@@ -95,6 +114,10 @@ impl CertificateSource {
                 .to_vec(),
         }
     }
+}
+
+fn proxy_names(config: &ServeConfig) -> Vec<String> {
+    [names(config), vec![super::proxies::proxy_name(&config.peer_name)]].concat()
 }
 
 fn read_cluster_key(path: &Path) -> anyhow::Result<ClusterKey> {

@@ -4,36 +4,45 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use quorate_basis::certificates::{provider, read_certificates};
+use quorate_basis::certificates::{provider, read_certificates, unsupported_part};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 
 use super::certificates::Certificates;
 use super::proxies::{ClientsOrProxies, Proxies};
+use crate::config::ServeConfig;
 
-/// Builds the verifier for the certificates of clients. If `client_ca` is given, each client needs a
-/// certificate from an authority in that file, unless it is one of `proxies`.
+/// Builds the verifier for the certificates of clients. With `--client-ca`, a certificate must come from an
+/// authority in that file, or belong to one of `proxies`.
 pub(super) fn verifier(
-    client_ca: Option<&Path>,
-    proxies: Option<Proxies>,
+    config: &ServeConfig,
+    proxies: Proxies,
 ) -> anyhow::Result<Arc<dyn ClientCertVerifier>> {
-    Ok(match client_ca {
-        None => Arc::new(NoClientAuth),
-        Some(path) => {
-            let mut trusted = RootCertStore::empty();
-            for authority in read_certificates(path).context("--client-ca")? {
-                trusted.add(authority)?;
-            }
-            let clients =
-                WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), Arc::new(provider()))
-                    .build()?;
-            match proxies {
-                Some(proxies) => Arc::new(ClientsOrProxies { clients, proxies }),
-                None => clients,
-            }
-        }
-    })
+    let Some(path) = &config.client_ca else { return Ok(Arc::new(NoClientAuth)) };
+    let trusted = Arc::new(authorities(path)?);
+    let clients = WebPkiClientVerifier::builder_with_provider(trusted, Arc::new(provider())).build()?;
+    Ok(Arc::new(ClientsOrProxies { clients, proxies, is_required: config.requires_certificate() }))
+}
+
+fn authorities(client_ca: &Path) -> anyhow::Result<RootCertStore> {
+    let mut trusted = RootCertStore::empty();
+    for authority in read_certificates(client_ca).context("--client-ca")? {
+        trusted.add(authority)?;
+    }
+    Ok(trusted)
+}
+
+impl ServeConfig {
+    /// A warning for each authority in `--client-ca` whose certificates would fail the handshake.
+    pub fn client_ca_warnings(&self) -> Vec<String> {
+        // The check of the certificates reports a file that cannot be read.
+        let Some(Ok(trusted)) = self.client_ca.as_deref().map(authorities) else { return Vec::new() };
+        let warning = |(number, authority)| {
+            Some(format!("authority {number} in --client-ca {}", unsupported_part(authority)?))
+        };
+        (1..).zip(&trusted.roots).filter_map(warning).collect()
+    }
 }
 
 /// Builds the configuration that shows this certificate to clients.

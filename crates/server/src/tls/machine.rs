@@ -52,14 +52,17 @@ impl MachineTls {
         Ok(Self {
             users: proxies.users(config),
             peers: PeerTls::new(&for_peers, &config.peer_name)?,
-            for_clients: clients::config(
-                shown,
-                clients::verifier(config.client_ca.as_deref(), Some(proxies))?,
-            )?,
+            for_clients: clients::config(shown, clients::verifier(config, proxies)?)?,
             to_servers: Arc::new(to_servers),
             files,
             modified,
         })
+    }
+
+    /// The certificate of this machine and its private key, in PEM, for a tool on the machine. It lets the
+    /// tool pass `--client-ca`, and logs no user in.
+    pub fn identity(config: &ServeConfig) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
+        Files::new(config)?.source.pem_for_proxy(config)
     }
 
     /// Reads the files again if one of them has changed, and returns whether it has done so. After an error,

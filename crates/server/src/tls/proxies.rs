@@ -1,5 +1,5 @@
-//! With `--client-ca`, the proxies of the machines need a certificate too. They have one from the cluster's
-//! authority, which must not open the port to the other certificates of that authority.
+//! With `--client-ca`, the proxies and the tools on the machines need a certificate too. They have one from
+//! the cluster's authority, which must not open the port to the other certificates of that authority.
 
 use std::sync::Arc;
 
@@ -60,9 +60,15 @@ impl Proxies {
 pub(super) struct ClientsOrProxies {
     pub(super) clients: Arc<dyn ClientCertVerifier>,
     pub(super) proxies: Proxies,
+    /// A client without a certificate is refused.
+    pub(super) is_required: bool,
 }
 
 impl ClientCertVerifier for ClientsOrProxies {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_required
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.clients.root_hint_subjects()
     }

@@ -7,8 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use quorate_harness::{
-    Client, Fleet, Process, SOON, Server, eventually, free_port, host, in_namespaces, ok, quorate, succeeds,
-    text, wait_for,
+    Client, Fleet, Outcome as _, Process, SOON, Server, assert_says, eventually, free_port, host,
+    in_namespaces, ok, quorate, succeeds, text, wait_for,
 };
 use quorate_resp::Frame;
 use rustix::process::{Signal, kill_process, test_kill_process};
@@ -129,6 +129,23 @@ fn a_full_group_is_named_and_all_its_servers_get_a_new_limit() {
 }
 
 #[test]
+fn the_tools_of_an_installed_machine_need_no_paths() {
+    let fleet = Fleet::plan(1);
+    fleet.write_settings(1);
+    fleet.run(1, "put a 1 --timeout 1s").failed_with("`quorate machines bootstrap`");
+    let fleet = fleet.founded();
+    assert_says(&fleet.succeeds(1, "certs client shop --out shop"), &["expires in 365 days"]);
+    let authority = |path: &str| std::fs::read(fleet.path(path)).unwrap();
+    assert_eq!(authority("shop/ca.crt"), authority("etc/ca.crt"));
+    let password = fleet.succeeds(1, "users passwd");
+    assert_eq!(fleet.client(2).call(&["AUTH", "admin", password.lines().next().unwrap()]), ok());
+    let (_, report) = fleet.run(1, "serve --check");
+    for name in ["machine ports ", "ports         "] {
+        assert_says(&report, &[&format!("\n{name} not tested, because the server runs")]);
+    }
+}
+
+#[test]
 fn the_proxy_enforces_tls_and_client_certificates() {
     let mut fleet = Fleet::plan(2);
     let other = fleet.path("other.key").display().to_string();
@@ -139,14 +156,17 @@ fn the_proxy_enforces_tls_and_client_certificates() {
     fleet.settings = format!("client-ca = \"{client}/ca.crt\"\nadmin-password-file = {password:?}\n");
     let fleet = fleet.founded();
     assert!(text(&fleet.client(1).call(&["PING"])).contains("only encrypted connections"));
-    assert_ne!(fleet.run(1, "put a 1 --timeout 1s").0, 0, "it has no certificate");
+    let elsewhere = format!("--servers {}:{} --ca etc/ca.crt --timeout 1s", host(1), fleet.ports[0]);
+    for command in ["put a 1", "status", "backup --out backup"] {
+        fleet.run(1, &format!("{command} {elsewhere}")).failed_with("QUORATE_CERT");
+    }
     fleet.succeeds(1, "certs client own --cluster-key etc/cluster.key --out own");
-    assert_ne!(
+    assert_eq!(
         fleet.run(1, "put a 1 --cert own --timeout 1s").0,
-        0,
+        1,
         "--client-ca does not name its authority"
     );
-    fleet.succeeds(1, &format!("put a 1 --cert {client} --ca etc/ca.crt"));
+    fleet.succeeds(1, &format!("put a 1 --cert {client}"));
     assert_eq!(fleet.succeeds(2, &format!("get a --cert {client} --ca etc/ca.crt")).trim(), "1");
 }
 

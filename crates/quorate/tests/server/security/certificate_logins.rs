@@ -10,7 +10,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use quorate_harness::{
-    Cluster, Fleet, Plan, Server, assert_says, binary, eventually, host, succeeds, wait_for,
+    Cluster, Fleet, Outcome as _, Plan, Server, assert_says, binary, eventually, free_port, host, succeeds,
+    wait_for,
 };
 use quorate_multiplex::{Multiplexer, Side};
 use rcgen::{
@@ -73,8 +74,12 @@ impl Entrance {
 
     /// The answer to this command on a virtual connection that is opened in the name of `user`.
     fn ask_as_proxy(&self, identity: &Identity, user: &str, command: &str) -> String {
-        let (Connection(mut stream), mut multiplexer) =
-            (self.connect(identity), Multiplexer::new(Side::Proxy));
+        self.ask_as_proxy_with(&self.tls(identity), user, command)
+    }
+
+    fn ask_as_proxy_with(&self, tls: &quorate_client::Tls, user: &str, command: &str) -> String {
+        let Connection(mut stream) = self.connect_with(tls);
+        let mut multiplexer = Multiplexer::new(Side::Proxy);
         let id = multiplexer.open_named(user.len().try_into().unwrap()).unwrap();
         multiplexer.write(id, user.as_bytes(), format!("{command}\r\n").as_bytes()).unwrap();
         stream.get_mut().write_all(multiplexer.output()).unwrap();
@@ -247,6 +252,61 @@ fn the_proxy_of_a_machine_names_the_user_of_a_certificate() {
             .lines()
             .any(|line| line.contains("refused client") && line.contains("invalid peer certificate"))
     });
+}
+
+/// Three machines with a password for `admin`, whose clients have certificates from another authority.
+fn fleet_with_client_ca(groups: u8, authority: &Authority, settings: &str) -> Fleet {
+    let mut fleet = Fleet::plan(groups);
+    let (clients, password) = (fleet.path("clients.crt"), fleet.path("etc/admin-password"));
+    fs::write(&clients, authority.0.pem()).unwrap();
+    fleet.settings = format!(
+        "client-ca = {clients:?}\nclient-cert-user = \"cn\"\nadmin-password-file = {password:?}\n{settings}"
+    );
+    fleet.founded()
+}
+
+#[test]
+fn with_optional_certificates_a_client_without_one_needs_its_password() {
+    for groups in [1, 2] {
+        let authority = Authority::new();
+        let fleet = fleet_with_client_ca(groups, &authority, "client-cert-optional = true\n");
+        let of_servers = fs::read(fleet.path("etc/ca.crt")).unwrap();
+        let anonymous = quorate_client::Tls::new(&of_servers, None).unwrap();
+        let entrance = Entrance { address: (host(1), fleet.ports[0]), authority: of_servers };
+        let mut admin = entrance.connect(&authority.named("admin"));
+        eventually("the cluster", || admin.ask("ACL SETUSER worker on ~* +@all") == "+OK");
+        assert_eq!(admin.ask("ACL SETUSER cache on >secret ~* +@all"), "+OK");
+        // A proxy keeps the connection of a client that has left.
+        for _ in 0..3 {
+            assert_eq!(entrance.connect(&authority.named("worker")).ask("SET k v"), "+OK");
+            assert_says(&entrance.connect_with(&anonymous).ask("SET k w"), &["NOAUTH"]);
+        }
+        let mut cache = entrance.connect_with(&anonymous);
+        assert_says(&cache.ask("AUTH worker \"\""), &["WRONGPASS"]);
+        assert_eq!([cache.ask("AUTH cache secret"), cache.ask("GET k")], ["+OK", "v"]);
+        assert_says(&entrance.connect(&Authority::new().named("worker")).ask("PING"), &["no answer"]);
+        if groups == 1 {
+            assert_says(&entrance.ask_as_proxy_with(&anonymous, "worker", "GET k"), &["NOAUTH"]);
+        }
+        assert_eq!(fleet.succeeds(2, "get k").trim(), "v");
+    }
+}
+
+/// Regression: with `client-ca`, `status`, the backups and the archiver were locked out.
+#[test]
+fn the_tools_on_a_machine_pass_client_ca_and_still_need_their_password() {
+    for groups in [1, 2] {
+        let fleet = fleet_with_client_ca(groups, &Authority::new(), "");
+        for command in ["put k v", "status", "databases list", "backup --out backup"] {
+            fleet.succeeds(1, command);
+        }
+        let proxy = format!("proxy --check --listen 127.0.0.1:{}", free_port());
+        assert!(!fleet.run(1, &proxy).1.contains("with TLS"), "a proxy takes nothing from the settings");
+        fs::write(fleet.path("etc/admin-password"), "outdated").unwrap();
+        fleet.run(1, "status").failed_with("the file admin-password");
+        fs::remove_file(fleet.path("etc/admin-password")).unwrap();
+        fleet.run(1, "get k --timeout 1s").failed_with("NOAUTH");
+    }
 }
 
 #[test]
