@@ -218,7 +218,7 @@ bugs! {
     /// a client that has sent a command is believed to have all earlier answers
     "answers-presumed": Clusters(conditions::regulars);
     /// a server leaves out the items of a reply that it does not send, although a session stores the reply
-    "stored-reply-left-out": Clusters(conditions::known_replies);
+    "stored-reply-left-out": Clusters(conditions::known_replies), seed 1;
     /// a stream forgets which entries its producers have sent
     "producers-forgotten": Clusters(conditions::visitors);
     /// a consumer group forgets which entries it has received, as after a failover of Redis
