@@ -141,7 +141,7 @@ impl FromArgMatches for Access {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let Flags { servers, groups, group, no_discovery, ca, cert, user, password_file } =
             Flags::from_arg_matches(matches)?;
-        // This is no rule of the flag, because the settings of the machine can add `--ca` to the command line.
+        // This is no rule of the flag, because the settings of the machine can still add `--ca`.
         if cert.is_some() && ca.is_none() {
             let help = "--cert needs --ca <FILE>, the authority of the servers' certificates\n";
             return Err(Error::raw(ErrorKind::MissingRequiredArgument, help));
@@ -197,16 +197,9 @@ pub type ReadIdentity = dyn Fn() -> Option<(Vec<u8>, Vec<u8>)> + Send + Sync;
 /// machine. A proxy must never have it: a server lets its bearer name any user.
 pub static MACHINE_IDENTITY: OnceLock<Box<ReadIdentity>> = OnceLock::new();
 
-/// Explains the TLS alert with which a server refuses a client without a certificate.
-pub fn certificate_advice(error: &str) -> &'static str {
-    match error.contains("CertificateRequired") {
-        true => {
-            ". The servers demand a client certificate: name its directory with --cert or QUORATE_CERT. On a \
-             machine of the cluster, root needs none without --servers and QUORATE_SERVERS"
-        }
-        false => "",
-    }
-}
+/// What to do if the servers demand a client certificate.
+pub const CERTIFICATE_ADVICE: &str = "name its directory with --cert or QUORATE_CERT. On a machine of the \
+    cluster, root needs none without --servers and QUORATE_SERVERS";
 
 impl Target {
     /// Reads the certificates and the password. Every command calls this before it connects.

@@ -17,11 +17,11 @@ use quorate_basis::owner_path::OwnerPath;
 use quorate_client::{Login, Tls};
 use quorate_keyspace::{GroupReply, Sharding};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::{AlertDescription, ClientConfig, ClientConnection, StreamOwned};
 use serde::Serialize;
 
 use crate::groups::expected;
-use crate::{Access, LOGIN, TLS, discovery};
+use crate::{Access, CERTIFICATE_ADVICE, LOGIN, TLS, discovery};
 
 /// Bytes to read from the socket at once.
 const READ_BYTES: usize = 64 << 10;
@@ -317,10 +317,14 @@ impl ServerConnection {
     }
 
     fn explained(&self, error: io::Error) -> io::Error {
-        match crate::certificate_advice(&error.to_string()) {
-            advice if advice.is_empty() || !self.is_of_cluster => error,
-            advice => io::Error::new(error.kind(), format!("{error}{advice}")),
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        if self.is_of_cluster
+            && cause == Some(&rustls::Error::AlertReceived(AlertDescription::CertificateRequired))
+        {
+            let text = format!("{error}. The servers demand a client certificate: {CERTIFICATE_ADVICE}");
+            return io::Error::new(error.kind(), text);
         }
+        error
     }
 
     /// Sends `GROUP`. `None` if the server does not know its group yet, or is older than sharding.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_client::blocking::Clerk;
 use quorate_client::{Cause, Failure, Why};
+use quorate_tool::{CERTIFICATE_ADVICE, TLS};
 
 use super::{Failed, Target, complain, installation, print};
 
@@ -97,12 +98,17 @@ fn failed(failure: Failure) -> Failed {
         Why::Timeout { causes } => matches!(causes.best(), Some(Cause::ConnectionRefused { .. })),
         Why::Refused { .. } | Why::TooManyCalls { .. } | Why::Closed => false,
     };
-    let advice = match is_refused {
-        true if installation::settings().is_some() => {
-            "\nIs the service running? A new cluster serves only after `quorate machines bootstrap`"
-        }
-        true => "\nIs a server running there? To start a cluster of three on this machine: `quorate demo`",
-        false => quorate_tool::certificate_advice(&failure.to_string()),
+    // A server that refuses a client without a certificate closes the connection after the handshake.
+    let is_lost =
+        matches!(failure.why(), Why::Timeout { causes } if matches!(causes.best(), Some(Cause::Lost { .. })));
+    let advice = if is_refused && installation::settings().is_some() {
+        "\nIs the service running? A new cluster serves only after `quorate machines bootstrap`".to_owned()
+    } else if is_refused {
+        "\nIs a server running there? To start a cluster of three on this machine: `quorate demo`".to_owned()
+    } else if is_lost && TLS.get().is_some() {
+        format!("\nIf the servers demand a client certificate, {CERTIFICATE_ADVICE}")
+    } else {
+        String::new()
     };
     let text = format!("{failure}{advice}");
     match failure {

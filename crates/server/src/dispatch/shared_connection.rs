@@ -98,7 +98,7 @@ fn accept(
 /// end of the shared connection.
 fn user_of(named: Option<Vec<u8>>, bearer: Option<Bearer>) -> Result<Option<Arc<[u8]>>, &'static str> {
     match (named, bearer) {
-        // Without the setting or without a certificate, no client is logged in, here as on a direct connection.
+        // Without the setting or a certificate, no client is logged in, here as on a direct connection.
         (_, None) => Ok(None),
         (None, Some(bearer)) => Ok(bearer.into_user()),
         (Some(name), Some(Bearer::Proxy)) if check_name(&name).is_ok() => Ok(Some(name.into())),
