@@ -398,6 +398,7 @@ class Connection extends Duplex {
     if (condition === Condition.WELL || (condition === Condition.LACKS_GROUPS && isBlocked(relay))) {
       this.limit.serverIsWell();
       this.succeed();
+      if (this.replaceIfStalled()) return;
     } else {
       this.expire(cause);
     }
@@ -407,6 +408,24 @@ class Connection extends Duplex {
     // and the client would miss the invalidations.
     if (other !== undefined || (condition === Condition.UNWELL && relay.caches)) this.fail(cause, other);
     else if (condition === Condition.WELL) this.heardAt = performance.now();
+  }
+
+  /** Replaces a connection that stays silent although its address passes the health checks. */
+  replaceIfStalled() {
+    const { relay, limit } = this;
+    // After `MONITOR`, the relay can neither send a command of its own nor continue elsewhere.
+    if (relay.passesEverything || !limit.noteSilence(isBlocked(relay))) return false;
+    // A subscriber would lose messages with its connection, so the connection is tested first.
+    if (relay.ping()) {
+      limit.restart();
+      this.step();
+      return false;
+    }
+    // This is no failure, because the command may just take long.
+    this.close();
+    relay.lost(false);
+    this.step();
+    return true;
   }
 
   /** The index in `servers` of another server whose condition is better than `condition`. */

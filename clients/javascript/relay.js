@@ -246,6 +246,19 @@ class Relay {
     for (const command of commands) this.add(command);
   }
 
+  /**
+   * Sends a subscriber's `PING`, whose reply the client does not get. Returns `false` if that would disturb the
+   * client's commands.
+   */
+  ping() {
+    const { replyMode } = this;
+    if (!this.isSubscribed || !this.isIdle || this.isSaved || this.clientTransaction !== ClientTransaction.NONE) return false;
+    this.replyMode = ReplyMode.OFF;
+    this.command(encode(["PING"]));
+    this.replyMode = replyMode;
+    return true;
+  }
+
   add(command) {
     if (this.hasMissedMessages) return;
     const { role } = command;

@@ -6,6 +6,7 @@ export class TimeLimit {
   restart(): void;
   connected(now: number): void;
   serverIsWell(): void;
+  noteSilence(isBlocked: boolean): boolean;
   serverFailed(now: number): void;
   serverRefused(now: number, reason: string): void;
   get deadline(): number | undefined;

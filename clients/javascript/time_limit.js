@@ -13,6 +13,12 @@ const PATIENCE_MS_MIN = 1_000;
 const PATIENCE_MS_MAX = 4_000;
 /** A health check that takes longer than `PATIENCE_MS_MIN` takes at most this part of the limit. */
 const CHECKS_PER_LIMIT = 8;
+/**
+ * A silent connection is replaced after its address has passed this many health checks, which are a second
+ * apart. A blocking command gets more time, because its retry loses its place among the waiting clients.
+ */
+const CHECKS_UNTIL_STALLED = 10;
+const CHECKS_UNTIL_STALLED_WHILE_BLOCKED = 30;
 
 /** The latest knowledge about the server that should answer. */
 const Prospect = {
@@ -31,6 +37,9 @@ const Prospect = {
  * A command may take any time while its server is healthy, because the command may block. So the limit does
  * not apply to the age of a command. It applies to the time since the first failure that no answer has
  * followed.
+ *
+ * A passed health check does not prove that the connection works. Behind a load balancer, the check can reach
+ * another server than the frozen one. So a connection that stays silent for long is replaced.
  */
 class TimeLimit {
   constructor(limit) {
@@ -42,6 +51,9 @@ class TimeLimit {
     this.groups = 0;
     /** How long the last health check of the silent server has taken, whatever its result. */
     this.checkTime = 0;
+    /** The health checks that were passed since the last answer on this connection. */
+    this.passedChecks = 0;
+    this.checksUntilStalled = CHECKS_UNTIL_STALLED;
   }
 
   /**
@@ -56,16 +68,31 @@ class TimeLimit {
   restart() {
     this.failingSince = undefined;
     this.checkTime = 0;
+    this.passedChecks = 0;
+    this.checksUntilStalled = CHECKS_UNTIL_STALLED;
   }
 
   connected(now) {
     this.connectedAt = now;
+    this.passedChecks = 0;
     this.prospect = Prospect.TRYING;
   }
 
   /** Records that the server has passed a health check while a command was waiting. */
   serverIsWell() {
     this.prospect = Prospect.WELL;
+  }
+
+  /**
+   * Counts a health check that has passed while the connection was silent. Returns whether the caller must
+   * replace the connection. The time doubles each time, so that a large command gets through a slow link.
+   */
+  noteSilence(isBlocked) {
+    this.passedChecks += 1;
+    if (isBlocked) return this.passedChecks >= CHECKS_UNTIL_STALLED_WHILE_BLOCKED;
+    const isStalled = this.passedChecks >= this.checksUntilStalled;
+    if (isStalled) this.checksUntilStalled *= 2;
+    return isStalled;
   }
 
   /** Records that the server cannot be reached, has crashed, or has failed a health check. */

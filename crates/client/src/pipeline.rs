@@ -150,6 +150,9 @@ impl Pipeline {
 
 /// Why a connection has ended.
 enum Ended {
+    /// The connection is silent, although its address passes the health checks. That is no failure, because
+    /// the command may just take long.
+    Stalled,
     /// The server cannot be reached, has crashed, or is unhealthy. Another server may answer.
     Failed(String),
     /// The server runs, but has answered with a temporary error or closed the connection. Another server may
@@ -238,6 +241,7 @@ impl Driver {
             self.conversation.disconnected();
             let cause = match ended {
                 Ended::Closed => return,
+                Ended::Stalled => continue,
                 Ended::Refused(text) => {
                     let unknown = self.late(String::from_utf8_lossy(&text).into());
                     self.give_up(&Unanswered::Refused(text), &unknown);
@@ -470,6 +474,9 @@ impl Driver {
             || condition == Condition::LacksGroups && self.conversation.is_blocked()
         {
             self.limit.server_is_well();
+            if self.limit.note_silence(self.conversation.is_blocked()) {
+                return Err(Ended::Stalled);
+            }
         } else {
             self.limit.server_failed(self.now_ms());
         }

@@ -39,6 +39,11 @@ pub(crate) fn server_failed() -> Option<()> {
     is_on("silence-is-no-failure").then_some(())
 }
 
+/// A client stays on a silent connection for as long as its address passes the health checks.
+pub(crate) fn note_silence() -> Option<bool> {
+    is_on("balancer-hides-frozen-server").then_some(false)
+}
+
 /// With parallel groups, the relay retries in a new session although later commands have run in other groups.
 pub(crate) fn is_overtaken() -> Option<bool> {
     is_on("overtaken-resent").then_some(false)

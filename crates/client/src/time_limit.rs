@@ -5,6 +5,10 @@
 //! A command may take any time while its server is healthy, because the command may block. So the limit does
 //! not apply to the age of a command. It applies to the time since the first failure that no answer has
 //! followed. A failed health check counts as such a failure, even if the connection stays open.
+//!
+//! A passed health check does not prove that the connection works. Behind a load balancer, the check can
+//! reach another server than the frozen one. So a connection that stays silent for long is replaced, which a
+//! retry in a session makes harmless.
 
 use std::time::Duration;
 
@@ -17,6 +21,10 @@ const PATIENCE_MS_MIN: u64 = 1_000;
 const PATIENCE_MS_MAX: u64 = 4_000;
 /// A health check that takes longer than [`PATIENCE_MS_MIN`] takes at most this part of the limit.
 const CHECKS_PER_LIMIT: u64 = 8;
+/// A silent connection is replaced after its address has passed this many health checks, which are a second
+/// apart. A blocking command gets more time, because its retry loses its place among the waiting clients.
+const CHECKS_UNTIL_STALLED: u64 = 10;
+const CHECKS_UNTIL_STALLED_WHILE_BLOCKED: u64 = 30;
 /// The beginning of the error with which a group refuses commands after its split. The number of groups
 /// follows.
 const SPLIT_REFUSAL: &[u8] = b"TRYAGAIN the number of groups has grown to ";
@@ -55,6 +63,10 @@ pub struct TimeLimit {
     groups: u8,
     /// How long a health check needs, as far as the earlier checks show.
     check_ms: u64,
+    /// The health checks that were passed since the last answer on this connection.
+    passed_checks: u64,
+    /// The number of checks after which a command that does not block gets another connection.
+    checks_until_stalled: u64,
 }
 
 impl TimeLimit {
@@ -68,6 +80,8 @@ impl TimeLimit {
             prospect: Prospect::Trying,
             groups: 0,
             check_ms: 0,
+            passed_checks: 0,
+            checks_until_stalled: CHECKS_UNTIL_STALLED,
         }
     }
 
@@ -79,6 +93,7 @@ impl TimeLimit {
     /// Restarts the limit, because a command has received its answer or no command is waiting.
     pub fn restart(&mut self) {
         (self.failing_since_ms, self.check_ms) = (None, 0);
+        (self.passed_checks, self.checks_until_stalled) = (0, CHECKS_UNTIL_STALLED);
     }
 
     /// How long the next health check of a client library may take. This time grows while all servers are
@@ -96,11 +111,25 @@ impl TimeLimit {
     /// Reports that a connection to a server has begun.
     pub fn connected(&mut self, now_ms: u64) {
         (self.connected_at_ms, self.prospect) = (now_ms, Prospect::Trying);
+        self.passed_checks = 0;
     }
 
     /// Reports that the server of the connection has passed a health check while a command was waiting.
     pub fn server_is_well(&mut self) {
         self.prospect = Prospect::Well;
+    }
+
+    /// Counts a health check that has passed while the connection was silent. Returns whether the caller must
+    /// replace the connection. The time doubles each time, so that a large command gets through a slow link.
+    pub fn note_silence(&mut self, is_blocked: bool) -> bool {
+        sabotage!(note_silence());
+        self.passed_checks += 1;
+        if is_blocked {
+            return self.passed_checks >= CHECKS_UNTIL_STALLED_WHILE_BLOCKED;
+        }
+        let is_stalled = self.passed_checks >= self.checks_until_stalled;
+        self.checks_until_stalled <<= u8::from(is_stalled);
+        is_stalled
     }
 
     /// Reports that the server cannot be reached, has crashed, or has failed a health check. `since_ms` is
@@ -165,6 +194,19 @@ mod tests {
         assert!(!limit.is_over(31_999) && limit.is_over(32_000));
         limit.restart();
         assert!(!limit.is_over(u64::MAX));
+    }
+
+    #[test]
+    fn each_further_connection_may_be_silent_for_twice_as_long() {
+        let mut limit = TimeLimit::new(30_000);
+        let checks = |limit: &mut TimeLimit, is_blocked| {
+            limit.connected(0);
+            (1..100).find(|_| limit.note_silence(is_blocked))
+        };
+        assert_eq!([true, true].map(|it| checks(&mut limit, it)), [Some(30); 2]);
+        assert_eq!([false; 3].map(|it| checks(&mut limit, it)), [10, 20, 40].map(Some));
+        limit.restart();
+        assert_eq!(checks(&mut limit, false), Some(10));
     }
 
     #[test]

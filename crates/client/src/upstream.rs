@@ -2,7 +2,8 @@
 //!
 //! A command may take any time, because it may block. So a missing reply is no reason to leave a server. A
 //! client leaves a server that fails a health check on a separate connection, if another server passes the
-//! check.
+//! check. [`TimeLimit`](crate::time_limit::TimeLimit) decides when a connection has been silent for too long
+//! nevertheless.
 
 use std::io;
 use std::sync::Arc;

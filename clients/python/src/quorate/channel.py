@@ -490,7 +490,10 @@ class Channel:
         patience = attempts.limit.patience
         condition = self._check(attempts.at, patience)
         attempts.limit.check_time = time.monotonic() - began
-        attempts.checked(condition, self.relay)
+        if attempts.checked(condition, self.relay):
+            self._disconnect()
+            return
+        self._pass_on()
         for place in [] if condition is Condition.WELL else attempts.others():
             if self._socket is None or wait_for(self._socket, False, 0):
                 return

@@ -74,6 +74,18 @@ class Relay(RelayState):
         for data, count, effect in preview(self, parts):
             self._accept(data, count, effect)
 
+    def ping(self) -> bool:
+        """Sends a subscriber's `PING`, whose reply the client does not get. Returns `False` if that
+        would disturb the client's commands.
+        """
+        is_free = self.is_idle and not self.is_saved and self.client_transaction is ClientTransaction.NONE
+        if not (self.is_subscribed and is_free):
+            return False
+        mode, self.reply_mode = self.reply_mode, ReplyMode.OFF
+        self.command(b"*1\r\n$4\r\nPING\r\n")
+        self.reply_mode = mode
+        return True
+
     def _accept(self, data: bytes, count: int, effect: Effect) -> None:
         if self.has_missed_messages:
             return

@@ -21,6 +21,7 @@ from .frames import NotRedis
 from .health import Condition, is_blocked
 from .relay import Relay
 from .reply import Answer, NoReply
+from .state import ConnectionState
 from .time_limit import TimeLimit
 
 # A command may take any time. But after this many seconds of silence, the client runs a health
@@ -300,8 +301,10 @@ class Attempts:
         self.limit.server_refused(time.monotonic(), str(reason))
         self._explain(reason)
 
-    def checked(self, condition: Condition, relay: Relay) -> None:
-        """Records the result of the health check of a silent server."""
+    def checked(self, condition: Condition, relay: Relay) -> bool:
+        """Records the result of the health check of a silent server. Returns whether the connection
+        must be replaced although the server has passed. May make the relay send a command.
+        """
         host, port = self.address
         if condition is Condition.UNWELL:
             self.failed(f"{host}:{port} does not answer")
@@ -312,6 +315,19 @@ class Attempts:
             # answers with an error after the proxy's own time limit.
             self.limit.server_is_well()
             self.pause, self.unusable, self.servers.have_answered = 0.0, 0, True
+            return self._is_stalled(relay)
+        return False
+
+    def _is_stalled(self, relay: Relay) -> bool:
+        # After `MONITOR`, the relay can neither send a command of its own nor continue elsewhere.
+        is_monitor = relay.state is ConnectionState.AWAITING_MESSAGES and relay.has_first_reply
+        if is_monitor or not self.limit.note_silence(is_blocked(relay)):
+            return False
+        # A subscriber would lose messages with its connection, so the connection is tested first.
+        if relay.ping():
+            self.limit.restart()
+            return False
+        return True
 
     def _explain(self, reason: object) -> None:
         self.reason = str(reason) or type(reason).__name__

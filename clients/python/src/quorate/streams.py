@@ -382,7 +382,10 @@ class Channel:
         if not self._is_silent or self.connection is None:
             return
         attempts.limit.check_time = self._loop.time() - began
-        attempts.checked(condition, self.relay)
+        if attempts.checked(condition, self.relay):
+            self._disconnect()
+            return
+        self._pass_on()
         for place in [] if condition is Condition.WELL else attempts.others():
             is_better = await self._check(place, patience) > condition
             if not self._is_silent or self.connection is None:

@@ -3,6 +3,9 @@
 A command may take any time while its server is healthy, because the command may block. So the limit
 does not apply to the age of a command. It applies to the time since the first failure that no
 answer has followed.
+
+A passed health check does not prove that the connection works. Behind a load balancer, the check can
+reach another server than the frozen one. So a connection that stays silent for long is replaced.
 """
 
 from __future__ import annotations
@@ -21,6 +24,11 @@ PATIENCE_MIN = 1.0
 PATIENCE_MAX = 4.0
 # A health check that takes longer than `PATIENCE_MIN` takes at most this part of the limit.
 CHECKS_PER_LIMIT = 8
+# A silent connection is replaced after its address has passed this many health checks, which are a
+# second apart. A blocking command gets more time, because its retry loses its place among the
+# waiting clients.
+CHECKS_UNTIL_STALLED = 10
+CHECKS_UNTIL_STALLED_WHILE_BLOCKED = 30
 
 
 class Prospect(Enum):
@@ -46,6 +54,9 @@ class TimeLimit:
         self._groups = 0
         # How long the last health check of the silent server has taken, whatever its result.
         self.check_time = 0.0
+        # The health checks that were passed since the last answer on this connection.
+        self._passed_checks = 0
+        self._checks_until_stalled = CHECKS_UNTIL_STALLED
 
     @property
     def patience(self) -> float:
@@ -57,13 +68,28 @@ class TimeLimit:
     def restart(self) -> None:
         """Restarts the limit, because a command has received its answer or no command is waiting."""
         self._failing_since, self.check_time = None, 0.0
+        self._passed_checks, self._checks_until_stalled = 0, CHECKS_UNTIL_STALLED
 
     def connected(self, now: float) -> None:
         self._connected_at, self._prospect = now, Prospect.TRYING
+        self._passed_checks = 0
 
     def server_is_well(self) -> None:
         """Records that the server has passed a health check while a command was waiting."""
         self._prospect = Prospect.WELL
+
+    def note_silence(self, is_blocked: bool) -> bool:
+        """Counts a health check that has passed while the connection was silent. Returns whether the
+        caller must replace the connection. The time doubles each time, so that a large command gets
+        through a slow link.
+        """
+        self._passed_checks += 1
+        if is_blocked:
+            return self._passed_checks >= CHECKS_UNTIL_STALLED_WHILE_BLOCKED
+        is_stalled = self._passed_checks >= self._checks_until_stalled
+        if is_stalled:
+            self._checks_until_stalled *= 2
+        return is_stalled
 
     def server_failed(self, now: float) -> None:
         """Records that the server cannot be reached, has crashed, or has failed a health check."""

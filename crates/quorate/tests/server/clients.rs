@@ -1,5 +1,6 @@
 //! Client libraries, the proxy, and the ports on which clients find a server.
 
+mod balancer;
 pub(crate) mod cluster_port;
 pub(crate) mod fixtures;
 mod idle_clients;

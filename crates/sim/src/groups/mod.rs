@@ -65,8 +65,15 @@ pub(crate) const ROUTING: Scenario = |seed| scenario::Scenario::new(seed, Setup:
 pub(crate) const PARALLEL_ROUTING: Scenario =
     |seed| scenario::Scenario::new(seed, Setup::ParallelGroups).run();
 const WHOLE_ROUTING: Scenario = |seed| scenario::Scenario::new(seed, Setup::WholeDatabase0).run();
-const SCENARIOS: [Scenario; 6] =
-    [outages::run, outages::run_shared, ROUTING, packages::run, restores::run, import::run];
+const SCENARIOS: [Scenario; 7] = [
+    outages::run,
+    outages::run_shared,
+    ROUTING,
+    packages::run,
+    restores::run,
+    import::run,
+    outages::run_balanced,
+];
 const PARALLEL_SCENARIOS: [Scenario; 4] =
     [outages::run_parallel, outages::run_parallel_and_shared, PARALLEL_ROUTING, packages::run_parallel];
 const WHOLE_SCENARIOS: [Scenario; 3] = [outages::run_whole, outages::run_whole_and_shared, WHOLE_ROUTING];

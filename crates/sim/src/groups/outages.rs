@@ -18,11 +18,13 @@
 //! | `proxy`, `group_connection` | a proxy with real routers, and a router's connection to one group |
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
+//! | `balancer` | the promise that a load balancer cannot hide a frozen server from a client library |
 //! | `deserter` | the promise that a worker which has left takes no job |
 //! | `leftovers` | the promise that clients leave nothing behind |
 //! | `workload` | the commands, and the check that each write runs once, in order and in the right database |
 
 mod application;
+mod balancer;
 mod courier;
 mod deserter;
 mod disk;
@@ -53,6 +55,7 @@ use crate::migrations::cluster::numbers_in;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use application::Application;
+pub(crate) use balancer::run as run_balanced;
 use courier::Courier;
 use deserter::Deserter;
 use faults::{BREAKS_FOR, Fault, Record, State};
@@ -264,7 +267,12 @@ impl Scenario {
     }
 
     fn step(&mut self) -> Result<(), String> {
-        match self.network.schedule.next().expect("each tick schedules the next one") {
+        let happening = self.network.schedule.next().expect("each tick schedules the next one");
+        self.handle(happening)
+    }
+
+    fn handle(&mut self, happening: Happening) -> Result<(), String> {
+        match happening {
             Happening::Tick => self.tick(),
             Happening::Wake(process) => self.wake(process),
             Happening::ForReplica(place, event) => {

@@ -99,8 +99,8 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Returns when a load balancer would close the connections of this server. A client cannot find out by
-    /// itself that the server is frozen, because its health check on a new connection reaches another server.
+    /// Returns when a load balancer would close the connections of this server. Otherwise, a plain client
+    /// would wait forever, and Quorate's client libraries for ten seconds.
     async fn give_up(&self, port: u16) {
         let is_replaced = |targets: &Targets| targets.frozen.contains(&port) && !targets.running.is_empty();
         let mut targets = self.targets.subscribe();

@@ -68,7 +68,7 @@ impl Case {
 }
 
 /// Starts a script that prints "now" when it is ready, and then waits for a line.
-fn start_waiting(command: &mut Command) -> Dialogue {
+pub(super) fn start_waiting(command: &mut Command) -> Dialogue {
     let mut program = Dialogue::start(command);
     assert_eq!(program.line(), "now", "{command:?}");
     program

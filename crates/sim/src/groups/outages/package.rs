@@ -22,6 +22,8 @@ pub(super) struct Package {
     probes: Vec<Probe>,
     /// The result of the silent peer's health check.
     condition: Option<Condition>,
+    /// Behind a load balancer: the peer to which it leads new connections, including those of health checks.
+    pub(super) balanced_to: Option<Process>,
 }
 
 impl Package {
@@ -33,7 +35,7 @@ impl Package {
     ) -> Self {
         network.prng.shuffle(&mut peers);
         let uplink = Uplink::new(own, retry_for, network);
-        Self { own, uplink, peers, silent_since: 0, probes: Vec::new(), condition: None }
+        Self { own, uplink, peers, silent_since: 0, probes: Vec::new(), condition: None, balanced_to: None }
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -93,7 +95,7 @@ impl Package {
             self.uplink.give_up(network);
         } else if self.uplink.may_connect(network) {
             self.silent_since = network.now();
-            if !self.uplink.connect(self.peers[0], network) {
+            if !self.uplink.connect(self.balanced_to.unwrap_or(self.peers[0]), network) {
                 self.peers.rotate_left(1);
             }
         }
@@ -146,6 +148,11 @@ impl Package {
             || condition == Condition::LacksGroups && self.uplink.relay.is_blocked()
         {
             self.uplink.limit.server_is_well();
+            if self.uplink.limit.note_silence(self.uplink.relay.is_blocked()) {
+                self.end_silence(network);
+                self.uplink.close(network);
+                return self.uplink.relay.lost(false, &mut self.uplink.out);
+            }
         } else {
             self.uplink.limit.server_failed(network.now() / MS);
         }
@@ -158,6 +165,10 @@ impl Package {
 
     fn ask(&self, peers: &[Process], network: &mut Network) -> Vec<Probe> {
         let question = if is_on("health-check-names-key") { &["EXISTS", "health"] } else { QUESTION };
-        peers.iter().map(|peer| Probe::new((self.own, *peer), question, SILENCE, network)).collect()
+        peers
+            .iter()
+            .map(|peer| self.balanced_to.unwrap_or(*peer))
+            .map(|peer| Probe::new((self.own, peer), question, SILENCE, network))
+            .collect()
     }
 }

@@ -11,6 +11,8 @@ bugs! {
     "proxy-waits-for-frozen-servers": Groups(outages::run), seed 8;
     /// retry_for never ends while servers are frozen
     "package-waits-for-frozen-servers": Groups(outages::run), seed 6;
+    /// behind a load balancer, a client library waits forever for a frozen server
+    "balancer-hides-frozen-server": Groups(outages::run_balanced), seed 1;
     /// a write gets SESSIONEXPIRED although it was never sent
     "idle-connection-trusted": Groups(outages::run), seed 10;
     /// a retry finds that its session had expired before the first attempt
