@@ -348,6 +348,9 @@ impl ServeConfig {
                 "--client-cert-user needs --client-ca, the authority whose certificates count".to_owned()
             );
         }
+        if self.client_cert_optional && self.client_ca.is_none() {
+            return Err("--client-cert-optional needs --client-ca, or no certificate is checked".to_owned());
+        }
         if self.peer_advertise.as_ref().is_some_and(Address::is_unspecified) {
             return Err("--peer-advertise must be an address that other servers can connect to".to_owned());
         }

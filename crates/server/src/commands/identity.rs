@@ -110,7 +110,11 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         Err(Denied::Key(key)) => (Reason::Key, key),
         Err(Denied::Channel(channel)) => (Reason::Channel, channel),
     };
-    let text = refusal(reason, &object, call.client.identity.name(), spec);
+    let mut text = refusal(reason, &object, call.client.identity.name(), spec);
+    // A client whose URL names no database stays in database 0.
+    if reason == Reason::Database && object == b"0" && database_of(call.server, id) == 0 {
+        text += ". Name the user's database at the end of the URL, or with SELECT";
+    }
     call.note_denial(reason, object, call.client.identity.name());
     Err(CommandError::Text(text))
 }
@@ -119,11 +123,9 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
 fn refusal(reason: Reason, object: &[u8], user: &[u8], spec: &Spec) -> String {
     let user = user.escape_ascii();
     match reason {
-        Reason::Database => format!(
-            "NOPERM No permissions to access database {} as user {user}. Name the user's database at the end of \
-             the URL, or with SELECT",
-            object.escape_ascii()
-        ),
+        Reason::Database => {
+            format!("NOPERM No permissions to access database {} as user {user}", object.escape_ascii())
+        }
         Reason::Key => "NOPERM No permissions to access a key".to_owned(),
         Reason::Channel => "NOPERM No permissions to access a channel".to_owned(),
         Reason::Command | Reason::Login => {
