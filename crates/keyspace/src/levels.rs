@@ -126,3 +126,5 @@ pub const LEVEL_OF_AGGREGATIONS: u16 = 14;
 pub const LEVEL_OF_BOUNDED_INDEXES: u16 = 14;
 /// If a database has a memory limit, the stored replies and the scripts of each user have a limit too.
 pub const LEVEL_OF_USER_SHARES: u16 = 14;
+/// One entry can create the user of an application, and set the limits of its database.
+pub const LEVEL_OF_APPLICATIONS: u16 = 14;

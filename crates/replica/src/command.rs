@@ -238,6 +238,8 @@ pub enum ReplyError {
     CountLost,
     /// Not executed: this step of a split is not possible; the text says why.
     SplitRefused(String),
+    /// Not executed: the name or the database of an application is taken; the text says how.
+    ApplicationRefused(String),
     /// An ACL rule is wrong, so the users were not changed.
     WrongRule(RuleError),
     /// Not executed: the cluster's format level is too low for this command, so servers of an older version
@@ -324,7 +326,10 @@ impl fmt::Display for ReplyError {
             ),
             Self::BackupFailed(why) => write!(f, "ERR backup snapshot unavailable: {why}"),
             Self::Moved { leader } => write!(f, "MOVED 0 {leader}"),
-            Self::MembersRefused(why) | Self::ImportRefused(why) | Self::SplitRefused(why) => {
+            Self::MembersRefused(why)
+            | Self::ApplicationRefused(why)
+            | Self::ImportRefused(why)
+            | Self::SplitRefused(why) => {
                 write!(f, "ERR {why}")
             }
             Self::Split { groups } => {

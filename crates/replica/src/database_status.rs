@@ -52,8 +52,9 @@ impl Group {
             let has_settings = keyspace.limit_table().of(number) != DatabaseLimits::default();
             let was_used =
                 self.gateway.key_uses.commands[usize::from(number)] + keyspace.evicted_from(number) > 0;
+            let has_index = keyspace.index_definitions(number).next().is_some();
             keyspace.own_keys(number) > 0
-                || keyspace.placement().has_database(number) && (has_settings || was_used)
+                || keyspace.placement().has_database(number) && (has_settings || has_index || was_used)
         };
         DatabaseSet::ALL.filter(is_used).numbers().map(status).collect()
     }

@@ -2,6 +2,7 @@
 //! the same entries have the same state. It does not know which clients wait: it reports each reply to an
 //! [`ApplyObserver`].
 
+pub mod applications;
 pub mod archive;
 pub mod backup_records;
 pub(crate) mod batch;

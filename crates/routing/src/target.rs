@@ -224,9 +224,9 @@ impl Target {
                 }
                 if matches!(wrapped, Self::Invalid) { wrapped } else { Self::Refused(ONCE_WITH_KEY) }
             }
-            (b"members" | b"backup" | b"import" | b"monitor" | b"bgsave", ..) | (b"config", b"set", _) => {
-                Self::Refused(OF_ONE_GROUP)
-            }
+            (b"members" | b"backup" | b"import" | b"monitor" | b"bgsave", ..)
+            | (b"config", b"set", _)
+            | (b"acl", b"adduser", _) => Self::Refused(OF_ONE_GROUP),
             _ if !is_for_server(&name) => Self::Invalid,
             _ => Kind::of_command(&name)
                 .map_or(Self::Any, |(kind, begins)| Self::Subscription { kind, begins }),

@@ -1,6 +1,7 @@
 //! Runs the commands of clients: answers them, or converts them into operations for the replica.
 
 pub(crate) mod acl;
+mod applications;
 mod backup;
 mod channels;
 mod cluster;

@@ -66,5 +66,6 @@ pub use system_memory::has_memory_left;
 pub use tls::machine::MachineTls;
 pub use tls::peers::PeerTls;
 pub use users::first_user::ADMIN;
+pub use users::passwords::hash_password;
 pub use watch::host_names::with_host_names;
 pub use watch::metrics::to_classic;

@@ -27,6 +27,22 @@ pub struct DatabaseLimits {
     pub policy: Option<EvictionPolicy>,
 }
 
+impl DatabaseLimits {
+    /// The encoding in the log and in snapshots: the policy (1), which is 0 if there is none, and the limit
+    /// (8, little-endian).
+    pub fn to_bytes(self) -> [u8; ROW_BYTES] {
+        let mut bytes = [self.policy.map_or(0, EvictionPolicy::code); ROW_BYTES];
+        bytes[1..].copy_from_slice(&self.bytes_max.to_le_bytes());
+        bytes
+    }
+
+    /// The settings with the two fields of [`Self::to_bytes`]. `None` if the policy is unknown.
+    pub fn parse(policy: u8, bytes_max: u64) -> Option<Self> {
+        let policy = if policy == 0 { None } else { Some(EvictionPolicy::of_code(policy)?) };
+        Some(Self { bytes_max, policy })
+    }
+}
+
 /// The settings of all databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LimitTable {
@@ -92,13 +108,11 @@ impl LimitTable {
         self.changed == DatabaseSet::NONE
     }
 
-    /// The encoding for snapshots, without the version. For each database: its policy (1), which is 0 if it
-    /// has none, and its limit (8, little-endian).
+    /// The encoding for snapshots, without the version: the settings of each database.
     pub fn to_bytes(&self) -> [u8; DATABASES * ROW_BYTES] {
         let mut bytes = [0; DATABASES * ROW_BYTES];
         for (out, row) in bytes.chunks_exact_mut(ROW_BYTES).zip(self.rows) {
-            out[0] = row.policy.map_or(0, EvictionPolicy::code);
-            out[1..].copy_from_slice(&row.bytes_max.to_le_bytes());
+            out.copy_from_slice(&row.to_bytes());
         }
         bytes
     }
@@ -107,8 +121,7 @@ impl LimitTable {
     pub fn parse(bytes: &[u8; DATABASES * ROW_BYTES]) -> Option<Self> {
         let mut table = Self::default();
         for (database, [code, limit @ ..]) in (0..).zip(bytes.as_chunks::<ROW_BYTES>().0) {
-            let policy = if *code == 0 { None } else { Some(EvictionPolicy::of_code(*code)?) };
-            table.set(database, DatabaseLimits { bytes_max: u64::from_le_bytes(*limit), policy });
+            table.set(database, DatabaseLimits::parse(*code, u64::from_le_bytes(*limit))?);
         }
         Some(table)
     }
@@ -133,6 +146,11 @@ impl Keyspace {
     /// Mutable access to the settings of all databases.
     pub fn limit_table_mut(&mut self) -> &mut LimitTable {
         &mut self.limit_table
+    }
+
+    /// Changes the settings of a database, as `DATABASE SETLIMITS` does.
+    pub fn set_limits(&mut self, database: u8, limits: DatabaseLimits) {
+        self.limit_table.change(database, limits, self.level);
     }
 
     /// The part of a database's limit that applies in this group; 0 = no limit. A spread database 0 has the

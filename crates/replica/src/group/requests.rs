@@ -1,8 +1,8 @@
 //! Checks the writes of clients, and converts them to their form in the log.
 
 use quorate_keyspace::levels::{
-    LEVEL_OF_BACKUP_RECORDS, LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_GROUP_SPLITS,
-    LEVEL_OF_LARGE_VALUES,
+    LEVEL_OF_APPLICATIONS, LEVEL_OF_BACKUP_RECORDS, LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS,
+    LEVEL_OF_GROUP_SPLITS, LEVEL_OF_LARGE_VALUES,
 };
 use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_keyspace::{Command, CommandError, Context, Keyspace, Reply as Data};
@@ -101,6 +101,9 @@ impl Group {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|forget", is_new }))
             }
+            LoggedWrite::AddApplication(_) if self.machine.level() < LEVEL_OF_APPLICATIONS => {
+                Err(self.machine.needs_upgrade("acl|adduser"))
+            }
             LoggedWrite::NoteBackup(_) if self.machine.level() < LEVEL_OF_BACKUP_RECORDS => {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|note", is_new }))
@@ -126,6 +129,7 @@ impl Group {
             | LoggedWrite::JoinImport { .. }
             | LoggedWrite::EndImport { .. }
             | LoggedWrite::ChangeUsers(_)
+            | LoggedWrite::AddApplication(_)
             | LoggedWrite::Split(_)
             | LoggedWrite::KeepAlive
             | LoggedWrite::Refused { .. }

@@ -55,6 +55,7 @@ use quorate_raft::NodeId;
 
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Seq, SessionKey};
+use crate::machine::applications::Application;
 use crate::machine::backup_records::BackupNote;
 use crate::machine::disk_shortage::{DiskShortage, SHORTAGE_BYTES_MAX};
 use crate::machine::migrations::MigrationStep;
@@ -252,6 +253,8 @@ pub enum LoggedWrite {
     Migration(Box<MigrationStep>),
     /// Creates, changes or deletes users.
     ChangeUsers(UserChange),
+    /// Creates a user, and sets the limits of a free database. Since format level 14.
+    AddApplication(Box<Application>),
     /// An archiver has reported its progress. Since format level 12.
     NoteArchive {
         /// Everything until this replicated time in ms is stored.
@@ -329,6 +332,7 @@ impl LoggedWrite {
             | Self::OpenSession { .. }
             | Self::EndImport { .. }
             | Self::ChangeUsers(_)
+            | Self::AddApplication(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
             | Self::NoteBackup(_)
@@ -349,6 +353,7 @@ impl LoggedWrite {
             | Self::EndImport { .. }
             | Self::Migration(_)
             | Self::ChangeUsers(_)
+            | Self::AddApplication(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
             | Self::NoteBackup(_)
@@ -385,6 +390,7 @@ impl LoggedWrite {
             | Self::EndImport { .. }
             | Self::Migration(_)
             | Self::ChangeUsers(_)
+            | Self::AddApplication(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
             | Self::NoteBackup(_)

@@ -81,6 +81,7 @@ impl Machine {
             LoggedWrite::EndImport { number } => self.end_import(*number),
             LoggedWrite::Migration(step) => self.take_step(batch, caller, step, limits),
             LoggedWrite::ChangeUsers(change) => self.change_users(change),
+            LoggedWrite::AddApplication(application) => self.add_application(application),
             LoggedWrite::NoteArchive { stored_ms } => self.note_archive(*stored_ms),
             LoggedWrite::ForgetArchive => self.forget_archive(),
             LoggedWrite::NoteBackup(note) => self.note_backup(*note),

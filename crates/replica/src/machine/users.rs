@@ -6,6 +6,7 @@
 //! each command carries a [`Caller`], and the state machine checks it again if the users have changed since.
 
 mod compiled;
+mod confinement;
 mod rules;
 mod selector;
 mod snapshot;
@@ -115,6 +116,7 @@ impl Action<'static> {
     pub const CLOSE_SESSION: Self = Self::of("session|close", SESSION);
     pub const ONCE: Self = Self::of("once", SESSION);
     pub const SET_USER: Self = Self::of("acl|setuser", ADMIN);
+    pub const ADD_USER: Self = Self::of("acl|adduser", ADMIN);
     pub const BEGIN_BACKUP: Self = Self::of("backup|begin", ADMIN);
     pub const FORGET_ARCHIVE: Self = Self::of("backup|forget", ADMIN);
     pub const NOTE_BACKUP: Self = Self::of("backup|note", ADMIN);
@@ -454,6 +456,10 @@ impl User {
             LoggedWrite::DiscardOnce { .. } => Action::ONCE,
             LoggedWrite::ChangeUsers(UserChange::Set { .. }) => Action::SET_USER,
             LoggedWrite::ChangeUsers(UserChange::Delete(_)) => Action::DELETE_USERS,
+            LoggedWrite::AddApplication(_) => {
+                let actions = [Action::ADD_USER, Action::SET_USER];
+                return actions.iter().all(|action| self.check(action, &[]).is_ok());
+            }
             LoggedWrite::JoinImport { .. } => Action::JOIN_IMPORT,
             LoggedWrite::EndImport { .. } => Action::END_IMPORT,
             LoggedWrite::Migration(step) if let MigrationStep::User(copy) = &**step => {

@@ -192,6 +192,16 @@ pub(crate) fn needs_reply(is_answered: bool) -> Option<bool> {
     is_on("stored-reply-left-out").then_some(is_answered)
 }
 
+/// An application gets a database that is in use.
+pub(crate) fn use_of_database() -> Option<Option<String>> {
+    is_on("database-given-twice").then_some(None)
+}
+
+/// An application is added although the users have changed since its command was sent.
+pub(crate) fn has_users_version() -> Option<bool> {
+    is_on("late-application-added").then_some(true)
+}
+
 /// A server that has skipped entries passes later messages on as if nothing had happened.
 pub(crate) fn take_published(machine: &mut Machine) -> Option<Published> {
     is_on("messages-skipped").then(|| Published { has_gap: false, ..correctly(|| machine.take_published()) })

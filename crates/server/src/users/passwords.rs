@@ -176,6 +176,16 @@ pub(crate) fn shared_salt(installation: &[u8], user: &[u8]) -> Arc<str> {
     beginning(&ring::hmac::sign(&key, user).as_ref()[..SALT_BYTES])
 }
 
+/// The hash of a password with a new salt, as a rule of `ACL SETUSER`.
+///
+/// # Errors
+/// If the operating system gives no random numbers.
+pub fn hash_password(password: &[u8]) -> anyhow::Result<String> {
+    let hash = compute(&HashJob { secret: secret(password), salt: new_salt()? });
+    anyhow::ensure!(!hash.is_empty(), "this password cannot be hashed");
+    Ok(hash.to_string())
+}
+
 fn beginning(salt: &[u8]) -> Arc<str> {
     let salt = SaltString::encode_b64(salt).expect("16 bytes are a valid salt");
     format!("$argon2id$v=19$m={MEMORY_KIB},t={PASSES},p=1${salt}").into()

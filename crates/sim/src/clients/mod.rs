@@ -9,6 +9,7 @@
 //! | `mirrors` | transactions that keep four collections equal |
 //! | `followers` | a copy of all keys, built from the change feed |
 //! | `guests` | a user whose permissions are granted and revoked |
+//! | `applications` | two administrators who add applications to the same database |
 //! | `tenants` | applications whose databases have their own limits and eviction policies |
 //! | `hoarder` | a client whose stored replies use up the share of its user |
 //! | `searches` | an application that searches while its index is built again and again |
@@ -24,6 +25,7 @@
 //! | `movers` | an import, and an application that writes too early |
 //! | `probes` | repeated writes that show whether a server serves |
 
+pub mod applications;
 pub mod archivers;
 pub mod backups;
 pub mod clerks;
@@ -49,6 +51,7 @@ pub mod workload;
 
 use quorate_replica::command::Reply;
 
+use crate::clients::applications::Administrators;
 use crate::clients::archivers::Archiver;
 use crate::clients::backups::BackupTaker;
 use crate::clients::clerks::ClerkClient;
@@ -89,6 +92,7 @@ pub enum Client {
     Mover(Mover),
     Archiver(Archiver),
     Tenants(Box<Tenants>),
+    Administrators(Box<Administrators>),
     Hoarder(Box<Hoarder>),
     Searcher(Box<Searcher>),
     Probe(ProbeClient),
@@ -138,6 +142,9 @@ impl Client {
         if options.workload.tenants {
             clients.push(Self::Tenants(Box::new(Tenants::new(clients.len(), prng.fork()))));
         }
+        if options.workload.applications {
+            clients.push(Self::Administrators(Box::new(Administrators::new(clients.len(), prng.fork()))));
+        }
         if options.workload.hoarder {
             clients.push(Self::Hoarder(Box::new(Hoarder::new(clients.len(), prng.fork()))));
         }
@@ -165,6 +172,7 @@ impl Client {
             Self::Mover(client) => client.wake(world),
             Self::Archiver(client) => client.wake(world),
             Self::Tenants(client) => client.wake(world),
+            Self::Administrators(client) => client.wake(world),
             Self::Hoarder(client) => client.wake(world),
             Self::Searcher(client) => client.wake(world),
             Self::Probe(client) => client.wake(world),
@@ -189,6 +197,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Administrators(_)
             | Self::Hoarder(_)
             | Self::Searcher(_)
             | Self::Probe(_)
@@ -215,6 +224,7 @@ impl Client {
             Self::Mover(client) => client.answered(connection, tag, reply),
             Self::Archiver(client) => client.answered(world, connection, tag, reply),
             Self::Tenants(client) => client.answered(world, connection, tag, reply),
+            Self::Administrators(client) => client.answered(world, connection, tag, reply),
             Self::Hoarder(client) => client.answered(connection, tag, reply),
             Self::Searcher(client) => client.answered(connection, tag, reply),
             Self::Probe(client) => {
@@ -247,6 +257,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Administrators(_)
             | Self::Hoarder(_)
             | Self::Searcher(_)
             | Self::Probe(_)
@@ -270,6 +281,7 @@ impl Client {
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
+            Self::Administrators(client) => client.lost(connection),
             Self::Hoarder(client) => client.lost(connection),
             Self::Searcher(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
@@ -292,6 +304,7 @@ impl Client {
             Self::Mover(client) => client.lost(connection),
             Self::Archiver(client) => client.lost(connection),
             Self::Tenants(client) => client.lost(connection),
+            Self::Administrators(client) => client.lost(connection),
             Self::Hoarder(client) => client.lost(connection),
             Self::Searcher(client) => client.lost(connection),
             Self::Probe(client) => client.lost(connection),
@@ -312,6 +325,7 @@ impl Client {
             | Self::Mover(_)
             | Self::Archiver(_)
             | Self::Tenants(_)
+            | Self::Administrators(_)
             | Self::Hoarder(_)
             | Self::Searcher(_)
             | Self::Probe(_) => true,

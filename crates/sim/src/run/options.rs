@@ -241,6 +241,9 @@ pub struct WorkloadOptions {
     pub archives: bool,
     /// Three databases have their own memory limits and eviction policies.
     pub tenants: bool,
+    /// Two administrators add applications to the same database.
+    #[serde(default)]
+    pub applications: bool,
     /// A client lets its stored replies pile up.
     pub hoarder: bool,
     /// A client searches documents that change.

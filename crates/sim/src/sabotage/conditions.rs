@@ -385,6 +385,12 @@ pub(super) fn tenants(options: &mut Options, prng: &mut Prng) {
     options.faults_last = 8 * SECOND;
 }
 
+/// Administrators who add and delete applications quickly.
+pub(super) fn applications(options: &mut Options, prng: &mut Prng) {
+    tenants(options, prng);
+    (options.workload.tenants, options.workload.applications) = (false, true);
+}
+
 /// Searches between quick writes.
 pub(super) fn searches(options: &mut Options, prng: &mut Prng) {
     tenants(options, prng);

@@ -476,6 +476,15 @@ fn databases_keep_their_own_limits_and_policies() {
 }
 
 #[test]
+fn two_applications_never_get_the_same_database() {
+    for seed in numbered(1..=20) {
+        passed(seed, |options| {
+            (options.workload.applications, options.faults_last) = (true, 8 * SECOND);
+        });
+    }
+}
+
+#[test]
 fn short_connections_share_sessions_and_lose_no_write() {
     for seed in numbered(1..=20) {
         passed(seed, |options| {

@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{LoggedWrite, OnceName, REFUSED_PLAIN_BYTES_MAX, UserWrite};
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Seq, SessionKey};
+use crate::machine::applications::Application;
 use crate::machine::backup_records::{BackupEvent, BackupNote};
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::users::{Caller, Login, USER_NAME_BYTES_MAX, UserChange};
@@ -39,6 +40,7 @@ const WRITE_DISCARD_FOLLOWING: u8 = 43;
 const WRITE_ROUTED: u8 = 44;
 const WRITE_SPLIT: u8 = 45;
 const WRITE_NOTE_BACKUP: u8 = 46;
+const WRITE_ADD_APPLICATION: u8 = 47;
 /// The byte that says who has given a refused or skipped write its sequence number in a client's session: the
 /// client (`ONCE`), or a server after `SESSION USE` (`COUNTED`, `FOLLOWING`). `NO_ONCE` means that the write
 /// has no client session.
@@ -171,6 +173,7 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
             out.put_u8(WRITE_NOTE_ARCHIVE);
             out.put_u64_le(*stored_ms);
         }
+        LoggedWrite::AddApplication(application) => put_application(out, application),
         LoggedWrite::NoteBackup(note) => put_backup_note(out, *note),
         LoggedWrite::ForgetArchive => out.put_u8(WRITE_FORGET_ARCHIVE),
         LoggedWrite::Split(step) => {
@@ -206,6 +209,7 @@ fn write_length_hint(caller: &Caller, write: &LoggedWrite) -> usize {
             | LoggedWrite::ForgetArchive
             | LoggedWrite::KeepAlive => 13,
             LoggedWrite::ChangeUsers(_)
+            | LoggedWrite::AddApplication(_)
             | LoggedWrite::Migration(_)
             | LoggedWrite::NoteBackup(_)
             | LoggedWrite::Split(_) => 256,
@@ -322,6 +326,7 @@ fn parse_write(kind: u8, reader: &mut Reader) -> Result<LoggedWrite, Malformed> 
         WRITE_END_IMPORT => Ok(LoggedWrite::EndImport { number: reader.u64()? }),
         WRITE_MIGRATION => Ok(LoggedWrite::Migration(Box::new(migrations::parse(reader)?))),
         WRITE_NOTE_ARCHIVE => Ok(LoggedWrite::NoteArchive { stored_ms: reader.u64()? }),
+        WRITE_ADD_APPLICATION => parse_application(reader).map(Box::new).map(LoggedWrite::AddApplication),
         WRITE_NOTE_BACKUP => parse_backup_note(reader).map(LoggedWrite::NoteBackup),
         WRITE_FORGET_ARCHIVE => Ok(LoggedWrite::ForgetArchive),
         WRITE_SPLIT => Ok(LoggedWrite::Split(splits::parse(reader)?)),
@@ -344,6 +349,26 @@ fn parse_once(reader: &mut Reader) -> Result<Option<OnceName>, Malformed> {
         }
         _ => Err(Malformed("a refused write of an unknown kind")),
     }
+}
+
+fn put_application(out: &mut BytesMut, application: &Application) {
+    out.put_slice(&[WRITE_ADD_APPLICATION, application.database]);
+    out.put_slice(&application.limits.to_bytes());
+    out.put_u64_le(application.users_version);
+    put_text(out, &application.name);
+    put_texts(out, &application.rules);
+}
+
+fn parse_application(reader: &mut Reader) -> Result<Application, Malformed> {
+    let database = Some(reader.u8()?).filter(|number| usize::from(*number) < quorate_keyspace::DATABASES);
+    let limits = quorate_keyspace::DatabaseLimits::parse(reader.u8()?, reader.u64()?);
+    Ok(Application {
+        database: database.ok_or(Malformed("an unknown database"))?,
+        limits: limits.ok_or(Malformed("an unknown eviction policy"))?,
+        users_version: reader.u64()?,
+        name: reader.bytes()?,
+        rules: parse_texts(reader)?,
+    })
 }
 
 fn put_backup_note(out: &mut BytesMut, note: BackupNote) {

@@ -71,6 +71,7 @@ impl Machine {
             | LoggedWrite::OpenSession { .. }
             | LoggedWrite::CloseSession { .. }
             | LoggedWrite::ChangeUsers(_)
+            | LoggedWrite::AddApplication(_)
             | LoggedWrite::JoinImport { .. }
             | LoggedWrite::Migration(_)
             | LoggedWrite::Refused { once: None, .. }

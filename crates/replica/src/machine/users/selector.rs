@@ -305,10 +305,15 @@ impl Selector {
         [commands, keys, channels]
     }
 
+    /// The databases that this selector allows.
+    pub(super) fn databases(&self) -> DatabaseSet {
+        self.denied_databases.others()
+    }
+
     /// The rule for databases. `None` if all are allowed, so that Redis and servers of an older version can
     /// read the rules of such a user.
     pub(super) fn database_rule(&self) -> Option<Vec<u8>> {
-        let allowed = Some(self.denied_databases.others()).filter(|it| *it != DatabaseSet::ALL)?;
+        let allowed = Some(self.databases()).filter(|it| *it != DatabaseSet::ALL)?;
         let numbers: Vec<String> = allowed.numbers().map(|number| number.to_string()).collect();
         Some(if numbers.is_empty() {
             b"resetdbs".to_vec()

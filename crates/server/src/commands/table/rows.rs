@@ -6,7 +6,7 @@ use quorate_keyspace::{Categories, DatabaseSet, Flags, Spec};
 
 use super::Handler;
 use crate::commands::{
-    acl, backup, channels, configuration, connection, diagnostics, documentation, import, info,
+    acl, applications, backup, channels, configuration, connection, diagnostics, documentation, import, info,
     maintenance_notices, members, monitor, scripting, server, servers, session, top, tracking, transaction,
 };
 
@@ -124,6 +124,10 @@ pub(super) static ROWS: &[Row] = &[
     row("connection", FAST.and(AT_ONCE), "select", 2, "1.0.0", connection::select)
         .about("index", "Selects a database.")
         .names_database(),
+    row("server", ADMIN.and(NOT_IN_MULTI), "acl|adduser", -7, "quorate 0.5.0", applications::add).about(
+        "username index maxmemory policy version [rule [rule ...]]",
+        "Creates a user who is confined to a free database, and sets the limits of that database.",
+    ),
     row("server", SLOW.and(NOT_IN_MULTI), "acl|cat", -2, "6.0.0", acl::cat)
         .about("[category]", "Lists the categories, or the commands of a category.")
         .in_any_group(),

@@ -131,6 +131,10 @@ bugs! {
     "own-database-limit": Clusters(conditions::tenants), seed 1;
     /// a change of a database's settings runs although it names an older version
     "late-settings-apply": Clusters(conditions::tenants), seed 1;
+    /// an application gets the database of another application
+    "database-given-twice": Clusters(conditions::applications), seed 1;
+    /// a late command adds an application whose user was deleted
+    "late-application-added": Clusters(conditions::applications), seed 1;
     /// a changed document keeps its old entry in a search index
     "stale-index-entry": Clusters(conditions::searches), seed 1;
     /// a search returns a key that has expired, but is not removed yet
