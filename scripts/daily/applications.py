@@ -16,7 +16,7 @@ from pathlib import Path
 PROGRAMS = Path(__file__).with_name("programs")
 LEDGERS = 16
 CACHE_BYTES_MAX = 2 << 20
-# The permissions that the page on security gives an application.
+# The permissions that the page on security gives an application in database 0.
 USUAL_RULES = "~* &* +@all -@dangerous +info +client|list"
 
 
@@ -42,7 +42,7 @@ class Application:
     workers: int = 1
     # An own proxy logs in for the application. The other applications share a proxy, at which each client logs in itself.
     has_own_proxy: bool = False
-    # The flags of `quorate databases set`.
+    # The flags of `quorate databases add`.
     limits: Sequence[str] = ()
     # The rules of further users, by their names.
     further_users: Mapping[str, str] = field(default_factory=dict)

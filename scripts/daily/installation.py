@@ -3,6 +3,7 @@
 import json
 import secrets
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from harness.processes import Process, Scope
 from harness.servers import Server, addresses
@@ -51,10 +52,12 @@ class Installation:
         self.orphaned_users: list[str] = []
         self.create_user("backup", "+backup +info")
         for application in APPLICATIONS:
-            for user, rules in {application.name: USUAL_RULES, **application.further_users}.items():
+            if application.database == 0:
+                self.create_user(application.name, f"db=0 {USUAL_RULES}")
+            else:
+                self.add_application(application)
+            for user, rules in application.further_users.items():
                 self.create_user(user, f"db={application.database} {rules}")
-            if application.limits:
-                self.fleet.tool("databases", "set", application.database, *application.limits)
         cluster = ["--groups", groups, "--ca", self.fleet.authority]
         self.shared_proxy = self.fleet.sidecar(*cluster)
         self.own_proxies = {it.name: self.fleet.sidecar(*cluster, *self.login_flags(it.name)) for it in APPLICATIONS if it.has_own_proxy}
@@ -78,6 +81,14 @@ class Installation:
     def processes(self) -> list[Process]:
         """All of Quorate's processes except the children of the supervisors."""
         return [*self.machines(), *self.separate_proxies(), self.backups.archiver]
+
+    def add_application(self, application: Application) -> None:
+        name = application.name
+        url = urlsplit(self.fleet.tool("databases", "add", name, "--database", application.database, *application.limits).strip())
+        self.passwords[name] = url.password or ""
+        overwrite(self.password_file(name), self.passwords[name])
+        listed = next(line.split() for line in self.fleet.first.call("ACL", "LIST") if line.split()[1] == name)
+        self.rules[name] = " ".join(rule for rule in listed[2:] if not rule.startswith("$"))
 
     def create_user(self, user: str, rules: str) -> None:
         self.rules[user] = rules

@@ -79,6 +79,8 @@ impl Fleet {
         let kept = written
             .lines()
             .filter(|line| ["machines", "groups", "cluster-key"].iter().any(|name| line.starts_with(name)));
+        let kept =
+            kept.filter(|line| !(line.starts_with("cluster-key") && self.settings.contains("peer-certs")));
         let own =
             format!("machines = \"{}\"", Vec::from_iter(self.apart.iter().copied().map(host)).join(", "));
         let kept =

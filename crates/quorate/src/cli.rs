@@ -22,6 +22,7 @@ mod snapshot;
 mod status;
 mod top;
 mod upgrade;
+mod user_list;
 mod users;
 
 #[cfg(test)]

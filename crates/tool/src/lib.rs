@@ -268,13 +268,14 @@ impl Access {
     pub fn tls(&self) -> anyhow::Result<Option<Tls>> {
         let Some(ca) = &self.ca else { return Ok(None) };
         let authorities = text_file::read_bytes(ca).with_context(|| format!("--ca: {}", ca.display()))?;
-        let tls = match MACHINE_IDENTITY.get().filter(|_| self.cert.is_none()).and_then(|read| read()) {
-            Some((certificate, key)) => {
-                Tls::new(&authorities, Some((&certificate, &key))).map_err(Into::into)
-            }
-            None => read_tls(&authorities, self.cert.as_deref()),
-        };
-        tls.with_context(|| format!("--ca {}", ca.display())).map(Some)
+        let tls =
+            read_tls(&authorities, self.cert.as_deref()).with_context(|| format!("--ca {}", ca.display()))?;
+        match MACHINE_IDENTITY.get().filter(|_| self.cert.is_none()).and_then(|read| read()) {
+            Some((certificate, key)) => Tls::new(&authorities, Some((&certificate, &key)))
+                .context("the certificate of this machine cannot be used: repair the files of peer-certs, or give --cert")
+                .map(Some),
+            None => Ok(Some(tls)),
+        }
     }
 
     /// The files from which [`Self::tls`] reads.

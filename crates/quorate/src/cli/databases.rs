@@ -1,4 +1,7 @@
-//! `quorate databases`: lists the databases, and sets their memory limits and eviction policies.
+//! `quorate databases`: lists the databases, sets their memory limits and eviction policies, and adds
+//! applications.
+
+mod add;
 
 use std::io::{self, IsTerminal as _};
 
@@ -28,6 +31,9 @@ pub(crate) struct DatabasesArgs {
 
 #[derive(Debug, Subcommand)]
 enum DatabasesCommand {
+    /// Adds an application: takes a free database, sets its limit, creates a user who can use only that
+    /// database, and prints the URL. It never changes a user that exists, so it is safe to run again
+    Add(add::AddArgs),
     /// Shows the keys, memory, limit, policy, evictions and commands of each database that is in use
     List {
         /// Prints one JSON list instead of a table
@@ -64,6 +70,7 @@ fn parse_policy(text: &str) -> Result<&'static str, String> {
 pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
     match args.command {
+        DatabasesCommand::Add(ref application) => add::add(&args.target, application),
         DatabasesCommand::List { json } => list(&args.target.coverage()?.targets, json),
         DatabasesCommand::Set { database, memory_max, memory_policy, yes } => {
             if !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
@@ -75,18 +82,21 @@ pub(crate) fn databases(args: &DatabasesArgs) -> Result<(), Failed> {
             words.extend(memory_policy.into_iter().flat_map(|policy| ["POLICY", policy].map(str::to_owned)));
             // A split may add a group meanwhile, which has copied its parent before the change.
             args.target.on_all_groups(|groups| set(groups, &words))?;
-            let limit = memory_max.map(|bytes| match bytes {
-                0 => "no memory limit".to_owned(),
-                bytes => format!("a memory limit of {}", Bytes(bytes)),
-            });
-            let policy = memory_policy.map(|policy| match policy {
-                DEFAULT => "the policy of the servers' settings".to_owned(),
-                policy => format!("the policy {policy}"),
-            });
-            let settings = Vec::from_iter(limit.into_iter().chain(policy)).join(" and ");
-            Ok(print(format!("database {database} has {settings}\n"))?)
+            Ok(print(format!("database {database} has {}\n", describe_settings(memory_max, memory_policy)))?)
         }
     }
+}
+
+fn describe_settings(bytes_max: Option<u64>, policy: Option<&str>) -> String {
+    let limit = bytes_max.map(|bytes| match bytes {
+        0 => "no memory limit".to_owned(),
+        bytes => format!("a memory limit of {}", Bytes(bytes)),
+    });
+    let policy = policy.map(|policy| match policy {
+        DEFAULT => "the policy of the servers' settings".to_owned(),
+        policy => format!("the policy {policy}"),
+    });
+    Vec::from_iter(limit.into_iter().chain(policy)).join(" and ")
 }
 
 /// Asks the operator if these settings would evict keys at once.

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use super::databases;
 use super::members::{Leader, Member, Report};
+use super::user_list::UserList;
 use super::{
     DEMO_SERVERS, EXIT_NOT_EXECUTED, Failed, Info, STATUS_WAIT_MAX, Target, ask, exit, machines, pause,
     print, table,
@@ -207,6 +208,7 @@ fn look(args: &StatusArgs, wait: Duration, direct: impl FnOnce() -> Option<Diagn
         None => of_group.clone(),
     };
     let mut notes = diagnosis.as_ref().map(|it| supervisors::notes(it, &answers)).unwrap_or_default();
+    notes.extend(group.ask_users(wait).as_ref().and_then(users::note_on_functions));
     let mut search = indexes::report([answers.clone()].into_iter());
     notes.append(&mut search.notes);
     let is_contradicted = of_group.is_healthy() && verdict != of_group;
@@ -266,6 +268,12 @@ impl GroupStatus {
 
     fn answers(&self) -> impl Iterator<Item = &Info> {
         self.infos.iter().flatten()
+    }
+
+    /// `None` if the group does not serve, or this client may not see its users.
+    fn ask_users(&self, wait: Duration) -> Option<UserList> {
+        let (server, _) = self.servers.iter().zip(&self.infos).find(|(_, info)| info.is_ok())?;
+        self.serving.is_ok().then(|| users::ask_for(server, wait)).flatten()
     }
 
     /// What the leader, or else any server, has recorded about backups.

@@ -20,7 +20,7 @@ use super::{Failed, complain, installation, pause, print};
 /// The exit code for a command line that is incomplete.
 const EXIT_USAGE: u8 = 2;
 /// Bits of a password that this command chooses.
-const PASSWORD_BITS: usize = 128;
+pub(super) const PASSWORD_BITS: usize = 128;
 /// How long to wait for a leader, for the hash of the password, and until the cluster has stored it.
 const WAIT: Duration = Duration::from_secs(10);
 
@@ -57,7 +57,7 @@ pub(crate) fn users(UsersArgs { command: UsersCommand::Passwd(args) }: &UsersArg
     let data = &data.clone().map_or_else(installed_data, Ok)?;
     let chosen = password_file.is_none().then(|| random_password(PASSWORD_BITS)).transpose()?;
     let password = match password_file {
-        Some(path) => read_password(path)?,
+        Some(path) => read_password("--password-file", path)?,
         None => chosen.clone().unwrap_or_default(),
     };
     let mut owner = ServerConnection::open_as_owner(data).with_context(|| {
@@ -120,7 +120,8 @@ fn installed_data() -> Result<PathBuf, Failed> {
     Ok(own.data_of(1))
 }
 
-fn read_password(path: &Path) -> anyhow::Result<String> {
+/// Reads the password in the file that this flag names.
+pub(super) fn read_password(flag: &str, path: &Path) -> anyhow::Result<String> {
     let password = match path.to_str() {
         Some("-") => {
             let mut bytes = Vec::new();
@@ -133,7 +134,7 @@ fn read_password(path: &Path) -> anyhow::Result<String> {
         }
         Some(_) | None => text_file::read_password(path),
     }
-    .with_context(|| format!("--password-file {}", path.display()))?;
+    .with_context(|| format!("{flag} {}", path.display()))?;
     if password.is_empty() {
         bail!("there is no password in {}", path.display());
     }

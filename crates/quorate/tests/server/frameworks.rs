@@ -1,6 +1,7 @@
 //! The frameworks of other projects, such as Celery, Django, Bull and Sidekiq. Only `./check --long` runs
 //! these tests, so no other test may need their packages.
 
+mod confined;
 mod fixtures;
 mod libraries;
 mod proxy;
@@ -23,6 +24,7 @@ const PYTHON_SCRIPTS: [&str; 7] = [
     "python-redis-lock==4.0.1",
 ];
 const NODE_SCRIPTS: [&str; 4] = [IOREDIS, "bull@4.16.5", "rate-limiter-flexible@11.6.2", "redlock@4.2.0"];
+const LANGGRAPH: [&str; 2] = ["langgraph==1.3.6", "langgraph-checkpoint-redis==0.5.2"];
 const PYTHON_STREAMS: [&str; 2] = [REDIS_PY, "rq==3.1.0"];
 const NODE_STREAMS: [&str; 2] = [IOREDIS, "bullmq@6.7.12"];
 

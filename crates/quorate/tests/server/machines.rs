@@ -1,6 +1,7 @@
 //! Whole machines: `quorate init`, `serve` with a supervisor, and `quorate machines`.
 
 mod advice;
+mod applications;
 mod console;
 mod console_access;
 mod diagnosis;

@@ -10,16 +10,17 @@ use quorate_supervisor::diagnosis::Diagnosis;
 use serde_json::json;
 
 use super::overview::{self, Figures, Overview};
-use super::users::{self, Users};
+use super::users;
 use super::{GroupStatus, Outcome, ask_infos, describe_backups, lines, supervisors};
 use crate::cli::databases;
+use crate::cli::user_list::UserList;
 use crate::cli::{Info, Target};
 
 /// The status of one group, as this client sees it.
 struct Look {
     status: GroupStatus,
     /// Each user with its rules, if this client may see them.
-    users: Option<Users>,
+    users: Option<UserList>,
     /// The machine of the leader.
     leader: Option<Address>,
     /// The node id and the machine of each follower.
@@ -79,7 +80,8 @@ pub(super) fn look(
     problems.retain(|problem| !notes.iter().any(|note| note.ends_with(problem)));
     // Supervisors spread the leaders by themselves.
     let busy = busy_machine(&looks).filter(|_| map.machines.is_empty() && diagnosis.is_none());
-    notes.extend(problems.into_iter().chain(users.notes()).chain(busy));
+    let functions = looks.iter().find_map(|look| users::note_on_functions(look.users.as_ref()?));
+    notes.extend(problems.into_iter().chain(users.notes()).chain(functions).chain(busy));
     let databases = databases::figures(looks.iter().map(|look| look.status.answers().collect()));
     let mut search = super::indexes::report(looks.iter().map(|look| look.status.answers().collect()));
     notes.append(&mut search.notes);
@@ -150,9 +152,8 @@ fn look_at(group: u8, mut servers: Vec<Address>, wait: Duration) -> Look {
             .filter(|(_, info)| !info.as_ref().is_err_and(|error| error.contains("Connection refused")))
             .unzip();
     }
-    let first = servers.iter().zip(&infos).find(|(_, info)| info.is_ok()).map(|(server, _)| server.clone());
     let status = GroupStatus::ask(group, &servers, infos, wait);
-    let users = first.filter(|_| status.serving.is_ok()).and_then(|server| users::ask_for(&server, wait));
+    let users = status.ask_users(wait);
     Look { status, users, leader, followers, figures }
 }
 

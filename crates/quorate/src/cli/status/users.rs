@@ -1,22 +1,19 @@
-//! Compares the users of the groups of a sharded cluster, because a change of users can succeed in one group
-//! and fail in another.
+//! What `quorate status` says about users: which of them can leave their database, and which differ between
+//! the groups of a sharded cluster, because a change of users can succeed in one group and fail in another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_basis::address::Address;
+use quorate_keyspace::DatabaseSet;
+use quorate_replica::machine::users::User;
 use quorate_resp::Frame;
 
 use crate::cli::ask;
+use crate::cli::user_list::UserList;
 
-/// The users of one group, by name.
-pub(super) type Users = BTreeMap<String, User>;
-
-pub(super) struct User {
-    /// All rules except the passwords.
-    rules: Vec<String>,
-    hashes: BTreeSet<String>,
-}
+/// The most users that the note on functions names.
+const NAMES_MAX: usize = 10;
 
 /// How a user differs between two groups, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,24 +30,37 @@ enum Difference {
 pub(super) struct Comparison(BTreeMap<Difference, Vec<String>>);
 
 /// The users of this server. `None` if this client may not see them.
-pub(super) fn ask_for(server: &Address, wait: Duration) -> Option<Users> {
-    let Ok(Frame::Array(lines)) = ask(server, &["ACL", "LIST"], wait) else { return None };
-    lines.iter().map(|line| parse(&String::from_utf8_lossy(line.as_text()?))).collect()
+pub(super) fn ask_for(server: &Address, wait: Duration) -> Option<UserList> {
+    let reply = ask(server, &["ACL", "LIST"], wait).ok().filter(|it| matches!(it, Frame::Array(_)))?;
+    Some(UserList::parse(&reply))
 }
 
-/// Parses a line of `ACL LIST`.
-fn parse(line: &str) -> Option<(String, User)> {
-    let mut words = line.split(' ').skip(1).map(str::to_owned);
-    let name = words.next()?;
-    let (hashes, rules): (Vec<String>, Vec<String>) = words.partition(|word| word.starts_with('$'));
-    Some((name, User { rules, hashes: hashes.into_iter().collect() }))
+/// A note if users with the rule `db=` may change functions.
+pub(super) fn note_on_functions(users: &UserList) -> Option<String> {
+    let can_leave = |user: &User| {
+        user.is_on() && user.named_databases() != DatabaseSet::NONE && user.may_change_functions()
+    };
+    let names = users.iter().filter(|(_, user)| can_leave(user));
+    let mut names = Vec::from_iter(names.map(|(name, _)| name.escape_debug().to_string()));
+    if names.len() > NAMES_MAX {
+        let others = names.split_off(NAMES_MAX);
+        names.push(format!("and {} more", others.len()));
+    }
+    (!names.is_empty()).then(|| {
+        format!(
+            "These users are confined to a database, but can replace the functions that other applications call: {}. \
+             To forbid that: ACL SETUSER NAME -function",
+            names.join(", ")
+        )
+    })
 }
 
-pub(super) fn compare(groups: &[&Users]) -> Comparison {
-    let names: BTreeSet<&String> = groups.iter().flat_map(|users| users.keys()).collect();
+pub(super) fn compare(groups: &[&UserList]) -> Comparison {
+    let names: BTreeSet<&str> = groups.iter().flat_map(|users| users.iter()).map(|(name, _)| name).collect();
     let mut found: BTreeMap<Difference, Vec<String>> = BTreeMap::new();
     for name in names {
-        let versions = || groups.iter().map(|users| users.get(name));
+        let versions = Vec::from_iter(groups.iter().map(|users| users.get(name).map(Parts::of)));
+        let versions = || versions.iter().map(Option::as_ref);
         let differences =
             versions().flat_map(|one| versions().filter_map(move |other| difference(one, other)));
         if let Some(worst) = differences.min() {
@@ -60,7 +70,7 @@ pub(super) fn compare(groups: &[&Users]) -> Comparison {
     Comparison(found)
 }
 
-fn difference(one: Option<&User>, other: Option<&User>) -> Option<Difference> {
+fn difference(one: Option<&Parts<'_>>, other: Option<&Parts<'_>>) -> Option<Difference> {
     match (one, other) {
         (Some(one), Some(other)) if one.rules != other.rules => Some(Difference::Rules),
         (Some(one), Some(other)) if one.hashes == other.hashes => None,
@@ -75,7 +85,19 @@ fn difference(one: Option<&User>, other: Option<&User>) -> Option<Difference> {
     }
 }
 
-impl User {
+/// The parts of a user that are compared.
+struct Parts<'a> {
+    /// All rules except the passwords.
+    rules: Vec<Vec<u8>>,
+    hashes: BTreeSet<&'a str>,
+}
+
+impl<'a> Parts<'a> {
+    fn of(user: &'a User) -> Self {
+        let rules = user.rules().into_iter().filter(|rule| !rule.starts_with(b"$")).collect();
+        Self { rules, hashes: user.passwords().iter().map(|hash| &**hash).collect() }
+    }
+
     /// The beginning of each hash: its cost and its salt.
     fn salts(&self) -> BTreeSet<&str> {
         self.hashes.iter().filter_map(|hash| Some(hash.rsplit_once('$')?.0)).collect()
@@ -112,8 +134,9 @@ mod tests {
 
     /// How the user `shop` differs if the groups have these rules for it.
     fn compared(rules: &[&str]) -> Vec<Difference> {
-        let groups: Vec<Users> =
-            rules.iter().map(|rules| parse(&format!("user shop {rules}")).into_iter().collect()).collect();
+        let list =
+            |rules: &&str| UserList::parse(&Frame::Array(vec![Frame::bulk(format!("user shop {rules}"))]));
+        let groups = Vec::from_iter(rules.iter().map(list));
         compare(&groups.iter().collect::<Vec<_>>()).0.into_keys().collect()
     }
 

@@ -43,13 +43,15 @@ pub(crate) fn application_user(name: &str, password: &str) -> String {
     line.replace("shop", name).replace(">password", password)
 }
 
-/// Programs without a login have only the permissions of such a user.
+/// Programs without a login have only the permissions of such a user, and none of those that
+/// `quorate databases add` leaves out.
 pub(crate) fn cluster_for_applications() -> Cluster {
     let cluster = Cluster::start(3);
     let mut client = cluster.server(0).client();
     client.call_all(&[
         "ACL SETUSER admin on >secret ~* &* +@all",
         &application_user("default", "-@all resetkeys resetchannels"),
+        "ACL SETUSER default -function -script|flush",
     ]);
     cluster
 }

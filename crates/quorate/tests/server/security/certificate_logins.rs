@@ -4,14 +4,12 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use quorate_harness::{
-    Cluster, Fleet, Outcome as _, Plan, Server, assert_says, binary, eventually, free_port, host, succeeds,
-    wait_for,
+    Cluster, Fleet, Outcome as _, Plan, Server, assert_says, eventually, free_port, host, succeeds, wait_for,
 };
 use quorate_multiplex::{Multiplexer, Side};
 use rcgen::{
@@ -310,32 +308,29 @@ fn the_tools_on_a_machine_pass_client_ca_and_still_need_their_password() {
 }
 
 #[test]
-fn the_commands_of_the_guide_to_several_applications_work() {
-    let certificates = Certificates::create();
-    let (cluster, server, entrance) = start_server(&certificates, &Authority::new(), "cn");
-    let (key, admin) = (certificates.path("cluster.key"), certificates.path("admin"));
-    succeeds(&["certs", "client", "default", "--cluster-key", &key, "--out", &admin]);
-    let [certificate, key] =
-        ["tls.crt", "tls.key"].map(|file| fs::read_to_string(format!("{admin}/{file}")).unwrap());
-    eventually("the cluster", || entrance.connect(&(certificate.clone(), key.clone())).ask("DBSIZE") == ":0");
-    // The commands find the cluster as those of an administrator do. Later flags replace earlier ones.
-    let mut script = format!(
-        "quorate() {{ {:?} \"$@\"; }}\n\
-         redis-cli() {{ command redis-cli -e -p {} --tls --cacert ca.crt --cert admin/tls.crt --key admin/tls.key \"$@\"; }}\n",
-        binary(),
-        server.port
+fn the_tools_on_a_machine_without_the_cluster_key_show_its_peer_certificate() {
+    let (mut fleet, authority) = (Fleet::plan(1), Authority::new());
+    let (clients, password) = (fleet.path("clients.crt"), fleet.path("etc/admin-password"));
+    fs::write(&clients, authority.0.pem()).unwrap();
+    fleet.settings = format!(
+        "client-ca = {clients:?}\nadmin-password-file = {password:?}\npeer-certs = \"{}\"\n",
+        fleet.path("{host}").display()
     );
-    let page = include_str!("../../../../../docs/guides/databases.md");
-    script.extend(page.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap()));
-    let servers = cluster.addresses();
-    let variables = [("QUORATE_SERVERS", &*servers), ("QUORATE_CA", "ca.crt"), ("QUORATE_CERT", "admin")];
-    let output = Command::new("bash")
-        .args(["-ec", &script])
-        .envs(variables)
-        .current_dir(certificates.path(""))
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "{said}");
-    assert_says(&said, &["database 1 has a memory limit of 4.00G", "allkeys-lfu", "\nworker\n"]);
+    let of_servers = Authority::new();
+    for host in (1..=3).map(host) {
+        let (certificate, key) = of_servers.issue("server", |params| {
+            let name = SanType::DnsName("server.quorate.internal".try_into().unwrap());
+            params.subject_alt_names = vec![name, SanType::IpAddress(host.parse().unwrap())];
+        });
+        fs::create_dir(fleet.path(&host)).unwrap();
+        for (name, content) in [("tls.crt", certificate), ("tls.key", key), ("ca.crt", of_servers.0.pem())] {
+            fs::write(fleet.path(&host).join(name), content).unwrap();
+        }
+    }
+    let fleet = fleet.founded();
+    for command in ["put k v", "status", "backup --out backup"] {
+        fleet.succeeds(1, command);
+    }
+    fs::write(fleet.path(&format!("{}/tls.key", host(1))), "damaged").unwrap();
+    fleet.run(1, "get k").failed_with("the certificate of this machine");
 }
