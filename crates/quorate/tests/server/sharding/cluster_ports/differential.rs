@@ -103,7 +103,7 @@ impl Manual {
             cell.split('`').skip(1).step_by(2).map(|name| name.to_lowercase().replace(' ', "|")).collect()
         };
         let mut manual = Self::default();
-        for cell in first_cells("guides/cluster-ports.md", "## Differences from Redis Cluster") {
+        for cell in first_cells("reference/differences.md", "## Differences from Redis Cluster") {
             let list = if cell.contains("at a replica") {
                 &mut manual.different_at_replicas
             } else {
@@ -113,7 +113,7 @@ impl Manual {
         }
         let missing = [
             ("reference/commands.md", "## Without an equivalent"),
-            ("guides/cluster-ports.md", "## Commands that do not exist"),
+            ("reference/differences.md", "## Missing commands of Redis Cluster"),
         ];
         manual.missing = missing
             .iter()
@@ -322,12 +322,12 @@ fn the_combined_answers_of_all_nodes_are_those_of_redis_cluster() {
     });
     compare("a proxy beside the application", &Nodes::seen_by(port));
 
-    assert!(unlisted.is_empty(), "docs/guides/cluster-ports.md does not list:\n{}", unlisted.join("\n"));
+    assert!(unlisted.is_empty(), "docs/reference/differences.md does not list:\n{}", unlisted.join("\n"));
     // A row that is no longer true would hide a new fault.
     let all = manual.different.iter().chain(&manual.different_at_replicas);
     let outdated: Vec<_> = all.filter(|name| known.contains_key(*name) && !listed.contains(*name)).collect();
     assert!(
         outdated.is_empty(),
-        "docs/guides/cluster-ports.md lists commands that answer as in Redis Cluster: {outdated:?}"
+        "docs/reference/differences.md lists commands that answer as in Redis Cluster: {outdated:?}"
     );
 }
