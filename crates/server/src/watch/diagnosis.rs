@@ -1,6 +1,6 @@
 //! Finds the problems of this server, and those of the cluster as this server sees it. The server's log
-//! output, `INFO`, `/readyz`, the metrics and the console show the result, and `docs/guides/repair.md` has
-//! the next step for every problem.
+//! output, `INFO`, `/readyz`, the metrics and the console show the result, and `docs/reference/problems.md`
+//! has the next step for every problem.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -509,11 +509,11 @@ mod tests {
 
     #[test]
     fn the_documentation_explains_every_problem() {
-        let text = include_str!("../../../../docs/guides/repair.md");
+        let text = include_str!("../../../../docs/reference/problems.md");
         for kind in Kind::ALL {
             assert!(
                 text.contains(&format!("| `{}` |", kind.name())),
-                "docs/guides/repair.md lacks {}",
+                "docs/reference/problems.md lacks {}",
                 kind.name()
             );
         }

@@ -417,10 +417,11 @@ fn each_kind_of_problem_is_caused_by_a_test_and_the_manual_has_the_same_lists() 
     listed.sort_unstable();
     assert_eq!(listed, Vec::from_iter(kinds.clone()));
 
-    let page = include_str!("../../../../../docs/guides/repair.md");
+    let reference = include_str!("../../../../../docs/reference/problems.md");
     for kind in &kinds {
-        assert!(page.contains(&format!("| `{kind}` |")), "repair.md does not explain {kind}");
+        assert!(reference.contains(&format!("| `{kind}` |")), "problems.md does not explain {kind}");
     }
+    let page = include_str!("../../../../../docs/guides/repair.md");
     let paragraph = |beginning: &str| -> BTreeSet<&str> {
         let found = page.split("\n\n").find(|paragraph| paragraph.starts_with(beginning)).unwrap();
         found.split('`').filter(|word| kinds.contains(word)).collect()
