@@ -1,4 +1,4 @@
-"""An operator who types the commands of docs/guides/sharding.md, and counts them."""
+"""An operator who types the commands of the guides in docs/guides, and counts them."""
 
 import re
 import subprocess
@@ -9,12 +9,12 @@ from harness.steps import require
 
 from guide.hosts import Host
 
-PAGE = ROOT / "docs/guides/sharding.md"
+GUIDES = ROOT / "docs/guides"
 
 
-def block(heading: str, number: int = 0) -> list[tuple[str, str]]:
+def block(page: str, heading: str, number: int = 0) -> list[tuple[str, str]]:
     """The commands of a block in this section of the page, each with the place that its comment names."""
-    section = re.split(r"\n#+ ", PAGE.read_text().split(f"# {heading}\n")[1])[0]
+    section = re.split(r"\n#+ ", (GUIDES / page).read_text().split(f"# {heading}\n")[1])[0]
     lines = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[number].splitlines()
     return [(line.split("# on ")[0].strip(), line.split("# on ")[1]) for line in lines]
 
@@ -37,7 +37,7 @@ class Operator:
 
     def upgrade(self) -> None:
         """Follows the section on upgrades, whose first command keeps running and names the machines."""
-        (first, _), *on_named, last = block("Upgrade")
+        (first, _), *on_named, last = block("upgrade.md", "Upgrade the machines")
         self.typed += 1
         guide: subprocess.Popen[str] = self.hosts["host1"].begin(first, {"VERSION": self.version})
         said = ""
