@@ -1,4 +1,4 @@
-// Runs the JavaScript code of docs/guides/applications.md while a server is killed.
+// Runs the JavaScript code of docs/guides/recipes.md while a server is killed.
 // Arguments: the client library's directory, the page, and the addresses of the servers.
 // If the variable WITH_SESSIONS is set, it also runs the recipe for express-session, which needs connect-redis.
 const assert = require("node:assert");
@@ -57,6 +57,10 @@ async function main() {
     const values = await db.mget(...users);
     assert.deepStrictEqual([...copy].sort(), users.map((user, at) => [user, values[at]]).sort());
   }
+  // The change feed leaves out a value of this size.
+  await db.set("user:1", "x".repeat(2_000_000));
+  await recipes.follow(db, copy, position);
+  assert.strictEqual(copy.get("user:1").length, 2_000_000);
   assert.strictEqual(await db.get("account:mine"), "-600");
   assert.strictEqual(await db.llen("orders"), 150);
   await db.quit();

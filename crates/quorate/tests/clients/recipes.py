@@ -1,4 +1,4 @@
-"""Runs the Python code of docs/guides/applications.md while a server is killed. Arguments: the page, and the addresses of the servers."""
+"""Runs the Python code of docs/guides/recipes.md while a server is killed. Arguments: the page, and the addresses of the servers."""
 
 import re
 import sys
@@ -9,7 +9,7 @@ from quorate import Redis
 
 def main(page, servers):
     with open(page, encoding="utf-8") as file:
-        blocks = re.findall(r"```python\n(.*?)```", file.read().partition("## Recipes")[2], re.DOTALL)
+        blocks = re.findall(r"```python\n(.*?)```", file.read(), re.DOTALL)
     recipes = {"redis": redis}
     for block in blocks:
         exec(block, recipes)  # noqa: S102 (code of this repository)
@@ -35,6 +35,10 @@ def main(page, servers):
         position = recipes["follow"](db, copy, position)
         users = sorted(db.scan_iter("user:*", count=10_000))
         assert copy == dict(zip(users, db.mget(users), strict=True)), (copy, position)
+    # The change feed leaves out a value of this size.
+    db.set("user:1", "x" * 2_000_000)
+    recipes["follow"](db, copy, position)
+    assert len(copy["user:1"]) == 2_000_000
     assert db.get("account:mine") == "-600"
     assert db.lrange("orders", 0, -1) == [str(turn) for turn in range(1, 151)]
     print("all applications ok")

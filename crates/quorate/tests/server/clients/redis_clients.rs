@@ -103,7 +103,7 @@ fn the_javascript_package_runs_every_write_once() {
 
 #[test]
 fn the_recipes_of_the_manual_work_while_servers_die() {
-    let page = package("../docs/guides/applications.md");
+    let page = package("../docs/guides/recipes.md");
     run_while_all_servers_die(python(&[REDIS_PY], "recipes.py").arg(&page));
     run_while_all_servers_die(node_with_library(&[IOREDIS], "recipes.cjs").arg(&page));
 }
