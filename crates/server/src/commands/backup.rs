@@ -1,6 +1,6 @@
-//! `BACKUP`: a consistent copy of all data, which clients read in pieces. `docs/guides/backup.md` shows these
-//! commands. The archiver also uses the following command, in which `stored` is the replicated time in ms up
-//! to which it has stored everything:
+//! `BACKUP`: a consistent copy of all data, which clients read in pieces. The page
+//! `docs/reference/quorate-commands.md` shows these commands. The archiver also uses the following command,
+//! in which `stored` is the replicated time in ms up to which it has stored everything:
 //!
 //! ```text
 //! BACKUP LOG <index> <term> <count> <stored>
