@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn every_built_in_setup_is_valid_and_described_in_the_manual() {
-        let manual = include_str!("../../../docs/guides/faults.md");
+        let manual = include_str!("../../../docs/reference/fault-test.md");
         for (name, _) in BUILT_IN {
             assert_eq!(Setup::load(name).unwrap().name, *name);
             assert!(manual.contains(&format!("| `{name}` |")), "the manual lacks {name}");
