@@ -15,9 +15,7 @@ fn queues_with_our_packages_run_each_job_once() {
 #[test]
 fn the_recipe_for_express_session_works_while_servers_die() {
     let mut recipes = node_with_library(&NODE_APPLICATIONS, "recipes.cjs");
-    run_while_all_servers_die(
-        recipes.env("WITH_SESSIONS", "1").arg(package("../docs/guides/recipes.md")),
-    );
+    run_while_all_servers_die(recipes.env("WITH_SESSIONS", "1").arg(package("../docs/guides/recipes.md")));
 }
 
 #[test]
