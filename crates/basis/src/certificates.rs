@@ -87,7 +87,7 @@ fn explain(error: &pem::Error) -> anyhow::Error {
 /// The cryptography provider for all TLS connections.
 #[expect(
     deprecated,
-    reason = "the alternative takes minutes to compile, see docs/internals/decisions/0031-ring.md"
+    reason = "the alternative takes minutes to compile, see docs/internals/design/security.md"
 )]
 pub fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()

@@ -134,7 +134,7 @@ impl Leader {
 
     /// Whether no later leader can have committed anything before the follower's read began. The follower was
     /// in this term after the read began, and this leader still is. A later leader needs a vote from one of
-    /// them if they are a majority. Decision 65 has the proof.
+    /// them if they are a majority. `docs/internals/design/consensus.md` has the proof.
     ///
     /// The request says nothing about reads that began after it was sent, so it never counts for a round.
     fn needs_no_round(&self, node: &NodeState, reader: &Reader) -> bool {
