@@ -81,7 +81,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("`LATENCY`", "The only event is `command`, which covers the commands in `SLOWLOG`."),
     (
         "`OBJECT FREQ`",
-        "Always returns an error, also with an LFU policy, because each server has only an estimate.",
+        "Each server has its own estimate, so the command is an error in transactions and scripts.",
     ),
     (
         "`RESTORE`",
