@@ -328,6 +328,8 @@ fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let system = rustix::system::uname();
     let (name, release) = (system.sysname().to_string_lossy(), system.release().to_string_lossy());
+    // The rest is the name of a build.
+    let release = release.split('-').next().unwrap_or_default();
     format!("{model}, {cores} cores, {name} {release}")
 }
 
