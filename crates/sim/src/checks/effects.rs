@@ -178,6 +178,7 @@ impl ApplyObserver for Record {
                 | LoggedWrite::EndImport { .. }
                 | LoggedWrite::Migration(_)
                 | LoggedWrite::ChangeUsers(_)
+                | LoggedWrite::AddApplication(_)
                 | LoggedWrite::NoteArchive { .. }
                 | LoggedWrite::ForgetArchive
                 | LoggedWrite::NoteBackup(_)

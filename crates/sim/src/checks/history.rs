@@ -169,6 +169,7 @@ impl Outcome {
             | ReplyError::OtherUser
             | ReplyError::NeedsUpgrade { .. }
             | ReplyError::WrongRule(_)
+            | ReplyError::ApplicationRefused(_)
             | ReplyError::SequenceReused { .. } => Self::NotExecuted,
         }
     }
