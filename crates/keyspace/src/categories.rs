@@ -1,6 +1,6 @@
 //! The ACL categories of commands, by which users get permissions. The categories are those of Redis.
 
-use crate::commands::is_word;
+use crate::arguments::is_word;
 use crate::levels::{LEVEL_FIRST, LEVEL_OF_MODULE_TYPES, LEVEL_OF_MORE_CATEGORIES};
 
 /// A set of categories.

@@ -6,6 +6,7 @@
 
 mod builder;
 mod bulk_changes;
+mod charged;
 mod compact;
 mod deadlines;
 mod fields;
@@ -20,14 +21,13 @@ mod streams;
 
 use std::ops::Range;
 
+use crate::collection::charged::Charged;
 use crate::costs::{
-    CHANGED_ITEM_NS, CHANGED_SCORE_NS, Charged, FOUND_NS, SMALL_SET_NS, SORTED_KEY_NS, charge_for,
-    charge_for_next,
+    CHANGED_ITEM_NS, CHANGED_SCORE_NS, FOUND_NS, SMALL_SET_NS, SORTED_KEY_NS, charge_for, charge_for_next,
 };
 use crate::data_budget::charge_ns;
-use crate::database::Hasher;
+use crate::hashing::{Hasher, mix};
 use crate::tree::{Pair, Pairs, Tree, TreeBuilder, pair_bytes, put_length};
-use crate::value::mix;
 pub use builder::{BuiltCollection, CollectionBuilder};
 pub(crate) use deadlines::DEADLINE_MS_MAX;
 pub(crate) use found::Found;

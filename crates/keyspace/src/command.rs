@@ -96,11 +96,6 @@ impl Command {
         self.calls().iter().any(|call| call.spec.is_write())
     }
 
-    /// Whether the command waits if it finds nothing. `XREAD` and `XREADGROUP` do so only with `BLOCK`.
-    pub fn may_wait(&self) -> bool {
-        matches!(self, Self::Single(call) if call.spec.is_blocking() && call.spec.wait_ms(&call.arguments()).is_some())
-    }
-
     /// Whether this read can pass through the log, so that a session stores its reply. The read must have
     /// keys, and must neither wait, search nor run a script.
     pub fn is_storable_read(&self) -> bool {

@@ -20,6 +20,7 @@ mod counters;
 mod databases;
 mod dumps;
 mod expiry;
+mod feeds;
 mod field_expiry;
 mod field_ttls;
 mod functions;
@@ -33,6 +34,7 @@ mod lcs;
 mod lists;
 pub mod messages;
 mod object;
+mod read_forms;
 mod redelivery;
 mod references;
 mod scans;
@@ -48,6 +50,7 @@ mod trimming;
 mod waiting;
 mod zadd;
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -55,11 +58,13 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use quorate_resp::parse_integer;
 
+pub use crate::arguments::is_word;
 use crate::error::{CommandError, ErrorText};
+use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::spec::{Spec, WRITES};
+use crate::view::Context;
 pub(crate) use redelivery::time_to_claim_ms;
 pub(crate) use streams::{id_reply, known_id as stream_id, read_options};
-pub(crate) use waiting::timeout_ms;
 
 const FAMILIES: &[&[Spec]] = &[
     strings::COMMANDS,
@@ -186,11 +191,6 @@ pub fn memory_size(argument: &[u8]) -> Option<u64> {
     digits.parse::<u64>().ok()?.checked_mul(unit)
 }
 
-/// Compares an argument with a word in lower case, ignoring the case of the argument.
-pub fn is_word(argument: &[u8], word: &str) -> bool {
-    argument.eq_ignore_ascii_case(word.as_bytes())
-}
-
 fn integer(argument: &[u8]) -> Result<i64, CommandError> {
     parse_integer(argument).ok_or(ErrorText::NotAnInteger.into())
 }
@@ -211,6 +211,16 @@ fn clamped_range(start: i64, last: i64, length: usize) -> Range<usize> {
     let from_end = |place: i64| if place < 0 { place.saturating_add(length).max(0) } else { place };
     let (start, end) = (from_end(start), from_end(last).saturating_add(1).min(length));
     if start >= end { 0..0 } else { start as usize..end as usize }
+}
+
+/// The most bytes of an argument that an error text quotes.
+const SHOWN_BYTES_MAX: usize = 128;
+
+/// The part of an argument that an error text quotes. It is limited, because a script can cause the same
+/// error many times.
+fn shown<'a>(context: &Context, argument: &'a [u8]) -> Cow<'a, str> {
+    let length_max = if context.has_level(LEVEL_OF_REAL_WORK) { SHOWN_BYTES_MAX } else { usize::MAX };
+    String::from_utf8_lossy(&argument[..argument.len().min(length_max)])
 }
 
 #[cfg(test)]

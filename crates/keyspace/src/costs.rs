@@ -13,8 +13,6 @@ use std::num::NonZero;
 
 use crate::data_budget::{charge_ns, left_ns};
 use crate::error::{CommandError, ErrorText};
-use crate::spec::{Args, Spec};
-use crate::tree::{Between, Pair};
 
 /// Finding a key.
 pub(crate) const KEY_NS: u64 = 120;
@@ -58,9 +56,9 @@ pub(crate) const MESSAGE_NS: u64 = 150;
 pub(crate) const REMOVED_FIELD_NS: u64 = 450;
 pub(crate) const KEPT_FIELD_NS: u64 = 70;
 /// A command with more arguments than this is charged `FAR_KEY_NS` for each of its keys.
-const FEW_ARGUMENTS: usize = 1_000;
+pub(crate) const FEW_ARGUMENTS: usize = 1_000;
 /// An argument of a command.
-const ARGUMENT_NS: u64 = 50;
+pub(crate) const ARGUMENT_NS: u64 = 50;
 /// Decoding one text of a `RESTORE` payload, and putting it into a collection.
 pub(crate) const TEXT_NS: u64 = 170;
 /// An item of a reply.
@@ -90,25 +88,6 @@ pub(crate) fn charged(was_enough: bool) -> Result<(), CommandError> {
     if was_enough { Ok(()) } else { Err(ErrorText::TooMuchWork.into()) }
 }
 
-/// Charges the costs that follow from the arguments alone, so that a command that is bound to exceed its
-/// budget fails before it begins.
-#[inline]
-pub(crate) fn charge_arguments(spec: &Spec, arguments: &Args<'_>, bytes: usize) -> Result<(), CommandError> {
-    if arguments.len() > FEW_ARGUMENTS {
-        charge_for_keys(spec, arguments)?;
-    }
-    charged(charge_ns(arguments.len() as u64 * ARGUMENT_NS + ns_to_read(bytes)))
-}
-
-#[cold]
-fn charge_for_keys(spec: &Spec, arguments: &Args<'_>) -> Result<(), CommandError> {
-    let keys = spec.keys_in(arguments).count() as u64;
-    if spec.is_write() {
-        require(keys * CHANGED_FAR_KEY_NS)?;
-    }
-    charged(charge_ns(keys * FAR_KEY_NS))
-}
-
 /// Fails, and exhausts the budget, if less than `work_ns` is left. Otherwise charges nothing.
 pub(crate) fn require(work_ns: u64) -> Result<(), CommandError> {
     charged(work_ns <= left_ns() || charge_ns(work_ns))
@@ -116,7 +95,7 @@ pub(crate) fn require(work_ns: u64) -> Result<(), CommandError> {
 
 /// The cost of reading these bytes once.
 #[inline]
-fn ns_to_read(bytes: usize) -> u64 {
+pub(crate) fn ns_to_read(bytes: usize) -> u64 {
     (bytes / READ_BYTES_PER_NS) as u64
 }
 
@@ -137,36 +116,3 @@ pub(crate) fn charge_to_read(bytes: usize) -> bool {
 pub(crate) fn charge_for_next(bytes: usize) -> bool {
     charge_ns(NEXT_NS + (bytes / READ_BYTES_PER_NS) as u64)
 }
-
-/// An iterator that charges for each pair, and ends early if the budget is exhausted.
-pub(crate) struct Charged<'a> {
-    pairs: Between<'a>,
-    is_huge: bool,
-}
-
-impl<'a> Charged<'a> {
-    /// Charges for finding the first pair. The pairs of a huge collection cost more.
-    pub(crate) fn new(pairs: Between<'a>, is_huge: bool) -> Self {
-        charge_ns(FOUND_NS);
-        Self { pairs, is_huge }
-    }
-}
-
-impl<'a> Iterator for Charged<'a> {
-    type Item = Pair<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Pair<'a>> {
-        let (key, value) = self.pairs.next()?;
-        let bytes = key.len() + value.len();
-        let is_within_budget =
-            if self.is_huge { charge_ns(ns_to_check(1, bytes)) } else { charge_for_next(bytes) };
-        is_within_budget.then_some((key, value))
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        self.pairs.size_hint()
-    }
-}
-
-impl ExactSizeIterator for Charged<'_> {}

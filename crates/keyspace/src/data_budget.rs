@@ -20,7 +20,7 @@ mod portions;
 
 use std::cell::Cell;
 
-use crate::view::{WORK_MAX, WORK_NS};
+use crate::limits::{WORK_MAX, WORK_NS};
 pub(crate) use portions::in_portions;
 
 /// The most work of one command or transaction. The largest commands in real use need up to two thirds of

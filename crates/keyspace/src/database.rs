@@ -6,12 +6,11 @@
 
 use std::sync::Arc;
 
-use siphasher::sip::SipHasher13;
-
 use crate::KEY_TABLES;
 use crate::collection::Collection;
 use crate::deadlines::{Deadlines, Due};
 use crate::discarded::Discarded;
+use crate::hashing::{Hasher, mix};
 use crate::indexes::Indexes;
 use crate::key_table::KeyTable;
 use crate::key_tables::KeyTables;
@@ -19,22 +18,7 @@ use crate::keyspace::Halves;
 use crate::record::Record;
 use crate::sizes::Sizes;
 use crate::slot::Slot;
-use crate::value::{Meta, mix};
-
-/// Gives each key its hash, which determines its key table. All servers use the same secret seed, so that
-/// `SCAN` can continue on another server, and clients cannot choose keys with equal hashes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Hasher(SipHasher13);
-
-impl Hasher {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(SipHasher13::new_with_keys(mix(seed), mix(!seed)))
-    }
-
-    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
-        self.0.hash(key)
-    }
-}
+use crate::value::Meta;
 
 /// A key with its hash.
 #[derive(Clone, Copy)]

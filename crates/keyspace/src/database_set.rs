@@ -1,11 +1,9 @@
-//! Which databases a command uses, for the ACL rule `db=`.
+//! A set of databases, such as those that a command uses, or those that the ACL rule `db=` allows.
 
 use quorate_resp::parse_integer;
 
 use crate::DATABASES;
-use crate::feed::Feed;
-use crate::flags::Flags;
-use crate::spec::{Args, Keys, Spec};
+use crate::arguments::Args;
 
 /// A set of databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,22 +62,5 @@ impl DatabaseSet {
     /// The numbers in ascending order.
     pub fn numbers(self) -> impl Iterator<Item = u8> {
         (0..DATABASES as u8).filter(move |number| self.0 >> number & 1 == 1)
-    }
-}
-
-impl Spec {
-    /// The databases that the command uses with these arguments, if the client has selected `current`.
-    pub fn databases(&self, current: u8, arguments: &Args<'_>) -> DatabaseSet {
-        let of_key = |key: &&[u8]| DatabaseSet::of(Feed::of(key).map_or(current, |feed| feed.parts().0));
-        let own = if self.has(Flags::ALL_DATABASES) {
-            DatabaseSet::ALL
-        } else if self.has(Flags::READS_FEEDS) {
-            self.keys_in(arguments).map(of_key).fold(DatabaseSet::NONE, DatabaseSet::and)
-        } else if self.keys != Keys::NONE || self.has(Flags::WHOLE_DATABASE.and(Flags::USES_INDEXES)) {
-            DatabaseSet::of(current)
-        } else {
-            DatabaseSet::NONE
-        };
-        own.and((self.named_databases)(arguments))
     }
 }

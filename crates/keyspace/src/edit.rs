@@ -10,6 +10,7 @@
 mod chunks;
 mod collections;
 mod growth;
+mod import;
 mod indexes;
 mod plain_bytes;
 mod scripts;
@@ -44,7 +45,7 @@ use crate::view::{Context, View};
 use chunks::OwnChunks;
 pub(crate) use collections::ITEM_WORK;
 use growth::excess_of_databases;
-pub(crate) use plain_bytes::Flips;
+pub(crate) use scripts::edition_of;
 
 /// The deadline that a key gets when it is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

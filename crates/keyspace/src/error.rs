@@ -2,11 +2,7 @@
 //! becomes part of the replicated state when a session stores it, and is stored by its code, never by its
 //! text.
 
-use std::borrow::Cow;
 use std::fmt;
-
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::view::Context;
 
 /// Why a command changed nothing. Displays as the error reply, which begins with its class, such as `ERR` or
 /// `WRONGTYPE`.
@@ -576,16 +572,6 @@ fn write_full_database(f: &mut fmt::Formatter<'_>, database: u8, limit: u64) -> 
         f,
         "OOM command not allowed when used memory > 'maxmemory': database {database} has reached its limit of {limit} bytes. Delete keys, or raise the limit: see `quorate databases set --help`"
     )
-}
-
-/// The most bytes of an argument that an error text quotes.
-const SHOWN_BYTES_MAX: usize = 128;
-
-/// The part of an argument that an error text quotes. It is limited, because a script can cause the same
-/// error many times.
-pub(crate) fn shown<'a>(context: &Context, argument: &'a [u8]) -> Cow<'a, str> {
-    let length_max = if context.has_level(LEVEL_OF_REAL_WORK) { SHOWN_BYTES_MAX } else { usize::MAX };
-    String::from_utf8_lossy(&argument[..argument.len().min(length_max)])
 }
 
 fn name_of(command: u16) -> &'static str {

@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 
-use crate::commands::is_word;
+use crate::arguments::is_word;
 use crate::levels::LEVEL_OF_EXTENSIONS;
 use crate::view::Context;
 

@@ -30,9 +30,9 @@ use smallvec::SmallVec;
 
 use crate::costs::charge_for;
 use crate::data_budget::{charged_ns, is_exceeded};
-use crate::database::{Database, Hasher};
+use crate::database::Database;
+use crate::hashing::{Hasher, mix};
 use crate::prefixes::Prefixes;
-use crate::value::mix;
 pub use encoding::{INDEX_HEADS_BYTES_MAX, IndexHeads};
 use extraction::{Cause, Occasion};
 use index::{CURSOR_END, Index, Update};

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::hint::black_box;
 
-use crate::database::Hasher;
+use crate::hashing::Hasher;
 use crate::page::{Page, PageBuilder, Place, Records, tag_of};
 use crate::record::Record;
 use crate::slot::Slot;

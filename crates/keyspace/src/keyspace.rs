@@ -1,4 +1,4 @@
-//! All databases, and how commands run on them.
+//! All databases, with the replicated time and the number of writes.
 
 mod database_limits;
 mod eviction;
@@ -8,45 +8,28 @@ mod index_builds;
 mod index_status;
 mod indexing;
 mod parting;
-mod prefetch;
-mod reads;
 mod totals;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::command::{Call, Command, Transaction, WatchedKey};
-use crate::costs::{CHANGED_FAR_KEY_NS, charge_arguments, require};
-use crate::database::{Database, Hashed, Hasher, Removed, is_expired, key_table_of};
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
+use crate::database::{Database, Hashed, Removed, is_expired};
+use crate::hashing::Hasher;
 use crate::history::History;
-use crate::levels::LEVEL_OF_CHEAPER_WORK;
 use crate::news::{Changed, News, Published, Wanted};
 use crate::record::Record;
-use crate::reply::Reply;
 
 pub use crate::discarded::Discarded;
 use crate::scripts::Scripts;
 use crate::slot::Slot;
 use crate::slots::Placement;
-use crate::spec::{Args, Function, Spec};
 use crate::value::{Meta, Value};
-use crate::view::{Context, FULL_DISK, View};
 use crate::{DATABASES, KEY_TABLES};
 pub(crate) use database_limits::LimitsBefore;
 pub use database_limits::{DatabaseLimits, LimitTable};
 pub use import::Imported;
 pub use index_builds::build_reserve;
 pub use index_status::IndexStatus;
-pub(crate) use indexing::IndexRefusal;
 pub use parting::{Halves, Parting, PartingStage};
-pub use prefetch::PREFETCHED_MAX;
-
-/// A transaction with more writes than this is checked against the budget before it runs. Part of the log
-/// format.
-const FEW_CHANGES: u64 = 1_000;
 
 /// All keys and values.
 #[derive(Clone, Debug)]
@@ -260,169 +243,20 @@ impl Keyspace {
         values.map(|value| (value.key(), value))
     }
 
-    /// The record that `WATCH` keeps about a key.
-    pub fn watch(&self, database: u8, key: &[u8]) -> WatchedKey {
-        let version = self.get(database, key).map_or(0, |value| value.meta().version);
-        WatchedKey { database, key: Bytes::copy_from_slice(key), version, observed: self.version }
-    }
-
-    /// The reply for a transaction that must not run because of its watched keys. `None` if it may run.
-    fn refusal_of(&self, watched: &[WatchedKey], context: &Context) -> Option<Reply> {
-        let touched =
-            watched.iter().try_for_each(|it| context.touched.key(self.placement, it.database, &it.key));
-        match touched {
-            Ok(()) => (!watched.iter().all(|watched| self.is_unchanged(watched))).then_some(Reply::NilArray),
-            Err(error) => Some(Reply::Error(error)),
-        }
-    }
-
-    #[inline(always)]
-    fn check_slots(&self, call: &Call, arguments: &Args<'_>, context: &Context) -> Result<(), CommandError> {
-        if self.placement.is_alone() {
-            return Ok(());
-        }
-        context.touched.arguments(self.placement, (call.spec, call.database), arguments)
-    }
-
-    fn is_unchanged(&self, WatchedKey { database, key, version, observed }: &WatchedKey) -> bool {
-        let hash = self.hasher.hash(key);
-        let database = self.database(*database);
-        match database.find(hash, key) {
-            // After `SWAPDB`, another key could have the same version.
-            Some(value) if !is_expired(value.meta, self.now_ms) => {
-                value.meta().version == *version && database.emptied <= *observed
-            }
-            // The key is missing. If it was missing at `WATCH`, it must not have existed since.
-            expired => {
-                let removed = database.key_table(key_table_of(hash)).map_or(0, |key_table| key_table.removed);
-                let last = expired.map_or(0, |value| value.meta().version);
-                *version == 0 && removed.max(last).max(database.emptied) <= *observed
-            }
-        }
-    }
-
     // --- writing ---
 
-    /// Checks the arguments of a command without running it, so that most mistakes need no log entry.
-    ///
-    /// # Errors
-    /// The error that the command would return on any state.
-    pub fn check(call: &Call, context: &Context) -> Result<(), CommandError> {
-        let arguments = call.arguments();
-        check_keys_of(call, &arguments, context)?;
-        let result = match call.spec.run {
-            Function::Read(run) => run(&View::new(None, context, call.database), &arguments),
-            Function::Write(run) => {
-                let mut edit = Edit::new(None, context, false);
-                edit.begin(call.spec, call.database);
-                run(&mut edit, &arguments)
-            }
-            Function::Server => unreachable!("the server answers it"),
-        };
-        match result {
-            // The command has found no mistake before it needed the data.
-            Ok(_) | Err(CommandError::Plain(ErrorText::NeedsData)) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Runs a command or a transaction from the log.
-    pub fn write(&mut self, command: &Command, context: &Context) -> Reply {
-        self.write_within(command, context, None)
-    }
-
-    fn run_write(&mut self, command: &Command, context: &Context, room: Option<u64>) -> Reply {
-        let bytes_max = room.map(|room| self.used_by(context) + room);
-        if command.grows()
-            && let Err(error) = self.check_memory(context)
-        {
-            return Reply::Error(error);
-        }
-        let _lit = context.data_budget().light();
-        match command {
-            Command::Single(call) => {
-                if let Err(error) = self.check_database_for(call.spec, call.database) {
-                    return Reply::Error(error);
-                }
-                self.version += 1;
-                context.begin_single(call.spec);
-                let is_undone = call.spec.is_undone() || bytes_max.is_some() || self.changes_index(call);
-                let mut edit = Edit::new(Some(self), context, is_undone);
-                let result = run(&mut edit, call);
-                let mut result = edit.bounded(command, result);
-                if bytes_max.is_some() || context.reply_bytes_max.is_some() {
-                    result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
-                }
-                edit.update_indexes(command, &mut result);
-                edit.end(result.is_ok());
-                result.into()
-            }
-            Command::Transaction(transaction) => {
-                self.run_transaction(command, transaction, context, bytes_max)
-            }
-        }
-    }
-
-    /// Runs all commands or none. As in Redis, the other commands still run if one fails with an ordinary
-    /// error.
-    fn run_transaction(
-        &mut self,
-        command: &Command,
-        transaction: &Transaction,
-        context: &Context,
-        bytes_max: Option<u64>,
-    ) -> Reply {
-        if let Some(reply) = self.refusal_of(&transaction.watched, context) {
-            return reply;
-        }
+    /// Counts a write command. The keys that it changes get the new number as their version.
+    pub(crate) fn count_write(&mut self) {
         self.version += 1;
-        let changes = transaction.commands.iter().filter(|call| call.spec.is_write()).count() as u64;
-        if let Err(error) = require(changes.saturating_sub(FEW_CHANGES) * CHANGED_FAR_KEY_NS) {
-            return Reply::Error(error);
-        }
-        let mut replies = Vec::with_capacity(transaction.commands.len());
-        let mut edit = Edit::new(Some(self), context, true);
-        for call in &transaction.commands {
-            let checked = edit.check_memory_for(call.spec, call.database);
-            let result = checked.and_then(|()| run(&mut edit, call)).and_then(|reply| {
-                // The reply shares the bytes of the key, so a later change of the key has to copy them.
-                context.charge_bytes(reply.value_bytes())?;
-                Ok(reply)
-            });
-            match result {
-                Err(error) if error.undoes() || error.lacks_room() => {
-                    edit.end(false);
-                    return Reply::Error(of_transaction(error, replies.len(), transaction, context));
-                }
-                result => replies.push(result.into()),
-            }
-        }
-        let result = edit.bounded(command, context.checked_all(replies));
-        let mut result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
-        edit.update_indexes(command, &mut result);
-        edit.end(result.is_ok());
-        result.into()
     }
 
-    /// All accounted memory, at the format level of this command.
-    pub(crate) fn used_by(&self, context: &Context) -> u64 {
-        self.used_bytes(context.level()).into_iter().sum()
-    }
-
-    /// Fails if a command that makes the data larger may not run, because memory or a disk is full.
-    pub(crate) fn check_memory(&self, context: &Context) -> Result<(), CommandError> {
-        let limit = context.limits.memory_bytes_max;
-        if limit == FULL_DISK {
-            return Err(ErrorText::DiskFull.into());
-        }
-        if limit == 0 {
-            return Ok(());
-        }
-        let used = self.used_by(context) + context.limits.other_bytes;
-        if used > limit { Err(CommandError::OutOfMemory { used, limit }) } else { Ok(()) }
+    /// Sets the replicated time without expiring anything. Returns the old time.
+    pub(crate) fn replace_time(&mut self, now_ms: u64) -> u64 {
+        std::mem::replace(&mut self.now_ms, now_ms)
     }
 
     /// The hash of a key.
+    #[inline]
     pub fn hash(&self, key: &[u8]) -> u64 {
         self.hasher.hash(key)
     }
@@ -501,46 +335,3 @@ impl Keyspace {
 }
 
 const _: () = assert!(KEY_TABLES.is_power_of_two() && DATABASES <= 16);
-
-/// The error of a transaction that ends with `error` after `done` commands. If they have used a part of the
-/// budget, the advice for the last command might not help.
-fn of_transaction(
-    error: CommandError,
-    done: usize,
-    transaction: &Transaction,
-    context: &Context,
-) -> CommandError {
-    if done == 0 || !error.is_for_one_command() || !context.has_level(LEVEL_OF_CHEAPER_WORK) {
-        return error;
-    }
-    CommandError::TooManyCommands { commands: transaction.commands.len() as u64, fitting: done as u64 }
-}
-
-/// Runs one command of the log.
-fn run(edit: &mut Edit<'_>, call: &Call) -> Result<Reply, CommandError> {
-    let arguments = call.arguments();
-    check_keys_of(call, &arguments, edit.context)?;
-    charge_arguments(call.spec, &arguments, call.bytes())?;
-    edit.view().state()?.check_slots(call, &arguments, edit.context)?;
-    edit.check_import(call.spec, call.database)?;
-    edit.begin(call.spec, call.database);
-    let result = match call.spec.run {
-        Function::Read(run) => run(&edit.view(), &arguments),
-        Function::Write(run) => run(edit, &arguments),
-        Function::Server => unreachable!("the log has no such commands"),
-    };
-    edit.context.checked(result)
-}
-
-fn check_keys_of(call: &Call, arguments: &Args<'_>, context: &Context) -> Result<(), CommandError> {
-    let may_be_too_long = call.bytes() as u64 > context.limits.key_bytes_max;
-    if may_be_too_long { check_keys(call.spec, arguments, context) } else { Ok(()) }
-}
-
-pub(crate) fn check_keys(spec: &Spec, arguments: &Args<'_>, context: &Context) -> Result<(), CommandError> {
-    let limit = context.limits.key_bytes_max;
-    match spec.keys_in(arguments).map(|key| key.len() as u64).find(|bytes| *bytes > limit) {
-        Some(bytes) => Err(CommandError::KeyTooLarge { bytes, limit }),
-        None => Ok(()),
-    }
-}

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use crate::DATABASES;
 use crate::collection::Kind;
-use crate::database::{Account, Database, Hasher, field_deadline, key_table_of};
+use crate::database::{Account, Database, field_deadline, key_table_of};
 use crate::deadlines::Deadlines;
+use crate::hashing::Hasher;
 use crate::history::Chunk;
 use crate::indexes::{EntriesSnapshot, IndexHeads};
 use crate::key_table::KeyTable;

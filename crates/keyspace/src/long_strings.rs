@@ -8,13 +8,10 @@ use std::borrow::Cow;
 use crate::costs::charged;
 use crate::error::CommandError;
 use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_WORK};
+pub use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::record::Record;
 use crate::view::{BYTES_PER_WORK, Context, ESTIMATED_BYTES_MAX};
 
-/// The most bytes of a value in a command. Its log entry must fit into one record of the log.
-pub const VALUE_BYTES_MAX: u64 = 30 << 20;
-/// The most bytes of a string that commands such as `SETBIT` and `APPEND` change in place, as in Redis.
-pub const STRING_BYTES_MAX: u64 = 512 << 20;
 /// Below [`VALUE_BYTES_MAX`], a string can grow to this many times the limit of a value.
 const STRING_VALUES: u64 = 2;
 

@@ -7,8 +7,9 @@ use std::borrow::Cow;
 
 use crate::collection::{Collection, Found, Kind, Packed};
 use crate::costs::{charge_for, charge_to_read};
+use crate::hashing::mix;
 use crate::value::large::{CHUNK_BYTES, Large, chunk_digest};
-use crate::value::{Body, Meta, More, Value, mix};
+use crate::value::{Body, Meta, More, Value};
 
 /// A key with its value, version and deadline. It borrows from the keyspace; the result of [`Record::value`]
 /// can be kept.

@@ -6,8 +6,9 @@ use crate::costs::{ITEM_NS, charge_for};
 use crate::data_budget::charge_bytes;
 use crate::encoded_list::EncodedList;
 use crate::error::CommandError;
+use crate::hashing::mix;
 use crate::hits::Hits;
-use crate::value::{Value, mix};
+use crate::value::Value;
 
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]

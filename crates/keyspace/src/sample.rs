@@ -5,9 +5,9 @@ use crate::KEY_TABLES;
 use crate::database::Database;
 use crate::database_set::DatabaseSet;
 use crate::eviction_policy::EvictionPolicy;
+use crate::hashing::mix;
 use crate::keyspace::Keyspace;
 use crate::record::Record;
-use crate::value::mix;
 
 /// The maximum number of random keys that are examined to find a key with a TTL.
 const TRIES: u64 = 16;

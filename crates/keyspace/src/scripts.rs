@@ -7,6 +7,7 @@
 
 pub(crate) mod dump;
 pub(crate) mod inside;
+pub(crate) mod interpreter;
 pub(crate) mod libraries;
 pub(crate) mod replies;
 pub(crate) mod run;
@@ -25,10 +26,9 @@ use sha1::{Digest, Sha1};
 
 use crate::data_budget::{charge_ns, is_exceeded};
 use crate::error::{CommandError, ErrorText};
+use crate::hashing::mix;
 use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 use crate::tree::Tree;
-use crate::value::mix;
-use crate::view::Context;
 pub use inside::is_for_server;
 use libraries::Library;
 use shares::{ScriptOwner, Shares, digest_with};
@@ -143,16 +143,6 @@ impl Script {
 
 pub(crate) fn name_of(text: &[u8]) -> Name {
     Sha1::digest(text).into()
-}
-
-/// The edition of Lua (the version of the interpreter's behaviour) for the format level of this command.
-pub(crate) fn edition_of(context: &Context) -> Edition {
-    match context.level() {
-        _ if context.has_extensions() => Edition::Extended,
-        LEVEL_OF_REAL_WORK.. => Edition::Exact,
-        LEVEL_OF_DATA_BUDGETS.. => Edition::Second,
-        _ => Edition::First,
-    }
 }
 
 fn compile(text: &[u8], edition: Edition) -> Result<Compiled, String> {
@@ -310,19 +300,20 @@ impl Scripts {
         [self.libraries.len(), self.function_count]
     }
 
-    /// Adds a library, or replaces the library with the same name.
+    /// Adds a library, or replaces the library with the same name. `level` is the format level of the log.
     pub(crate) fn add_library(
         &mut self,
         mut library: Library,
         replaces: bool,
-        context: &Context,
+        owner: Option<ScriptOwner>,
+        level: u16,
     ) -> Result<(), String> {
         let old = self.take_library(&library.name);
         if old.is_some() && !replaces {
             return Err(format!("Library '{}' already exists", library.name));
         }
         // Lower format levels charge for looking up each function in each library.
-        let asked = if context.has_level(LEVEL_OF_REAL_WORK) { 1 } else { self.libraries.len() };
+        let asked = if level >= LEVEL_OF_REAL_WORK { 1 } else { self.libraries.len() };
         charge_ns(COPIED_NS * (library.functions.len() * asked) as u64);
         for function in &library.functions {
             if is_exceeded() {
@@ -332,7 +323,7 @@ impl Scripts {
                 return Err(format!("Function {} already exists", String::from_utf8_lossy(&function.name)));
             }
         }
-        library.owner = context.script_owner;
+        library.owner = owner;
         // A new version that is no larger must fit, also if other users have added scripts since.
         let grows = old.is_none_or(|old| old.bytes() < library.bytes());
         if grows && !self.shares.allow(library.owner, library.bytes(), self.bytes - self.remembered_bytes) {
@@ -534,7 +525,7 @@ impl fmt::Debug for Scripts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::Limits;
+    use crate::levels::LEVEL_MAX;
 
     fn script(text: &str) -> Arc<Script> {
         Arc::new(Script::new(name_of(text.as_bytes()), text.as_bytes()))
@@ -600,9 +591,8 @@ mod tests {
             scripts.remember(script(&padded(&format!("return {number}"))), number);
         }
         let text = padded("#!lua name=l\nredis.register_function('f', function() end)");
-        let limits = Limits { key_bytes_max: 0, value_bytes_max: 0, memory_bytes_max: 0, other_bytes: 0 };
-        let context = Context::new(limits, 0, 1);
-        assert_eq!(scripts.add_library(Library::run(text.as_bytes()).unwrap(), false, &context), Ok(()));
+        let library = Library::run(text.as_bytes()).unwrap();
+        assert_eq!(scripts.add_library(library, false, None, LEVEL_MAX), Ok(()));
         assert!(scripts.bytes() <= SCRIPTS_BYTES_MAX && scripts.remembered.len() == 6);
     }
 

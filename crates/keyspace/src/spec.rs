@@ -3,9 +3,10 @@
 
 use quorate_resp::parse_integer;
 
+pub use crate::arguments::Args;
+use crate::arguments::is_word;
 use crate::categories::Categories;
 use crate::collection::Kind;
-use crate::commands::{is_word, read_options, timeout_ms};
 use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::CommandError;
@@ -16,9 +17,6 @@ use crate::levels::{LEVEL_OF_EXTENSIONS, LEVEL_OF_RELEASE};
 use crate::news::Route;
 use crate::reply::Reply;
 use crate::view::View;
-
-/// The arguments of a command without its name (and without the name of its subcommand).
-pub type Args<'a> = [&'a [u8]];
 
 /// The result of the function of a command.
 pub type CommandResult = Result<Reply, CommandError>;
@@ -413,24 +411,25 @@ impl Spec {
         needs
     }
 
+    /// The databases that the command uses with these arguments, if the client has selected `current`.
+    pub fn databases(&self, current: u8, arguments: &Args<'_>) -> DatabaseSet {
+        let of_key = |key: &&[u8]| DatabaseSet::of(Feed::of(key).map_or(current, |feed| feed.parts().0));
+        let own = if self.has(Flags::ALL_DATABASES) {
+            DatabaseSet::ALL
+        } else if self.has(Flags::READS_FEEDS) {
+            self.keys_in(arguments).map(of_key).fold(DatabaseSet::NONE, DatabaseSet::and)
+        } else if self.keys != Keys::NONE || self.has(Flags::WHOLE_DATABASE.and(Flags::USES_INDEXES)) {
+            DatabaseSet::of(current)
+        } else {
+            DatabaseSet::NONE
+        };
+        own.and((self.named_databases)(arguments))
+    }
+
     /// The most access that the command needs to its first key and to all other keys, with any options.
     pub fn access_max(&self) -> [Access; 2] {
         // These dummy arguments need the most access: with them, `SET` also reads, and `BITFIELD` writes.
         (self.access)(&[b"", b"", b"get"])
-    }
-
-    /// How long a client waits with these arguments if there is no element; 0 = forever. `None` if the client
-    /// does not wait.
-    pub fn wait_ms(&self, arguments: &Args<'_>) -> Option<u64> {
-        if self.waits_for? == Kind::Stream {
-            let (options, wait_ms) = read_options(None, arguments, self.is_write()).ok()?;
-            // A consumer that asks for its pending entries never waits.
-            let is_new = |id: &&[u8]| **id == *b">";
-            return wait_ms.filter(|_| options.group.is_none() || options.ids.iter().all(is_new));
-        }
-        let is_first = self.has(Flags::TIMEOUT_FIRST);
-        let timeout = if is_first { arguments.first() } else { arguments.last() };
-        timeout_ms(timeout?).ok()
     }
 
     /// Whether the command can make its client wait.

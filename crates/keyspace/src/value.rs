@@ -5,6 +5,7 @@ pub(crate) mod builder;
 pub(crate) mod large;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use triomphe::Arc;
@@ -54,15 +55,6 @@ pub struct Meta {
     pub version: u64,
     /// The replicated time in milliseconds at which the key expires; 0 = never.
     pub deadline_ms: u64,
-}
-
-/// Spreads every bit of its input over all bits of its output (the last steps of `splitmix64`). The function
-/// is a bijection, so a sum of its results is a digest that does not depend on the order of the inputs.
-pub fn mix(input: u64) -> u64 {
-    let mut bits = input.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
 }
 
 impl Body {
@@ -174,4 +166,12 @@ impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\"", self.to_bytes().escape_ascii())
     }
+}
+
+/// A change of single bits all over a value.
+pub(crate) struct Flips {
+    /// The value is first extended to this length with zeros. It must not be longer already.
+    pub(crate) length: usize,
+    /// For each byte that changes, by its offset: the bits that change.
+    pub(crate) masks: BTreeMap<usize, u8>,
 }

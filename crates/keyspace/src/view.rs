@@ -26,41 +26,19 @@ use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
 use crate::extensions::Extensions;
+use crate::hashing::mix;
 use crate::keyspace::Keyspace;
 use crate::levels::{
     LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_EXTENSIONS, LEVEL_OF_LARGE_COLLECTIONS,
     LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE,
 };
+pub use crate::limits::{FULL_DISK, Limits, WORK_MAX, WORK_NS};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::scripts::shares::ScriptOwner;
-use crate::slots::Touched;
 use crate::spec::{Access, Args, CommandResult, Spec};
-use crate::value::mix;
+use crate::touched::Touched;
 
-/// The limits that decide whether a command runs. They are part of the replicated state or of the log entry,
-/// so they are the same on all servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// The most bytes of a key.
-    pub key_bytes_max: u64,
-    /// The most bytes of a value.
-    pub value_bytes_max: u64,
-    /// The most memory of the whole state in bytes; 0 = no limit, [`FULL_DISK`] = a disk is full.
-    pub memory_bytes_max: u64,
-    /// The part of that memory that is used for things other than keys.
-    pub other_bytes: u64,
-}
-
-/// A special value of the memory limit: a disk that the group needs is full, so nothing may add data, not
-/// even inside scripts. It is used only at format levels whose log can contain scripts.
-pub const FULL_DISK: u64 = u64::MAX;
-
-/// The most work that one command or transaction may estimate at format levels below [`LEVEL_OF_REAL_WORK`].
-/// One unit takes about 0.1 microseconds: a key that is examined, or 100 bytes that are copied or compared.
-pub const WORK_MAX: u64 = 2_000_000;
-/// Nanoseconds of one unit of work.
-pub const WORK_NS: u64 = 100;
 /// A limit for work that no estimate of a command can reach.
 const ANY_WORK: u64 = u64::MAX / 2;
 /// The number of bytes that count as one unit of work.

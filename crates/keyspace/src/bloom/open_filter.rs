@@ -6,9 +6,9 @@ use super::hash::ItemHash;
 use super::{FILTER_HEAD_BYTES, Filter, LAYER_HEAD_BYTES, LAYERS_MAX, Layer, bytes_at};
 use crate::costs::{charge_for, charged};
 use crate::data_budget::{charge_bytes, charge_ns};
-use crate::edit::Flips;
 use crate::error::{CommandError, ErrorText};
 use crate::record::Record;
+use crate::value::Flips;
 
 /// The cost of hashing an item besides its bytes, and of its place in the reply.
 const ITEM_NS: u64 = 400;

@@ -12,7 +12,7 @@ use std::ops::Range;
 use super::{Collection, HASH_BYTES, Kind, SCORE_BYTES, digest_of, hash_of, score_to_bytes};
 use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS, ns_to_check, require};
 use crate::data_budget::{charge_bytes, charge_ns};
-use crate::database::Hasher;
+use crate::hashing::Hasher;
 use crate::tree::{Pair, Tree, TreeBuilder, put_length};
 
 /// The most bytes of a collection that `fill_leaves` rebuilds. Unlike the other thresholds, this limit is not

@@ -11,9 +11,9 @@ use smallvec::SmallVec;
 
 use super::packed::{BYTES_MAX, HEAD_BYTES, ITEMS_MAX, head};
 use super::{HASH_BYTES, Kind, Packed, digest_of, hash_of, with_hash};
+use crate::arguments::Args;
 use crate::costs::{CHANGED_ITEM_NS, charge_for};
-use crate::database::Hasher;
-use crate::spec::Args;
+use crate::hashing::Hasher;
 use crate::tree::{Pair, Pairs, pair_bytes, put};
 
 /// The block of a hash while it changes.

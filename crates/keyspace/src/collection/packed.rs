@@ -26,7 +26,7 @@ use super::{
     Collection, HASH_BYTES, Kind, SCORE_BYTES, hash_of, score_from_bytes, score_to_bytes, whole_digest,
 };
 use crate::costs::OPENED_ITEM_NS;
-use crate::database::Hasher;
+use crate::hashing::Hasher;
 use crate::tree::{Pairs, Tree, put, put_length, take_length};
 
 /// A collection with more items or bytes is not packed.

@@ -24,7 +24,8 @@ use smallvec::SmallVec;
 
 use super::compact::{put_text, take_text};
 use super::{Collection, Kind, digest_of};
-use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, Charged, FIELD_NS, FOUND_NS, charge_for};
+use crate::collection::charged::Charged;
+use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, FIELD_NS, FOUND_NS, charge_for};
 use crate::data_budget::charge_ns;
 use crate::tree::{Tree, put_length, take_length};
 

@@ -8,8 +8,9 @@ use super::consumer_groups::{
 use super::streams::{id, id_reply, interval, write};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Consumer, Group, Id, Kind};
+use crate::commands::shown;
 use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText, shown};
+use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Spec};
 use crate::view::Context;

@@ -8,9 +8,10 @@ use super::streams::{
 };
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Kind, Portion};
+use crate::commands::shown;
 use crate::costs::{CHANGED_SCORE_NS, require};
 use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText, shown};
+use crate::error::{CommandError, ErrorText};
 use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_EXACT_DELIVERIES, LEVEL_OF_LARGE_COLLECTIONS};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};

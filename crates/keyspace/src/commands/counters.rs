@@ -220,7 +220,7 @@ impl Large {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::Limits;
+    use crate::limits::Limits;
 
     /// The expected sums are those of Redis 7.0.
     const LARGE: &[(&str, &str, &str)] = &[

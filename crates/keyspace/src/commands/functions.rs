@@ -6,18 +6,20 @@ use std::sync::Arc;
 use super::scripting::{RUNS, split};
 use super::{FCALL_RO, is_word, syntax};
 use crate::categories::Categories;
+use crate::commands::shown;
 use crate::costs::{FOUND_NS, ITEM_NS};
 use crate::data_budget::charge_ns;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText, shown};
+use crate::edit::{Edit, edition_of};
+use crate::error::{CommandError, ErrorText};
 use crate::glob::{matches, steps_per_byte};
 use crate::levels::LEVEL_OF_REAL_WORK;
 use crate::reply::Reply;
 use crate::scripts::inside::Data;
+use crate::scripts::interpreter::STEPS_PER_WORK;
 use crate::scripts::libraries::Library;
 use crate::scripts::libraries::flags_of;
-use crate::scripts::run::{self, Given, STEPS_PER_WORK, Start, left_of, run};
-use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump, edition_of};
+use crate::scripts::run::{self, Given, Start, left_of, run};
+use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump};
 use crate::spec::{Args, CommandResult, Keys, Spec};
 use crate::view::{Context, View};
 
@@ -167,8 +169,9 @@ fn load(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     match library(edit.context, text)? {
         Ok(library) => {
             let (name, context) = (library.name.clone(), edit.context);
-            let reply =
-                edit.change_libraries(|scripts| scripts.add_library(library, !options.is_empty(), context))?;
+            let reply = edit.change_libraries(|scripts| {
+                scripts.add_library(library, !options.is_empty(), context.script_owner, context.level())
+            })?;
             Ok(if reply == Reply::Ok { Reply::bytes(name.as_bytes()) } else { reply })
         }
         Err(text) => other(&text),
@@ -212,7 +215,9 @@ fn restore(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         if flushes {
             scripts.forget_libraries();
         }
-        libraries.into_iter().try_for_each(|library| scripts.add_library(library, replaces, context))
+        libraries.into_iter().try_for_each(|library| {
+            scripts.add_library(library, replaces, context.script_owner, context.level())
+        })
     })
 }
 

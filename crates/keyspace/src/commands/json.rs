@@ -16,11 +16,12 @@ use std::borrow::Cow;
 use quorate_json::{Arithmetic, Edition, JsonError, Meter, Path};
 
 use crate::collection::Kind;
+use crate::commands::shown;
 use crate::costs::charged;
 use crate::data_budget::{charge_bytes, charge_ns};
-use crate::error::{CommandError, ErrorText, shown};
+use crate::error::{CommandError, ErrorText};
 use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_JSON_FILTERS, LEVEL_OF_MODULE_TYPES};
-use crate::long_strings::VALUE_BYTES_MAX;
+use crate::limits::VALUE_BYTES_MAX;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};

@@ -6,9 +6,10 @@ use super::collection_commands::{charge_names, copy, counted_keys, not_negative,
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
 use crate::edit::Edit;
-use crate::encoded_list::{ListKind, ListWriter};
+use crate::encoded_list::ListKind;
 use crate::error::{CommandError, ErrorText};
 use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_LARGE_COLLECTIONS};
+use crate::list_writer::ListWriter;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::view::{Context, View};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::collection_commands::copy;
 use super::{EVAL_RO, EVALSHA_RO, integer, is_word};
-use crate::edit::Edit;
+use crate::edit::{Edit, edition_of};
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::levels::{
@@ -15,7 +15,7 @@ use crate::reply::Reply;
 use crate::scripts::inside::Data;
 use crate::scripts::run::{Given, Start, run};
 use crate::scripts::scope::WHOLE_GROUP;
-use crate::scripts::{SCRIPT_BYTES_MAX, Script, edition_of, name_of, name_text, parse_name};
+use crate::scripts::{SCRIPT_BYTES_MAX, Script, name_of, name_text, parse_name};
 use crate::spec::{Args, CommandResult, Keys, Spec};
 use crate::view::{Context, View};
 

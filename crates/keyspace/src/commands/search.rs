@@ -20,10 +20,11 @@ use crate::costs::{charge_for, charged};
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::indexes::index::Index;
+use crate::keyspace::IndexStatus;
 use crate::levels::{LEVEL_OF_AGGREGATIONS, LEVEL_OF_SEARCH};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::view::{Permissions, View};
 
 /// A row of the table for a function that takes a [`Request`]. Redis has these commands in its core since
 /// version 8.
@@ -186,4 +187,16 @@ fn indexes_to_read<'a>(view: &View<'a>) -> SearchResult<&'a [Arc<Index>]> {
 /// A map with these names, which is a flat array in RESP2.
 fn named(pairs: Vec<(&str, Reply)>) -> Reply {
     Reply::Pairs(pairs.into_iter().flat_map(|(name, value)| [Reply::other_status(name), value]).collect())
+}
+
+impl IndexStatus<'_> {
+    /// Whether this user can change or hide what the index finds, without the permission to write its keys.
+    pub fn is_open_to_reader(&self, user: &dyn Permissions) -> bool {
+        let allows = |spec: &Spec, access| {
+            let keys = self.prefixes.iter().map(|it| (&**it, Access { begins: true, ..access }));
+            user.allows_keys(spec, &[self.name], self.database, &Vec::from_iter(keys))
+        };
+        let mut defining = COMMANDS.iter().filter(|spec| spec.is_write());
+        defining.any(|spec| allows(spec, Access::READ) && !allows(spec, Access::BOTH))
+    }
 }

@@ -6,17 +6,19 @@ use std::ops::Range;
 
 use quorate_resp::parse_integer;
 
+use super::feeds::read_feeds;
 use super::trimming::{TrimOptions, trim};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Id, Kind, Portion};
-use crate::database::Hasher;
 use crate::edit::{Edit, ITEM_WORK};
-use crate::encoded_list::{ListKind, ListWriter};
+use crate::encoded_list::ListKind;
 use crate::error::{CommandError, ErrorText};
-use crate::feed::{Feed, read_feeds};
+use crate::feed::Feed;
 use crate::flags::Flags;
+use crate::hashing::Hasher;
 use crate::keyspace::Keyspace;
 use crate::levels::LEVEL_OF_RELEASE;
+use crate::list_writer::ListWriter;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};

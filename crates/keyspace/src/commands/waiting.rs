@@ -4,7 +4,9 @@
 
 use super::lists::{End, end, lmpop, move_element, take as take_elements};
 use super::sorted_sets::{number, take as take_members, zmpop};
+use super::streams::read_options;
 use crate::collection::Kind;
+use crate::command::Command;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
@@ -115,4 +117,27 @@ fn pop_member(edit: &mut Edit<'_>, args: &Args<'_>, is_last: bool) -> CommandRes
         }
     }
     Ok(Reply::NilArray)
+}
+
+impl Spec {
+    /// How long a client waits with these arguments if there is no element; 0 = forever. `None` if the client
+    /// does not wait.
+    pub fn wait_ms(&self, arguments: &Args<'_>) -> Option<u64> {
+        if self.waits_for? == Kind::Stream {
+            let (options, wait_ms) = read_options(None, arguments, self.is_write()).ok()?;
+            // A consumer that asks for its pending entries never waits.
+            let is_new = |id: &&[u8]| **id == *b">";
+            return wait_ms.filter(|_| options.group.is_none() || options.ids.iter().all(is_new));
+        }
+        let is_first = self.has(Flags::TIMEOUT_FIRST);
+        let timeout = if is_first { arguments.first() } else { arguments.last() };
+        timeout_ms(timeout?).ok()
+    }
+}
+
+impl Command {
+    /// Whether the command waits if it finds nothing. `XREAD` and `XREADGROUP` do so only with `BLOCK`.
+    pub fn may_wait(&self) -> bool {
+        matches!(self, Self::Single(call) if call.spec.is_blocking() && call.spec.wait_ms(&call.arguments()).is_some())
+    }
 }

@@ -6,7 +6,7 @@ use crate::collection::{COLLECTION_BYTES_MAX, Collection, DEADLINE_MS_MAX, Kind}
 use crate::costs::{TEXT_NS, charge_for};
 use crate::data_budget::charge_bytes;
 use crate::levels::{LEVEL_MAX, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_WHOLE_STREAMS};
-use crate::long_strings::STRING_BYTES_MAX;
+use crate::limits::STRING_BYTES_MAX;
 
 /// The newest payload version that is completely supported, that of Redis 7.4. Newer versions keep its types
 /// and add further types.

@@ -13,10 +13,11 @@ use crate::database::Hashed;
 use crate::discarded::Discarded;
 use crate::error::CommandError;
 use crate::levels::LEVEL_OF_LARGE_COLLECTIONS;
+use crate::limits::WORK_NS;
 use crate::record::{Held, Record};
 use crate::spec::Args;
 use crate::value::{Meta, Value};
-use crate::view::{EXPIRED_WORK, WORK_NS};
+use crate::view::EXPIRED_WORK;
 
 /// The estimated work of changing one item of a collection.
 pub(crate) const ITEM_WORK: u64 = 10;

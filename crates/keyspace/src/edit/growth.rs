@@ -13,9 +13,9 @@ use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::keyspace::Keyspace;
 use crate::levels::LEVEL_OF_BOUNDED_GROWTH;
+use crate::limits::FULL_DISK;
 use crate::record::Record;
 use crate::spec::{CommandResult, Spec};
-use crate::view::FULL_DISK;
 
 /// The bytes by which a database with a limit is further above that limit than one command may take it.
 fn excess_of(state: &Keyspace, database: u8) -> u64 {

@@ -9,8 +9,8 @@ use crate::costs::CHANGED_KEY_NS;
 use crate::discarded::Discarded;
 use crate::error::{CommandError, ErrorText};
 use crate::indexes::Indexes;
-use crate::keyspace::IndexRefusal;
 use crate::reply::Reply;
+use crate::run::IndexRefusal;
 use crate::spec::CommandResult;
 
 impl Edit<'_> {

@@ -3,8 +3,6 @@
 //! The values of these types are *plain bytes*. They are stored like strings, and have the size limit of a
 //! string that is changed in place. Only the commands of a type know what its bytes mean.
 
-use std::collections::BTreeMap;
-
 use quorate_json::Splices;
 
 use super::chunks::copying_ns;
@@ -14,8 +12,8 @@ use crate::costs::charged;
 use crate::data_budget::{charge_bytes, charge_ns, seal};
 use crate::error::CommandError;
 use crate::record::Record;
-use crate::value::Meta;
 use crate::value::large::CHUNK_BYTES;
+use crate::value::{Flips, Meta};
 
 /// The cost of changing one byte, and the checksum of its chunk.
 const FLIP_NS: u64 = 150;
@@ -24,14 +22,6 @@ const FLIP_NS: u64 = 150;
 const REWRITTEN_CHUNK_NS: u64 = 15_000;
 /// Bytes of memory that the process takes into use in one nanosecond.
 const FRESH_BYTES_PER_NS: usize = 2;
-
-/// A change of single bits all over a value.
-pub(crate) struct Flips {
-    /// The value is first extended to this length with zeros. It must not be longer already.
-    pub(crate) length: usize,
-    /// For each byte that changes, by its offset: the bits that change.
-    pub(crate) masks: BTreeMap<usize, u8>,
-}
 
 impl Edit<'_> {
     /// Replaces all bytes of a key of this type, or creates the key. The key keeps its deadline.

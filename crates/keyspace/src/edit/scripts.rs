@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use quorate_lua::Edition;
+
 use super::{Edit, Undo};
 use crate::costs::CHANGED_KEY_NS;
 use crate::error::CommandError;
+use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 use crate::reply::Reply;
-use crate::scripts::{Script, Scripts, edition_of};
+use crate::scripts::{Script, Scripts};
 use crate::spec::CommandResult;
+use crate::view::Context;
 
 impl Edit<'_> {
     /// Keeps a script that `EVAL` runs, unless memory is full.
@@ -74,5 +78,15 @@ impl Edit<'_> {
             self.undo.iter_mut().for_each(|undo| undo.push(Undo::Scripts(Arc::clone(&old))));
         }
         Ok(Arc::make_mut(self.state()?.scripts_mut()))
+    }
+}
+
+/// The edition of Lua (the version of the interpreter's behaviour) for the format level of this command.
+pub(crate) fn edition_of(context: &Context) -> Edition {
+    match context.level() {
+        _ if context.has_extensions() => Edition::Extended,
+        LEVEL_OF_REAL_WORK.. => Edition::Exact,
+        LEVEL_OF_DATA_BUDGETS.. => Edition::Second,
+        _ => Edition::First,
     }
 }

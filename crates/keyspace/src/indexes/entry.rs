@@ -8,9 +8,9 @@ use crate::KEY_TABLES;
 use crate::collection::Kind;
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::database::field_deadline;
+use crate::hashing::mix;
 use crate::record::Record;
 use crate::sizes::allocated;
-use crate::value::mix;
 
 pub(crate) const METER: Meter = Meter { work: charge_ns, memory: charge_bytes, edition: Edition::Second };
 

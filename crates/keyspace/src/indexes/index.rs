@@ -13,10 +13,10 @@ use crate::KEY_TABLES;
 use crate::costs::charge_for;
 use crate::data_budget::{apart, charge_bytes, charge_ns};
 use crate::database::key_table_of;
+use crate::hashing::mix;
 use crate::key_table::{POSITIONS, reversed};
 use crate::record::Record;
 use crate::tree::{Change, LEAF_BYTES_MAX, Tree, TreeBuilder, WIDE_LEAF_BYTES_MAX, put};
-use crate::value::mix;
 
 /// The cursor of a complete index.
 pub(super) const CURSOR_END: u64 = KEY_TABLES as u64 * POSITIONS;

@@ -11,12 +11,14 @@ use super::Source;
 use super::entry::{Entry, METER, OF_FAILURES, OF_OUTDATED, Stamp, posting_head, sortable};
 use super::index::{Index, key_in};
 use crate::data_budget::{BYTES_MAX, apart, charge_ns, is_exceeded, left_ns};
-use crate::database::{Hasher, is_expired};
+use crate::database::is_expired;
+use crate::hashing::Hasher;
+use crate::limits::WORK_NS;
 use crate::record::Record;
 use crate::slots::IMPORT_PART;
 use crate::tree::Pair;
 use crate::value::Meta;
-use crate::view::{View, WORK_NS};
+use crate::view::View;
 
 /// The costs of finding a range of postings, of finding an entry, and of reading the next entry.
 const RANGE_NS: u64 = 800;

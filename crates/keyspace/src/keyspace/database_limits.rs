@@ -9,11 +9,9 @@ use crate::DATABASES;
 use crate::database_set::DatabaseSet;
 use crate::error::CommandError;
 use crate::eviction_policy::EvictionPolicy;
-use crate::flags::Flags;
+use crate::hashing::mix;
 use crate::levels::LEVEL_OF_SETTINGS_VERSIONS;
 use crate::slots::SLOTS;
-use crate::spec::{Keys, Spec};
-use crate::value::mix;
 
 /// The bytes of one database in [`LimitTable::to_bytes`].
 const ROW_BYTES: usize = 1 + 8;
@@ -147,17 +145,6 @@ impl Keyspace {
         // slot more.
         let slots = if self.has_foreign_keys() { (2 * own + 1).min(SLOTS.into()) } else { own };
         (u128::from(bytes_max) * slots).div_ceil(SLOTS.into()) as u64
-    }
-
-    /// Fails if this command can add data to `database`, and that database exceeds its limit. A command
-    /// without keys, such as `SCRIPT LOAD`, adds nothing to a database.
-    #[inline]
-    pub(crate) fn check_database_for(&self, spec: &Spec, database: u8) -> Result<(), CommandError> {
-        let is_checked = self.limit_table.capped != DatabaseSet::NONE
-            && spec.has(Flags::GROWS)
-            && spec.keys != Keys::NONE
-            && !spec.has(Flags::NAMES_TARGET);
-        if is_checked { self.check_database(database, 0) } else { Ok(()) }
     }
 
     /// Fails if this database exceeds its limit with `more_bytes`.

@@ -8,8 +8,8 @@ use super::Keyspace;
 use crate::database::Database;
 use crate::deadlines::Deadlines;
 use crate::indexes::Pace;
+use crate::limits::WORK_NS;
 use crate::news::Events;
-use crate::view::WORK_NS;
 
 /// This much work in indexes, in the units of `WORK_MAX`, counts as one more expired key: since format level
 /// 14, and below it.

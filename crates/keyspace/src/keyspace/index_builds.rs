@@ -10,7 +10,7 @@ use crate::DATABASES;
 use crate::discarded::Discarded;
 use crate::indexes::build::SliceSize;
 use crate::indexes::index::Index;
-use crate::view::{FULL_DISK, Limits, WORK_NS};
+use crate::limits::{FULL_DISK, Limits, WORK_NS};
 
 /// A slice of a build runs in the first log entry of each such period of the replicated time.
 const SLICE_EVERY_MS: u64 = 8;
@@ -71,7 +71,7 @@ impl Keyspace {
     }
 
     /// Runs a slice of a build at the end of a log entry, if one is due. `before_ms` is the replicated time
-    /// before that entry. Returns the work, in the units of [`WORK_MAX`](crate::view::WORK_MAX).
+    /// before that entry. Returns the work, in the units of [`WORK_MAX`](crate::limits::WORK_MAX).
     pub fn continue_build(&mut self, before_ms: u64, limits: &Limits) -> u64 {
         let period = self.now_ms / SLICE_EVERY_MS;
         let next = (before_ms / SLICE_EVERY_MS != period).then(|| self.next_build(limits)).flatten();

@@ -1,12 +1,10 @@
 //! What operators, and the leader's eviction, learn about the search indexes. Nothing here runs in the log.
 
 use super::Keyspace;
-use crate::commands;
 use crate::database_set::DatabaseSet;
 use crate::eviction_policy::EvictionPolicy;
-use crate::spec::{Access, Spec};
-use crate::value::mix;
-use crate::view::{Limits, Permissions};
+use crate::hashing::mix;
+use crate::limits::Limits;
 
 /// The number of keys from which the size of all keys with a TTL is estimated.
 const SAMPLES: u64 = 16;
@@ -30,18 +28,6 @@ pub struct IndexStatus<'a> {
     pub failures: u64,
     /// Its accounted memory.
     pub bytes: u64,
-}
-
-impl IndexStatus<'_> {
-    /// Whether this user can change or hide what the index finds, without the permission to write its keys.
-    pub fn is_open_to_reader(&self, user: &dyn Permissions) -> bool {
-        let allows = |spec: &Spec, access| {
-            let keys = self.prefixes.iter().map(|it| (&**it, Access { begins: true, ..access }));
-            user.allows_keys(spec, &[self.name], self.database, &Vec::from_iter(keys))
-        };
-        let mut defining = commands::search::COMMANDS.iter().filter(|spec| spec.is_write());
-        defining.any(|spec| allows(spec, Access::READ) && !allows(spec, Access::BOTH))
-    }
 }
 
 impl Keyspace {

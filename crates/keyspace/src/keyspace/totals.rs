@@ -2,7 +2,7 @@
 
 use super::Keyspace;
 use crate::database::Database;
-use crate::value::mix;
+use crate::hashing::mix;
 
 impl Keyspace {
     /// The number of keys in all databases, including expired ones that are not removed yet.

@@ -3,20 +3,22 @@
 use quorate_lua::{Host, Left, Stopped};
 use quorate_resp::parse_integer;
 
+use super::interpreter::STEPS_PER_WORK;
 use super::replies::{cost_ns, reply_for_script};
-use super::run::{self, STEPS_PER_WORK, left_of};
+use super::run::{self, left_of};
 use super::scope::Scope;
 use super::trace;
 use crate::DATABASES;
-use crate::commands::{self, is_word};
+use crate::arguments::is_word;
+use crate::commands;
 use crate::costs::{charge_for, charged};
 use crate::database_set::DatabaseSet;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
-use crate::keyspace::check_keys;
 use crate::levels::{LEVEL_OF_BOUNDED_GROWTH, LEVEL_OF_REAL_WORK, LEVEL_OF_SCRIPT_SCOPES};
 use crate::reply::Reply;
+use crate::run::check_keys;
 use crate::spec::{Args, CommandResult, Function, Keys, Spec};
 use crate::view::{Context, View};
 

@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Buf, BufMut, Bytes};
 use quorate_lua::{Edition, FLAGS, Function, LIBRARY, Left, Outcome, Program};
 
-use super::run::{STEPS_MAX, functions_of};
+use super::interpreter::{STEPS_MAX, functions_of};
 use super::shares::{ScriptOwner, digest_with};
 use super::{Flags, HEAD_BYTES, OVERHEAD_BYTES, words_of};
 use crate::error::{CommandError, ErrorText};
-use crate::value::mix;
+use crate::hashing::mix;
 
 /// A library: its name, its text and the functions that it registers.
 pub(crate) struct Library {

@@ -1,34 +1,23 @@
 //! Runs scripts and functions.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
-use quorate_lua::{Budget, Edition, Function, LIBRARY, Left, Machine, Outcome, Program, Stopped};
+use quorate_lua::{Budget, Edition, Function, LIBRARY, Left, Outcome, Program, Stopped};
 
 use super::inside::{Data, Inside};
+use super::interpreter::{BYTES_MAX, MACHINE, STEPS_PER_WORK};
 use super::libraries::{Library, flags_of};
 use super::replies::reply_of;
 use super::scope::Scope;
-use super::{Flags, Script, edition_of, name_text};
+use super::{Flags, Script, name_text};
+use crate::edit::edition_of;
 use crate::error::ErrorText;
 use crate::levels::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
-use crate::view::{Context, WORK_MAX};
-
-/// The number of steps (Lua instructions) of a script that count as one unit of work (`WORK_NS`).
-pub(crate) const STEPS_PER_WORK: u64 = 8;
-
-/// The most steps of one script.
-pub(super) const STEPS_MAX: u64 = WORK_MAX * STEPS_PER_WORK;
-/// The most bytes that a script may allocate in total.
-const BYTES_MAX: u64 = 64 << 20;
-
-thread_local! {
-    /// The interpreter of this thread. It keeps nothing from one script to the next, so it is not part of the
-    /// replicated state.
-    static MACHINE: RefCell<Machine> = RefCell::new(Machine::new());
-}
+use crate::view::Context;
 
 /// The script or function to run.
 #[derive(Clone, Copy)]
@@ -102,15 +91,6 @@ pub(crate) fn charge_for(context: &Context, before: Left, after: Left) -> bool {
     let used =
         (before.steps - after.steps).saturating_add(before.data_budget.saturating_sub(after.data_budget));
     context.data_budget().charge(used.div_ceil(STEPS_PER_WORK), 0)
-}
-
-/// Runs the text of a library to find its functions. Also returns the remaining budget.
-pub(super) fn functions_of(program: &Arc<Program>, left: Left) -> (Result<Vec<Function>, Outcome>, Left) {
-    MACHINE.with_borrow_mut(|machine| {
-        let budget = Budget { steps: left.steps, bytes: BYTES_MAX, data_budget: left.data_budget };
-        let functions = machine.functions(program, budget);
-        (functions, machine.left())
-    })
 }
 
 /// Runs a script or a function. An error means that everything it has changed must be undone.

@@ -5,7 +5,7 @@
 //! success although they have missed the keys of other groups. So they fail, unless the caller has limited
 //! the script to one slot or one group.
 
-use crate::commands::is_word;
+use crate::arguments::is_word;
 use crate::flags::Flags;
 use crate::slots::tag_of;
 use crate::spec::{Args, Spec};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use super::{SCRIPTS_BYTES_MAX, name_of};
-use crate::value::mix;
+use crate::hashing::mix;
 
 /// Identifies a user by a hash of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

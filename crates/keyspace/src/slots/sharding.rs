@@ -11,11 +11,8 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use super::{GROUPS_MAX, IMPORT_PART, SLOTS, Touched, slot_of};
+use super::{GROUPS_MAX, IMPORT_PART, SLOTS, slot_of};
 use crate::DATABASES;
-use crate::feed::Feed;
-use crate::flags::Flags;
-use crate::spec::Spec;
 
 /// What [`Sharding::code`] adds to the number of groups if database 0 is whole. Part of the log format.
 const CODE_OF_WHOLE: u16 = 100;
@@ -206,15 +203,6 @@ impl Sharding {
         }
     }
 
-    /// The home of a key in the arguments of this command. `None` for the change feed of a spread database,
-    /// because each group has its own feed.
-    pub fn home_of_argument(self, spec: &Spec, database: u8, key: &[u8]) -> Option<Home> {
-        match Feed::of(key).filter(|_| spec.has(Flags::READS_FEEDS)).map(Feed::parts) {
-            Some((database, ..)) => (!self.spreads(database)).then_some(Home::Database(database)),
-            None => Some(self.home(database, key)),
-        }
-    }
-
     /// The number of the group that has this key.
     pub fn group_of(self, database: u8, key: &[u8]) -> u8 {
         self.home(database, key).group(self)
@@ -351,13 +339,6 @@ impl Placement {
     pub fn whole_databases(self) -> impl Iterator<Item = u8> {
         (0..DATABASES as u8)
             .filter(move |number| !self.sharding.spreads(*number) && self.has_database(*number))
-    }
-
-    /// Whether one command of this group may use all of these keys.
-    pub fn allows<'k>(self, mut keys: impl Iterator<Item = (u8, &'k [u8])>) -> bool {
-        let touched = Touched::default();
-        self.is_alone()
-            || keys.all(|(database, key)| touched.add(self, self.sharding.home(database, key)).is_ok())
     }
 }
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::sync::{Arc, LazyLock, OnceLock};
 
-use super::mix;
+use crate::hashing::mix;
 use crate::sizes::allocated;
 
 /// The size of a chunk in bytes. All chunks of a value are full except the last. **The digest of the state

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_keyspace::Command;
-use quorate_keyspace::keyspace::PREFETCHED_MAX;
+use quorate_keyspace::{Command, PREFETCHED_MAX};
 use quorate_raft::{Index, Input, NodeId, ReadOutcome, ReadToken, Reader, Term};
 
 use super::Group;

@@ -7,8 +7,9 @@ use quorate_json::{Meter, Node, Path, Spacing, array_of, object_of, parse};
 
 use super::replies::{Format, array, push, string, type_name};
 use super::{Failure, JsonResult, NO_KEY, document, key_and_path, meter, whole};
+use crate::arguments::is_word;
 use crate::collection::Kind;
-use crate::commands::{integer, is_word};
+use crate::commands::integer;
 use crate::costs::{charge_for, charged};
 use crate::error::{CommandError, ErrorText};
 use crate::record::Record;

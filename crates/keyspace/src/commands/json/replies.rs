@@ -3,7 +3,7 @@
 use quorate_json::{JsonType, Node, Number};
 
 use super::{Failure, JsonResult, REPLY_METER};
-use crate::commands::is_word;
+use crate::arguments::is_word;
 use crate::costs::{ITEM_NS, charged};
 use crate::data_budget::{charge_bytes, charge_ns};
 use crate::reply::Reply;

@@ -11,8 +11,9 @@ use quorate_json::{
 
 use super::replies::{Format, array, type_name};
 use super::{Failure, JsonResult, NO_KEY, charge_copy, document, key_and_path, meter, no_match_text, whole};
+use crate::arguments::is_word;
 use crate::collection::Kind;
-use crate::commands::{integer, is_word, syntax};
+use crate::commands::{integer, syntax};
 use crate::costs::{charge_for, charged};
 use crate::data_budget::charge_bytes;
 use crate::edit::Edit;

@@ -7,9 +7,9 @@ use quorate_search::{Aggregation, Datum, FieldType, Row, Search, SearchError, So
 use super::queries::{HIT_BYTES, HIT_NS, find_hits, index_to_search};
 use super::stored::Stored;
 use super::{Failure, Request, SearchResult};
+use crate::commands::shown;
 use crate::costs::charged;
 use crate::data_budget::{charge_bytes, charge_ns};
-use crate::error::shown;
 use crate::hits::Hits;
 use crate::indexes::entry::METER;
 use crate::reply::Reply;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Failure, Request, SearchResult, UNKNOWN_INDEX, indexes_of};
-use crate::commands::is_word;
+use crate::arguments::is_word;
 use crate::costs::{CHANGED_FAR_KEY_NS, charged, require};
 use crate::data_budget::{charge_bytes, is_exceeded};
 use crate::edit::Edit;

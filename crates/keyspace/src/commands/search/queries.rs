@@ -4,9 +4,10 @@ use quorate_search::{Hit, Returned, Search, number_text};
 
 use super::stored::Stored;
 use super::{Failure, Request, SearchResult, indexes_to_read};
+use crate::commands::shown;
 use crate::costs::{charge_for, charged};
 use crate::data_budget::charge_bytes;
-use crate::error::{CommandError, ErrorText, shown};
+use crate::error::{CommandError, ErrorText};
 use crate::hits::Hits;
 use crate::indexes::entry::METER;
 use crate::indexes::index::Index;

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::commands;
+use crate::hashing::mix;
 use crate::news::{Events, Wanted};
 use crate::sizes::Sizes;
-use crate::value::mix;
 use crate::{CommandError, Transaction, Value};
 
 /// The number of initial charges at each of which the test exhausts the budget.

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::data_budget::DataBudget;
+use crate::geohash::NO_DISTANCE;
 use crate::scripts::replies::{cost_ns, reply_for_script};
 use crate::{Command, Limits};
 

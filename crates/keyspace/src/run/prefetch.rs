@@ -2,9 +2,9 @@
 
 use std::hint::black_box;
 
-use super::Keyspace;
 use crate::command::Call;
 use crate::database::key_table_of;
+use crate::keyspace::Keyspace;
 use crate::page::{Page, tag_of};
 use crate::spec::Keys;
 use crate::value::{Body, More};
@@ -39,7 +39,7 @@ impl Keyspace {
         let mut touched = 0;
         let mut note = |database: u8, key: &[u8]| {
             let Some(place) = places.get_mut(count) else { return false };
-            *place = (database, self.hasher.hash(key));
+            *place = (database, self.hash(key));
             count += 1;
             true
         };

@@ -1,16 +1,11 @@
 //! Answers the commands that write nothing, outside of the log.
 
-use quorate_lua::Edition;
-
-use super::{Keyspace, check_keys_of};
+use super::{charge_arguments, check_keys_of};
 use crate::command::{Call, Command};
-use crate::commands;
-use crate::costs::charge_arguments;
 use crate::data_budget::in_portions;
 use crate::error::CommandError;
-use crate::flags::Flags;
+use crate::keyspace::Keyspace;
 use crate::reply::Reply;
-use crate::scripts::split_head;
 use crate::spec::Function;
 use crate::view::{Context, View};
 
@@ -63,27 +58,5 @@ impl Keyspace {
             }
             Function::Write(_) | Function::Server => unreachable!("only reads are answered without the log"),
         }
-    }
-
-    /// The read-only form of a write, if the write changes nothing: it stores no result, or runs a known
-    /// script that has the flag `no-writes`.
-    pub fn as_read(&self, call: &Call) -> Option<Call> {
-        let (number, changes_nothing) = call.spec.read_form?;
-        if !changes_nothing(self, &call.arguments()) {
-            return None;
-        }
-        let mut read = call.clone();
-        read.spec = commands::by_number(number)?;
-        Some(read)
-    }
-
-    /// Whether this command is known to change no key: it has a read-only form, or its script declares
-    /// `no-writes`. The script need not be stored yet.
-    pub fn changes_no_key(&self, call: &Call) -> bool {
-        let is_plain = |text| {
-            split_head(text, Edition::Exact).is_ok_and(|(flags, _)| flags.is_some_and(|it| it.no_writes))
-        };
-        self.as_read(call).is_some()
-            || call.spec.has(Flags::HAS_SCRIPT) && call.first_argument().is_some_and(is_plain)
     }
 }
