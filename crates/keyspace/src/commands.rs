@@ -39,6 +39,7 @@ mod redelivery;
 mod references;
 mod scans;
 mod scripting;
+pub(crate) mod scripts;
 pub(crate) mod search;
 mod sets;
 mod sorted_sets;
@@ -47,7 +48,7 @@ mod stream_info;
 mod streams;
 mod strings;
 mod trimming;
-mod waiting;
+pub(crate) mod waiting;
 mod zadd;
 
 use std::borrow::Cow;
@@ -58,11 +59,11 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use quorate_resp::parse_integer;
 
-pub use crate::arguments::is_word;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::spec::{Spec, WRITES};
-use crate::view::Context;
+pub use crate::basics::arguments::is_word;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::execution::spec::{Spec, WRITES};
+use crate::execution::view::Context;
 pub(crate) use redelivery::time_to_claim_ms;
 pub(crate) use streams::{id_reply, known_id as stream_id, read_options};
 

@@ -20,42 +20,25 @@
 //! of its entries. The code keeps the behaviour of each lower level, and asks [`Context`] which level
 //! applies.
 //!
-//! # Modules
+//! # Layers
 //!
-//! | module | what it holds |
-//! |---|---|
-//! | `keyspace` | All databases, and how commands and transactions run on them |
-//! | `command` | A command or transaction, and its encoding in the log |
-//! | `spec`, `flags`, `categories` | One row of the command table |
-//! | `commands` | The command table, with one file for each family of commands |
-//! | `view` | The interface for reading, and the limits |
-//! | `levels` | All format levels, and what each of them changed |
-//! | `extensions` | Whether a command may use the options that come from Redis 8 and Valkey |
-//! | `edit` | The interface for writing, with undo |
-//! | `reply`, `error` | Replies and errors, and their stored encoding |
-//! | `encoded_list` | The reply to a read of a collection, encoded for the client at once |
-//! | `data_budget`, `costs` | The budget of a command, and what access to data costs |
-//! | `long_strings` | The limits of values and strings, and the costs of strings that are too long to copy |
-//! | `sizes` | The formulas of accounted memory |
-//! | `database`, `key_tables`, `key_table`, `page` | A database, its hash tables, and their buckets |
-//! | `database_set` | Which databases a command uses |
-//! | `record`, `slot`, `value` | A key that is read, a key that is changed, and a value outside of a page |
-//! | `deadlines` | The keys with a TTL, in the order in which they expire |
-//! | `collection`, `tree` | Hashes, sets, sorted sets, lists and streams, and the B+ tree that holds them |
-//! | `bloom` | The layout and the mathematics of Bloom filters |
-//! | `indexes` | The search indexes of a database: their entries, their build, and the planner |
-//! | `hits` | The reply to a search, before its protocol is known |
-//! | `discarded` | Emptied databases and large collections, whose memory another thread frees |
-//! | `scripts` | Lua scripts and libraries of functions, and the commands inside them |
-//! | `slots` | Sharding: which group has a key |
-//! | `load` | The keyspace in a snapshot, and loading it |
-//! | `dump` | The payloads of `DUMP` and `RESTORE` |
-//! | `eviction_policy`, `sample` | The policies for eviction, and its candidates |
-//! | `news` | Messages, key events and changed keys for the clients of a server |
-//! | `history`, `feed` | The latest changes of all keys, and how clients read them |
-//! | `wanted_entries`, `followers` | The entries and changes for which blocked `XREAD` commands wait |
-//! | `glob`, `patterns`, `prefixes` | Matching a text against one pattern, many patterns or many prefixes |
-//! | `geohash`, `trigonometry`, `hyperloglog` | The mathematics of the geospatial and `HyperLogLog` commands |
+//! Each layer is a directory, and imports only from the layers below it in this table. The comment of each
+//! layer, such as that of `values.rs`, lists its modules.
+//!
+//! | layer | what it holds | begin with |
+//! |---|---|---|
+//! | `sabotage` | Deliberate bugs for the simulator | |
+//! | [`commands`] | The command table, one file for each family of commands, and the scripts that call commands | `strings.rs` |
+//! | `execution` | What a command is, and how any command runs: reading, writing, undo and transactions | `run.rs` |
+//! | `databases` | The state: keys, deadlines, search indexes, stored scripts, and the history of changes | `keyspace.rs` |
+//! | `values` | Strings, collections and Bloom filters, their sizes and payloads, and replies | `record.rs` |
+//! | `structures` | Data structures that know nothing of keys: the B+ tree, patterns and geohashes | `tree.rs` |
+//! | `basics` | What all higher layers use: the budget, costs, limits and errors | `data_budget.rs` |
+//! | `cluster` | What servers, proxies and tools must agree on: format levels, and the formula of sharding | `levels.rs` |
+//!
+//! A test in `crates/tidy/src/layers.rs` keeps this order, and gives the reason for each exception. Code in
+//! this crate names the layer in each import, as in `crate::values::reply::Reply`. The shorter paths that
+//! this file exports are for other crates.
 
 #![forbid(unsafe_code)]
 
@@ -69,94 +52,47 @@ macro_rules! sabotage {
     };
 }
 
-mod arguments;
-mod bloom;
-mod categories;
-pub mod collection;
-pub mod command;
+mod basics;
+mod cluster;
 pub mod commands;
-mod costs;
-mod data_budget;
-mod database;
-mod database_set;
-mod deadlines;
-mod discarded;
-pub mod dump;
-pub mod edit;
-pub mod encoded_list;
-pub mod error;
-mod eviction_policy;
-mod extensions;
-pub mod feed;
-mod flags;
-mod followers;
-mod geohash;
-mod glob;
-mod hashing;
-pub mod history;
-pub mod hits;
-mod hyperloglog;
-pub mod indexes;
-mod key_table;
-mod key_tables;
-pub mod keyspace;
-pub mod levels;
-mod limits;
-mod list_writer;
-pub mod load;
-pub mod long_strings;
-pub mod news;
-mod page;
-mod patterns;
-mod prefixes;
-mod record;
-pub mod reply;
-mod run;
+mod databases;
+mod execution;
 #[cfg(feature = "sabotage")]
 mod sabotage;
-mod sample;
-pub mod scripts;
-mod sizes;
-mod slot;
-pub mod slots;
-pub mod spec;
-mod touched;
-mod tree;
-mod trigonometry;
-pub mod value;
-pub mod view;
-mod wanted_entries;
+mod structures;
+mod values;
 
-pub use categories::Categories;
-pub use collection::{Collection, Kind};
-pub use command::{Call, Command, Malformed, Transaction, WatchedKey};
-pub use database_set::DatabaseSet;
-pub use error::{CommandError, ErrorText};
-pub use eviction_policy::EvictionPolicy;
-pub use flags::Flags;
-pub use followers::Followers;
-pub use glob::{beginning, matches, steps_max, steps_per_byte};
-pub use hashing::mix;
-pub use keyspace::{DatabaseLimits, Keyspace, LimitTable};
-pub use news::{Changed, Events, Message, Published, Route, Wanted};
-pub use patterns::Patterns;
-pub use prefixes::Prefixes;
+pub use basics::error;
+pub use basics::error::{CommandError, ErrorText};
+pub use basics::hashing::mix;
+pub use cluster::slots::{GroupReply, Home, Placement, Sharding};
+pub use cluster::{DATABASES, levels, slots};
+pub use commands::waiting::followers::Followers;
+pub use commands::waiting::wanted_entries::WantedEntries;
+pub use databases::database_set::DatabaseSet;
+pub use databases::eviction_policy::EvictionPolicy;
+pub use databases::keyspace::{DatabaseLimits, Keyspace, LimitTable};
+pub use databases::news::{Changed, Events, Message, Published, Route, Wanted};
+pub use databases::{KEY_TABLES, history, indexes, keyspace, load, news};
+pub use execution::categories::Categories;
+pub use execution::command::{Call, Command, Malformed, Transaction, WatchedKey};
+pub use execution::flags::Flags;
+pub use execution::run::PREFETCHED_MAX;
+pub use execution::spec::{Access, Keys, Spec};
+pub use execution::view::{Context, Limits, Permissions};
+pub use execution::{command, edit, feed, long_strings, spec, view};
 pub use quorate_lua::REDIS_VERSION;
-pub use record::Record;
-pub use reply::Reply;
-pub use run::PREFETCHED_MAX;
-pub use slots::{GroupReply, Home, Placement, Sharding};
-pub use spec::{Access, Keys, Spec};
-pub use value::{Meta, Value};
-pub use view::{Context, Limits, Permissions};
-pub use wanted_entries::WantedEntries;
+pub use structures::glob::{beginning, matches, steps_max, steps_per_byte};
+pub use structures::patterns::Patterns;
+pub use structures::prefixes::Prefixes;
+pub use values::collection::{Collection, Kind};
+pub use values::record::Record;
+pub use values::reply::Reply;
+pub use values::value::{Meta, Value};
+pub use values::{collection, dump, encoded_list, hits, reply, value};
 
-/// The number of databases that `SELECT` can choose.
-pub const DATABASES: usize = 16;
-/// The number of key tables (hash tables) into which each database is split. It must be a power of two. A
-/// snapshot copies one pointer for each key table, and the next write to a key table copies that table. So
-/// more key tables make snapshots slower, and the writes after a snapshot faster.
-///
-/// **Part of the format of the log and of snapshots:** the digest, the cursor of `SCAN` and the result of
-/// `WATCH` depend on the key table of a key.
-pub const KEY_TABLES: usize = 16_384;
+/// Lua scripts and libraries of functions: those that the servers know, and the rules for running them.
+pub mod scripts {
+    pub use crate::commands::scripts::{is_for_server, scope, trace};
+    pub use crate::databases::scripts::*;
+}

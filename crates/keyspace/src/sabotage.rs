@@ -2,9 +2,9 @@
 
 use quorate_raft::sabotage::is_on;
 
-use crate::indexes::entry::Stamp;
-use crate::indexes::extraction::{Cause, Extraction};
-use crate::indexes::index::Update;
+use crate::databases::indexes::entry::Stamp;
+use crate::databases::indexes::extraction::{Cause, Extraction};
+use crate::databases::indexes::index::Update;
 
 pub(crate) fn plan(replaces_entry: bool) -> Option<Option<Update>> {
     (is_on("stale-index-entry") && replaces_entry).then_some(None)

@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_new_level_comes_with_a_new_version() {
         let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
-        let source = read("crates/keyspace/src/levels.rs");
+        let source = read("crates/keyspace/src/cluster/levels.rs");
         let (version, level) = LEVELS_OF_VERSIONS[LEVELS_OF_VERSIONS.len() - 1];
         assert!(
             version == env!("CARGO_PKG_VERSION")

@@ -2,12 +2,12 @@
 
 use super::bits::{READ_BYTES_MAX, offset};
 use super::{integer, is_word, syntax};
-use crate::edit::{CHANGE_WORK, Edit};
-use crate::error::{CommandError, ErrorText};
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::execution::edit::{CHANGE_WORK, Edit};
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::View;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(85, "bitfield", -2, Keys::FIRST, bitfield)

@@ -3,14 +3,14 @@
 use std::ops::Range;
 
 use super::{clamped_range, integer, is_word, range, syntax};
-use crate::edit::{Deadline, Edit};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_CHEAPER_WORK;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::value::large::CHUNK_BYTES;
-use crate::view::{Context, View};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_CHEAPER_WORK;
+use crate::execution::edit::{Deadline, Edit};
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::values::record::Record;
+use crate::values::reply::Reply;
+use crate::values::value::large::CHUNK_BYTES;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(80, "setbit", 4, Keys::FIRST, setbit)

@@ -1,19 +1,19 @@
-//! The commands `BF.*`, for [Bloom filters](crate::bloom).
+//! The commands `BF.*`, for [Bloom filters](crate::values::bloom).
 
 use quorate_resp::parse_integer;
 
 use super::{is_word, syntax};
-use crate::bloom::{DUMPED_BYTES_MAX, Filter, ITEM_BYTES, Layer, OpenFilter};
-use crate::collection::Kind;
-use crate::costs::charged;
-use crate::data_budget::{charge_bytes, charge_ns};
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_MODULE_TYPES};
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::View;
+use crate::basics::costs::charged;
+use crate::basics::data_budget::{charge_bytes, charge_ns};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_MODULE_TYPES};
+use crate::execution::edit::Edit;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, WRITES};
+use crate::execution::view::View;
+use crate::values::bloom::{DUMPED_BYTES_MAX, Filter, ITEM_BYTES, Layer, OpenFilter};
+use crate::values::collection::Kind;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 /// The numbers of the commands that check the number of their arguments themselves.
 const RESERVE: u16 = 360;

@@ -7,13 +7,13 @@ use super::consumer_groups::{
 };
 use super::streams::{id, id_reply, interval, write};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Consumer, Group, Id, Kind};
+use crate::basics::error::{CommandError, ErrorText};
 use crate::commands::shown;
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Spec};
-use crate::view::Context;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Spec};
+use crate::execution::view::Context;
+use crate::values::collection::{Collection, Consumer, Group, Id, Kind};
+use crate::values::reply::Reply;
 
 /// `XAUTOCLAIM` examines at most this many entries for each entry that `COUNT` asks for.
 const EXAMINED_PER_COUNT: usize = 10;

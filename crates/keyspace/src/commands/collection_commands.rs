@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Kind, Portion};
-use crate::costs::SORTED_KEY_NS;
-use crate::edit::ITEM_WORK;
-use crate::error::{CommandError, ErrorText};
-use crate::glob::{matches, steps_max};
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult};
-use crate::view::{Context, View};
+use crate::basics::costs::SORTED_KEY_NS;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::execution::edit::ITEM_WORK;
+use crate::execution::spec::{Args, CommandResult};
+use crate::execution::view::{Context, View};
+use crate::structures::glob::{matches, steps_max};
+use crate::values::collection::{Collection, Kind, Portion};
+use crate::values::reply::Reply;
 
 /// The number of steps of [`matches`] that count as one unit of work.
 pub(super) const STEPS_PER_WORK: usize = 100;

@@ -3,15 +3,15 @@
 use super::collection_commands::{charge_names, common, counted_keys, not_negative};
 use super::sorted_sets::{Scored, number, store};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Found, Kind, score_from_bytes};
-use crate::costs::{SORTED_KEY_NS, charged};
-use crate::data_budget::is_exceeded;
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{Context, View};
+use crate::basics::costs::{SORTED_KEY_NS, charged};
+use crate::basics::data_budget::is_exceeded;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::values::collection::{Collection, Found, Kind, score_from_bytes};
+use crate::values::reply::Reply;
 
 /// The cost of sorting a member twice: by name to find it in the other sets, and by score for the result.
 const MAPPED_NS: u64 = 2 * SORTED_KEY_NS;

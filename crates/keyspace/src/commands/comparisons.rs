@@ -6,13 +6,13 @@ use std::hash::Hasher as _;
 use twox_hash::XxHash3_64;
 
 use super::is_word;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_EXTENSIONS;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{Context, View};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_EXTENSIONS;
+use crate::execution::edit::Edit;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 const DELEX: u16 = 299;
 

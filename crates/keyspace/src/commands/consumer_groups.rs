@@ -7,15 +7,15 @@ use super::streams::{
     ReadOptions, Room, count, entries, find, id, id_reply, interval, read, read_options, write,
 };
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Kind, Portion};
+use crate::basics::costs::{CHANGED_SCORE_NS, require};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_EXACT_DELIVERIES, LEVEL_OF_LARGE_COLLECTIONS};
 use crate::commands::shown;
-use crate::costs::{CHANGED_SCORE_NS, require};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_EXACT_DELIVERIES, LEVEL_OF_LARGE_COLLECTIONS};
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::{Context, View};
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, WRITES};
+use crate::execution::view::{Context, View};
+use crate::values::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Kind, Portion};
+use crate::values::reply::Reply;
 
 /// The most bytes that the record of a pending entry takes.
 const PENDING_BYTES: usize = 64;

@@ -3,13 +3,13 @@
 use quorate_resp::parse_integer;
 
 use super::integer;
-use crate::edit::{Deadline, Edit};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::Context;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::execution::edit::{Deadline, Edit};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::execution::view::Context;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(20, "incr", 2, Keys::FIRST, |edit, args| add(edit, args[0], 1))
@@ -220,7 +220,7 @@ impl Large {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::Limits;
+    use crate::basics::limits::Limits;
 
     /// The expected sums are those of Redis 7.0.
     const LARGE: &[(&str, &str, &str)] = &[

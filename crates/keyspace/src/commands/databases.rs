@@ -1,16 +1,16 @@
 //! Commands for whole databases.
 
 use super::{integer, is_word, memory_size, syntax};
-use crate::DATABASES;
-use crate::categories::Categories;
-use crate::database_set::DatabaseSet;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::keyspace::DatabaseLimits;
-use crate::levels::{LEVEL_OF_DATABASE_LIMITS, LEVEL_OF_SETTINGS_VERSIONS};
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::DATABASES;
+use crate::cluster::levels::{LEVEL_OF_DATABASE_LIMITS, LEVEL_OF_SETTINGS_VERSIONS};
+use crate::databases::database_set::DatabaseSet;
+use crate::databases::keyspace::DatabaseLimits;
+use crate::execution::categories::Categories;
+use crate::execution::edit::Edit;
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::values::reply::Reply;
 
 const FLUSH: Categories = Categories::KEYSPACE.and(Categories::DANGEROUS);
 

@@ -1,17 +1,17 @@
 //! `DUMP` and `RESTORE`: single values in the format of Redis, so that tools can copy them.
 
 use super::{integer, is_word, syntax};
-use crate::categories::Categories;
-use crate::collection::Kind;
-use crate::data_budget::charge_ns;
-use crate::dump::{self, Content, Fault, ModuleValue};
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::{LEVEL_OF_MODULE_TYPES, LEVEL_OF_RELEASE, LEVEL_OF_WHOLE_STREAMS};
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::value::Value;
-use crate::view::View;
+use crate::basics::data_budget::charge_ns;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{LEVEL_OF_MODULE_TYPES, LEVEL_OF_RELEASE, LEVEL_OF_WHOLE_STREAMS};
+use crate::execution::categories::Categories;
+use crate::execution::edit::Edit;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, WRITES};
+use crate::execution::view::View;
+use crate::values::collection::Kind;
+use crate::values::dump::{self, Content, Fault, ModuleValue};
+use crate::values::reply::Reply;
+use crate::values::value::Value;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::read(268, "dump", 2, Keys::FIRST, dump)

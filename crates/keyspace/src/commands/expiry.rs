@@ -2,12 +2,12 @@
 //! entry.
 
 use super::{integer, is_word};
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::execution::edit::Edit;
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, WRITES};
+use crate::execution::view::View;
+use crate::values::reply::Reply;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(40, "expire", -3, Keys::FIRST, |edit, args| expire(edit, args, 40, Unit::Seconds))

@@ -1,4 +1,4 @@
-//! Reads [feeds](crate::feed) for `XREAD`.
+//! Reads [feeds](crate::execution::feed) for `XREAD`.
 //!
 //! The changes come from the *history*, in which each server remembers the latest changes of all keys.
 
@@ -8,16 +8,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::id_reply;
-use crate::collection::{Id, Kind};
-use crate::dump::dump;
-use crate::edit::ITEM_WORK;
-use crate::error::CommandError;
-use crate::feed::{CHANGE_VALUE_BYTES_MAX, Feed};
-use crate::history::Change;
-use crate::keyspace::Keyspace;
-use crate::prefixes::Prefixes;
-use crate::reply::Reply;
-use crate::view::View;
+use crate::basics::error::CommandError;
+use crate::databases::history::Change;
+use crate::databases::keyspace::Keyspace;
+use crate::execution::edit::ITEM_WORK;
+use crate::execution::feed::{CHANGE_VALUE_BYTES_MAX, Feed};
+use crate::execution::view::View;
+use crate::structures::prefixes::Prefixes;
+use crate::values::collection::{Id, Kind};
+use crate::values::dump::dump;
+use crate::values::reply::Reply;
 
 /// The most changes that a reader gets at once.
 const CHANGES_AT_ONCE: usize = 50_000;

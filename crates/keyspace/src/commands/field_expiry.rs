@@ -1,13 +1,13 @@
 //! The commands that set, read and remove the TTLs of hash fields, such as `HEXPIRE`.
 
 use super::{integer, is_word};
-use crate::collection::{Collection, DEADLINE_MS_MAX, Kind};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_RELEASE;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_RELEASE;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::View;
+use crate::values::collection::{Collection, DEADLINE_MS_MAX, Kind};
+use crate::values::reply::Reply;
 
 const fn of_fields(spec: Spec) -> Spec {
     spec.group("hash").since("7.4.0").level(LEVEL_OF_RELEASE).fast()

@@ -7,12 +7,12 @@ use super::expiry::Unit;
 use super::field_expiry::fields_after;
 use super::sets::remove;
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, DEADLINE_MS_MAX, Kind};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_DATA_BUDGETS;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_DATA_BUDGETS;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, WRITES};
+use crate::values::collection::{Collection, DEADLINE_MS_MAX, Kind};
+use crate::values::reply::Reply;
 
 // The numbers of commands whose errors contain their name.
 const HSETEX: u16 = 294;

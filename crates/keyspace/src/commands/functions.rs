@@ -5,23 +5,22 @@ use std::sync::Arc;
 
 use super::scripting::{RUNS, split};
 use super::{FCALL_RO, is_word, syntax};
-use crate::categories::Categories;
+use crate::basics::costs::{FOUND_NS, ITEM_NS};
+use crate::basics::data_budget::charge_ns;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::commands::scripts::inside::Data;
+use crate::commands::scripts::run::{self, Given, Start, left_of, run};
 use crate::commands::shown;
-use crate::costs::{FOUND_NS, ITEM_NS};
-use crate::data_budget::charge_ns;
-use crate::edit::{Edit, edition_of};
-use crate::error::{CommandError, ErrorText};
-use crate::glob::{matches, steps_per_byte};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::reply::Reply;
-use crate::scripts::inside::Data;
-use crate::scripts::interpreter::STEPS_PER_WORK;
-use crate::scripts::libraries::Library;
-use crate::scripts::libraries::flags_of;
-use crate::scripts::run::{self, Given, Start, left_of, run};
-use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump};
-use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{Context, View};
+use crate::databases::scripts::interpreter::STEPS_PER_WORK;
+use crate::databases::scripts::libraries::{Library, flags_of};
+use crate::databases::scripts::{SCRIPT_BYTES_MAX, Scripts, dump};
+use crate::execution::categories::Categories;
+use crate::execution::edit::{Edit, edition_of};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::structures::glob::{matches, steps_per_byte};
+use crate::values::reply::Reply;
 
 /// The fixed cost of loading a library, in units of `WORK_NS`. Compiling and running its text cost extra.
 const LIBRARY_WORK: u64 = 100;

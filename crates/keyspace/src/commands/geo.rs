@@ -3,17 +3,17 @@
 use super::sorted_sets::number;
 use super::zadd::zadd;
 use super::{integer, is_word, syntax};
-use crate::categories::Categories;
-use crate::collection::{self, Collection, Kind};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::encoded_list::ListKind;
-use crate::error::{CommandError, ErrorText};
-use crate::geohash::{Place, Shape};
-use crate::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE};
-use crate::list_writer::ListWriter;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{Context, View};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE};
+use crate::execution::categories::Categories;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::list_writer::ListWriter;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::structures::geohash::{Place, Shape};
+use crate::values::collection::{self, Collection, Kind};
+use crate::values::encoded_list::ListKind;
+use crate::values::reply::Reply;
 
 /// The estimated work (`Context::charge`) of computing one distance.
 const PLACE_WORK: u64 = 2;
@@ -229,7 +229,7 @@ struct Options<'a> {
     destination: Option<&'a [u8]>,
     stores_distance: bool,
     /// Whether the format level is one at which results were corrected to match those of Redis, see
-    /// [`Context::is_corrected`](crate::Context::is_corrected).
+    /// [`Context::is_corrected`](crate::execution::view::Context::is_corrected).
     is_corrected: bool,
 }
 

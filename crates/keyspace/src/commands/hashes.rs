@@ -3,15 +3,15 @@
 use super::collection_commands::{copy, random_options, random_places, scan};
 use super::counters::{decimal_sum, sum};
 use super::integer;
-use crate::collection::{Found, Kind};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::encoded_list::ListKind;
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::list_writer::ListWriter;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::flags::Flags;
+use crate::execution::list_writer::ListWriter;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::View;
+use crate::values::collection::{Found, Kind};
+use crate::values::encoded_list::ListKind;
+use crate::values::reply::Reply;
 
 // The numbers of commands whose errors contain their name.
 const HSET: u16 = 120;

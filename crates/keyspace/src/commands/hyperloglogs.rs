@@ -1,14 +1,16 @@
 //! The `HyperLogLog` commands, on strings that estimate how many distinct elements were added.
 
-use crate::categories::Categories;
-use crate::edit::{Deadline, Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::hyperloglog::{DENSE_BYTES, Registers, count_of, dense_place, is_dense, is_valid, place_of};
-use crate::levels::LEVEL_OF_RELEASE;
-use crate::record::{Content, Record};
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_RELEASE;
+use crate::execution::categories::Categories;
+use crate::execution::edit::{Deadline, Edit, ITEM_WORK};
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::View;
+use crate::values::hyperloglog::{
+    DENSE_BYTES, Registers, count_of, dense_place, is_dense, is_valid, place_of,
+};
+use crate::values::record::{Content, Record};
+use crate::values::reply::Reply;
 
 const fn counts(spec: Spec) -> Spec {
     spec.group("hyperloglog").since("2.8.9").level(LEVEL_OF_RELEASE).also(Categories::HYPERLOGLOG)

@@ -5,12 +5,12 @@ use quorate_resp::parse_integer;
 use super::counters::{Decimal, TEXT_BYTES_MAX};
 use super::expiry::{Unit, deadline};
 use super::{is_word, syntax};
-use crate::edit::{Deadline, Edit};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_EXTENSIONS;
-use crate::news::Events;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_EXTENSIONS;
+use crate::databases::news::Events;
+use crate::execution::edit::{Deadline, Edit};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::values::reply::Reply;
 
 const INCREX: u16 = 304;
 

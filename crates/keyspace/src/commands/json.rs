@@ -5,7 +5,7 @@
 //! legacy path such as `.a`, it replies with one item, and fails if there is none.
 //!
 //! Each command looks for its key before it parses anything, because the check of the arguments
-//! ([`Keyspace::check`](crate::Keyspace::check)) runs without a budget.
+//! ([`Keyspace::check`](crate::databases::keyspace::Keyspace::check)) runs without a budget.
 
 mod reads;
 mod replies;
@@ -15,18 +15,18 @@ use std::borrow::Cow;
 
 use quorate_json::{Arithmetic, Edition, JsonError, Meter, Path};
 
-use crate::collection::Kind;
+use crate::basics::costs::charged;
+use crate::basics::data_budget::{charge_bytes, charge_ns};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::basics::limits::VALUE_BYTES_MAX;
+use crate::cluster::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_JSON_FILTERS, LEVEL_OF_MODULE_TYPES};
 use crate::commands::shown;
-use crate::costs::charged;
-use crate::data_budget::{charge_bytes, charge_ns};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_JSON_FILTERS, LEVEL_OF_MODULE_TYPES};
-use crate::limits::VALUE_BYTES_MAX;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::value::large::CHUNK_BYTES;
-use crate::view::{Context, View};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::values::collection::Kind;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
+use crate::values::value::large::CHUNK_BYTES;
 
 /// A row of the table for a function that returns a [`JsonResult`]. Redis has these commands in its core
 /// since version 8.

@@ -2,18 +2,18 @@
 
 use super::scans::{keys, randomkey, scan};
 use super::{integer, is_word, syntax};
-use crate::DATABASES;
-use crate::categories::Categories;
-use crate::collection::Kind;
-use crate::database_set::DatabaseSet;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::value::Value;
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::DATABASES;
+use crate::databases::database_set::DatabaseSet;
+use crate::execution::categories::Categories;
+use crate::execution::edit::Edit;
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::View;
+use crate::values::collection::Kind;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
+use crate::values::value::Value;
 
 const BOTH: Keys = Keys::range(1, 2, 1);
 

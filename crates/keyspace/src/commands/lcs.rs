@@ -1,14 +1,14 @@
 //! `LCS`: the longest common subsequence of two strings.
 
 use super::{integer, is_word, syntax};
-use crate::costs::charged;
-use crate::data_budget::charge_bytes;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::basics::costs::charged;
+use crate::basics::data_budget::charge_bytes;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::execution::view::View;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 pub(super) static COMMANDS: &[Spec] = &[Spec::read(18, "lcs", -3, Keys::range(1, 2, 1), lcs)
     .group("string")

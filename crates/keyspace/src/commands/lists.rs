@@ -4,15 +4,15 @@ use std::ops::Range;
 
 use super::collection_commands::{charge_names, copy, counted_keys, not_negative, places};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Found, Kind};
-use crate::edit::Edit;
-use crate::encoded_list::ListKind;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_LARGE_COLLECTIONS};
-use crate::list_writer::ListWriter;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{Context, View};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{LEVEL_OF_CHEAPER_WORK, LEVEL_OF_LARGE_COLLECTIONS};
+use crate::execution::edit::Edit;
+use crate::execution::list_writer::ListWriter;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::{Context, View};
+use crate::values::collection::{Collection, Found, Kind};
+use crate::values::encoded_list::ListKind;
+use crate::values::reply::Reply;
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;

@@ -1,12 +1,12 @@
 //! The commands that publish messages. Every server delivers a message to its own subscribers when it applies
 //! the command, so all subscribers see the same order.
 
-use crate::edit::Edit;
-use crate::error::CommandError;
-use crate::levels::LEVEL_OF_SHARD_CHANNELS;
-use crate::news::Route;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec};
+use crate::basics::error::CommandError;
+use crate::cluster::levels::LEVEL_OF_SHARD_CHANNELS;
+use crate::databases::news::Route;
+use crate::execution::edit::Edit;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::values::reply::Reply;
 
 /// The most bytes in the name of a channel, or in a pattern for such names.
 pub const CHANNEL_BYTES_MAX: usize = 1_024;

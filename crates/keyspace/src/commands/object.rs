@@ -3,12 +3,12 @@
 use quorate_resp::parse_integer;
 
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Kind};
-use crate::error::ErrorText;
-use crate::flags::Flags;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES};
-use crate::view::View;
+use crate::basics::error::ErrorText;
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, TOUCHES};
+use crate::execution::view::View;
+use crate::values::collection::{Collection, Kind};
+use crate::values::reply::Reply;
 
 /// The key after the name of a subcommand.
 const KEY: Keys = Keys::range(2, 2, 1);

@@ -3,10 +3,10 @@
 use quorate_lua::Edition;
 
 use super::by_number;
-use crate::command::Call;
-use crate::flags::Flags;
-use crate::keyspace::Keyspace;
-use crate::scripts::split_head;
+use crate::databases::keyspace::Keyspace;
+use crate::databases::scripts::split_head;
+use crate::execution::command::Call;
+use crate::execution::flags::Flags;
 
 impl Keyspace {
     /// The read-only form of a write, if the write changes nothing: it stores no result, or runs a known

@@ -9,15 +9,15 @@ use super::consumer_groups::{
 use super::references::counted_ids;
 use super::streams::{Room, entries, write};
 use super::{integer, is_word};
-use crate::collection::{Collection, Group, Id, Kind, Pending};
+use crate::basics::costs::SORTED_KEY_NS;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_EXTENSIONS;
 use crate::commands::shown;
-use crate::costs::SORTED_KEY_NS;
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_EXTENSIONS;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Spec, WRITES};
-use crate::view::Context;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Spec, WRITES};
+use crate::execution::view::Context;
+use crate::values::collection::{Collection, Group, Id, Kind, Pending};
+use crate::values::reply::Reply;
 
 /// `CLAIM` stops its search after this many pending entries that are not idle.
 const BUSY_ENTRIES_MAX: usize = 100_000;

@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 use super::consumer_groups::{find_group, release};
 use super::streams::{find, id, write};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Group, Id, Kind};
-use crate::costs::{FOUND_NS, charge_for, charged, require};
-use crate::data_budget::{charge_bytes, charge_ns, charged_ns};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_EXTENSIONS;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Spec, WRITES};
-use crate::view::Context;
+use crate::basics::costs::{FOUND_NS, charge_for, charged, require};
+use crate::basics::data_budget::{charge_bytes, charge_ns, charged_ns};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_EXTENSIONS;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Spec, WRITES};
+use crate::execution::view::Context;
+use crate::values::collection::{Collection, Group, Id, Kind};
+use crate::values::reply::Reply;
 
 /// The cost of decoding an id and comparing it with another one.
 const COMPARED_ID_NS: u64 = 40;

@@ -1,10 +1,10 @@
 //! `KEYS`, `SCAN` and `RANDOMKEY`, which look at keys without knowing their names.
 //!
 //! The cursor of `SCAN` is the number of a key table, plus [`KEY_TABLES`] times a
-//! [position](crate::key_table::POSITIONS) in that table. Both follow from the hash of a key. So if a key
-//! exists during the whole scan, the scan returns it exactly once. No server has to remember a cursor, and a
-//! scan can continue on another server. Below [`LEVEL_OF_SHORT_SCANS`], a step takes whole key tables, so the
-//! position is always 0.
+//! [position](crate::databases::key_table::POSITIONS) in that table. Both follow from the hash of a key. So
+//! if a key exists during the whole scan, the scan returns it exactly once. No server has to remember a
+//! cursor, and a scan can continue on another server. Below [`LEVEL_OF_SHORT_SCANS`], a step takes whole key
+//! tables, so the position is always 0.
 //!
 //! **The order of the keys and the costs are part of the log format**, because the writes of a script can
 //! depend on a reply.
@@ -12,19 +12,19 @@
 use super::collection_commands::{STEPS_PER_WORK, ScanOptions};
 use super::is_word;
 use super::keys::type_name;
-use crate::KEY_TABLES;
-use crate::costs::{KEY_TABLE_NS, PAGE_NS, SORTED_KEY_NS, charge_for, charged};
-use crate::data_budget::charge_ns;
-use crate::encoded_list::ListKind;
-use crate::error::CommandError;
-use crate::glob::{matches, steps_max};
-use crate::key_table::{KeyTable, POSITIONS};
-use crate::levels::LEVEL_OF_SHORT_SCANS;
-use crate::list_writer::ListWriter;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult};
-use crate::view::View;
+use crate::basics::costs::{KEY_TABLE_NS, PAGE_NS, SORTED_KEY_NS, charge_for, charged};
+use crate::basics::data_budget::charge_ns;
+use crate::basics::error::CommandError;
+use crate::cluster::levels::LEVEL_OF_SHORT_SCANS;
+use crate::databases::KEY_TABLES;
+use crate::databases::key_table::{KeyTable, POSITIONS};
+use crate::execution::list_writer::ListWriter;
+use crate::execution::spec::{Args, CommandResult};
+use crate::execution::view::View;
+use crate::structures::glob::{matches, steps_max};
+use crate::values::encoded_list::ListKind;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 /// `RANDOMKEY` chooses among this number of keys after a random position. With only one key, a key after a
 /// wide gap would be chosen much more often than the others.

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use super::collection_commands::copy;
 use super::{EVAL_RO, EVALSHA_RO, integer, is_word};
-use crate::edit::{Edit, edition_of};
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::levels::{
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{
     LEVEL_OF_EXTENSIONS, LEVEL_OF_RELEASE, LEVEL_OF_REMEMBERED_SCRIPTS, LEVEL_OF_SCRIPT_SCOPES,
 };
-use crate::reply::Reply;
-use crate::scripts::inside::Data;
-use crate::scripts::run::{Given, Start, run};
-use crate::scripts::scope::WHOLE_GROUP;
-use crate::scripts::{SCRIPT_BYTES_MAX, Script, name_of, name_text, parse_name};
-use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{Context, View};
+use crate::commands::scripts::inside::Data;
+use crate::commands::scripts::run::{Given, Start, run};
+use crate::commands::scripts::scope::WHOLE_GROUP;
+use crate::databases::scripts::{SCRIPT_BYTES_MAX, Script, name_of, name_text, parse_name};
+use crate::execution::edit::{Edit, edition_of};
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::values::reply::Reply;
 
 /// Compiling one byte of a script costs as much as copying this number of bytes.
 const COMPILED_COST: usize = 100;

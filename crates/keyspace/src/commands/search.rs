@@ -2,7 +2,7 @@
 //! its format.
 //!
 //! Each command asks for the data before it parses anything, because the check of the arguments
-//! ([`Keyspace::check`](crate::Keyspace::check)) runs without a budget.
+//! ([`Keyspace::check`](crate::databases::keyspace::Keyspace::check)) runs without a budget.
 
 mod aggregations;
 mod definitions;
@@ -15,16 +15,16 @@ use std::sync::Arc;
 use quorate_json::JsonError;
 use quorate_search::{Definition, SearchError};
 
-use crate::categories::Categories;
-use crate::costs::{charge_for, charged};
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::indexes::index::Index;
-use crate::keyspace::IndexStatus;
-use crate::levels::{LEVEL_OF_AGGREGATIONS, LEVEL_OF_SEARCH};
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{Permissions, View};
+use crate::basics::costs::{charge_for, charged};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{LEVEL_OF_AGGREGATIONS, LEVEL_OF_SEARCH};
+use crate::databases::indexes::index::Index;
+use crate::databases::keyspace::IndexStatus;
+use crate::execution::categories::Categories;
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Permissions, View};
+use crate::values::reply::Reply;
 
 /// A row of the table for a function that takes a [`Request`]. Redis has these commands in its core since
 /// version 8.

@@ -12,15 +12,15 @@ use super::collection_commands::{
 use super::sets::remove;
 use super::zadd::zadd;
 use super::{collection_commands, integer, is_word, syntax};
-use crate::collection::{Collection, Found, Kind, Portion, score_from_bytes};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::encoded_list::ListKind;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::list_writer::ListWriter;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{Context, View};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::list_writer::ListWriter;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::{Context, View};
+use crate::values::collection::{Collection, Found, Kind, Portion, score_from_bytes};
+use crate::values::encoded_list::ListKind;
+use crate::values::reply::Reply;
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;

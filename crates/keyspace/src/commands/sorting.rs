@@ -5,17 +5,17 @@ use std::cmp::Ordering;
 
 use super::sorted_sets::number;
 use super::{integer, is_word, syntax};
-use crate::categories::Categories;
-use crate::collection::{Collection, Kind};
-use crate::costs::{ITEM_NS, charged};
-use crate::data_budget::{charge_bytes, charge_ns};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE};
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::basics::costs::{ITEM_NS, charged};
+use crate::basics::data_budget::{charge_bytes, charge_ns};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE};
+use crate::execution::categories::Categories;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::View;
+use crate::values::collection::{Collection, Kind};
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 /// The memory that is charged for a sorted element and for an item of the reply. Both numbers are part of the
 /// log format.

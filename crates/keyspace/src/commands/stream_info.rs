@@ -3,14 +3,14 @@
 use super::consumer_groups::{idle, no_group_of_key};
 use super::streams::{entries, find, id_reply, read};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Consumer, Group, Id};
-use crate::costs::ITEM_NS;
-use crate::data_budget::charge_ns;
-use crate::edit::ITEM_WORK;
-use crate::error::ErrorText;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::basics::costs::ITEM_NS;
+use crate::basics::data_budget::charge_ns;
+use crate::basics::error::ErrorText;
+use crate::execution::edit::ITEM_WORK;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::execution::view::View;
+use crate::values::collection::{Collection, Consumer, Group, Id};
+use crate::values::reply::Reply;
 
 pub(super) static COMMANDS: &[Spec] = &[
     read(264, "xinfo|stream", -3, info_stream)

@@ -3,14 +3,14 @@
 use super::comparisons::Comparison;
 use super::expiry::{Ttl, Unit, deadline, persist};
 use super::{integer, is_word, range, syntax};
-use crate::edit::{Deadline, Edit};
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::levels::LEVEL_OF_DATA_BUDGETS;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_DATA_BUDGETS;
+use crate::execution::edit::{Deadline, Edit};
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::View;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 // The numbers of commands whose errors contain their name.
 const SET: u16 = 2;

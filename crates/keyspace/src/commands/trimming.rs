@@ -3,12 +3,12 @@
 use super::references::{ConsumerGroups, References};
 use super::streams::{find, id};
 use super::{integer, is_word};
-use crate::collection::{Collection, Id, Kind};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_CHEAPER_WORK;
-use crate::spec::Args;
-use crate::view::Context;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_CHEAPER_WORK;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::Args;
+use crate::execution::view::Context;
+use crate::values::collection::{Collection, Id, Kind};
 
 /// Removing this many entries is one unit of estimated work. Rebuilding the stream is estimated separately.
 const REMOVED_PER_WORK: u64 = 5;

@@ -2,16 +2,19 @@
 //! wait: they take an element if there is one. In transactions and sessions, the server does not make the
 //! client wait either.
 
+pub(crate) mod followers;
+pub(crate) mod wanted_entries;
+
 use super::lists::{End, end, lmpop, move_element, take as take_elements};
 use super::sorted_sets::{number, take as take_members, zmpop};
 use super::streams::read_options;
-use crate::collection::Kind;
-use crate::command::Command;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::execution::command::Command;
+use crate::execution::edit::Edit;
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::values::collection::Kind;
+use crate::values::reply::Reply;
 
 /// The longest time to wait, in seconds: about 292 million years, as in Redis.
 const SECONDS_MAX: f64 = (i64::MAX / 1_000) as f64;

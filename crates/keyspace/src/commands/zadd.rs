@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::is_word;
 use super::sorted_sets::{find, number};
-use crate::collection::Kind;
-use crate::costs::SORTED_KEY_NS;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult};
+use crate::basics::costs::SORTED_KEY_NS;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::execution::edit::Edit;
+use crate::execution::spec::{Args, CommandResult};
+use crate::values::collection::Kind;
+use crate::values::reply::Reply;
 
 /// The fewest members for which a new sorted set is built by sorting them all at once, instead of inserting
 /// them one by one. **Part of the log format:** the two ways have different costs.

@@ -34,7 +34,7 @@
 //! | 1 | sum of: 1 = the archive is inherited, 2 = the limits of the databases follow, 4 = the search indexes follow, 8 = the version of the limits follows, 16 = the records of backups follow; missing below level 12 |
 //! | 144 | the limits of the databases ([`quorate_keyspace::LimitTable::to_bytes`]); missing if none has any |
 //! | n | the version of the limits; missing while it is 0, as it is below level 14 |
-//! | n length, bytes | the search indexes (`keyspace/src/indexes/encoding.rs`); missing if there are none |
+//! | n length, bytes | the search indexes (`keyspace/src/databases/indexes/encoding.rs`); missing if there are none |
 //! | 4 times n | the time and the maximum age of each of the [`BackupRecords`]; missing while all are 0, as they are below level 14 |
 //! | n | number of parts of the last changes; missing below level 9 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |

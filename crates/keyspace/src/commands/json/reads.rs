@@ -7,16 +7,16 @@ use quorate_json::{Meter, Node, Path, Spacing, array_of, object_of, parse};
 
 use super::replies::{Format, array, push, string, type_name};
 use super::{Failure, JsonResult, NO_KEY, document, key_and_path, meter, whole};
-use crate::arguments::is_word;
-use crate::collection::Kind;
+use crate::basics::arguments::is_word;
+use crate::basics::costs::{charge_for, charged};
+use crate::basics::error::{CommandError, ErrorText};
 use crate::commands::integer;
-use crate::costs::{charge_for, charged};
-use crate::error::{CommandError, ErrorText};
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::Args;
-use crate::value::Value;
-use crate::view::View;
+use crate::execution::spec::Args;
+use crate::execution::view::View;
+use crate::values::collection::Kind;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
+use crate::values::value::Value;
 
 /// The cost of each path of `JSON.GET`, if there are several.
 const PATH_NS: u64 = 600;

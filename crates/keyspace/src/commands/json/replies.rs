@@ -3,10 +3,10 @@
 use quorate_json::{JsonType, Node, Number};
 
 use super::{Failure, JsonResult, REPLY_METER};
-use crate::arguments::is_word;
-use crate::costs::{ITEM_NS, charged};
-use crate::data_budget::{charge_bytes, charge_ns};
-use crate::reply::Reply;
+use crate::basics::arguments::is_word;
+use crate::basics::costs::{ITEM_NS, charged};
+use crate::basics::data_budget::{charge_bytes, charge_ns};
+use crate::values::reply::Reply;
 
 /// The memory of an item in a list that grows.
 const ITEM_BYTES: usize = 64;

@@ -11,16 +11,16 @@ use quorate_json::{
 
 use super::replies::{Format, array, type_name};
 use super::{Failure, JsonResult, NO_KEY, charge_copy, document, key_and_path, meter, no_match_text, whole};
-use crate::arguments::is_word;
-use crate::collection::Kind;
+use crate::basics::arguments::is_word;
+use crate::basics::costs::{charge_for, charged};
+use crate::basics::data_budget::charge_bytes;
 use crate::commands::{integer, syntax};
-use crate::costs::{charge_for, charged};
-use crate::data_budget::charge_bytes;
-use crate::edit::Edit;
-use crate::reply::Reply;
-use crate::spec::Args;
-use crate::value::large::CHUNK_BYTES;
-use crate::view::Context;
+use crate::execution::edit::Edit;
+use crate::execution::spec::Args;
+use crate::execution::view::Context;
+use crate::values::collection::Kind;
+use crate::values::reply::Reply;
+use crate::values::value::large::CHUNK_BYTES;
 
 /// The work and the memory for each value of `JSON.MSET`, `JSON.ARRAPPEND` and `JSON.ARRINSERT`.
 const VALUE_NS: u64 = 100;

@@ -7,13 +7,13 @@ use quorate_search::{Aggregation, Datum, FieldType, Row, Search, SearchError, So
 use super::queries::{HIT_BYTES, HIT_NS, find_hits, index_to_search};
 use super::stored::Stored;
 use super::{Failure, Request, SearchResult};
+use crate::basics::costs::charged;
+use crate::basics::data_budget::{charge_bytes, charge_ns};
 use crate::commands::shown;
-use crate::costs::charged;
-use crate::data_budget::{charge_bytes, charge_ns};
-use crate::hits::Hits;
-use crate::indexes::entry::METER;
-use crate::reply::Reply;
-use crate::view::View;
+use crate::databases::indexes::entry::METER;
+use crate::execution::view::View;
+use crate::values::hits::Hits;
+use crate::values::reply::Reply;
 
 /// The costs of a tag and of each of its bytes, and the memory of a distinct tag besides its bytes.
 const TAG_NS: usize = 250;

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use super::{Failure, Request, SearchResult, UNKNOWN_INDEX, indexes_of};
-use crate::arguments::is_word;
-use crate::costs::{CHANGED_FAR_KEY_NS, charged, require};
-use crate::data_budget::{charge_bytes, is_exceeded};
-use crate::edit::Edit;
-use crate::error::ErrorText;
-use crate::indexes::build::SliceSize;
-use crate::indexes::entry::Entry;
-use crate::indexes::extraction::Extraction;
-use crate::indexes::index::{Index, IndexHead, borrowed};
-use crate::indexes::{ALIASES_MAX, Indexes, NAME_BYTES_MAX};
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::Access;
+use crate::basics::arguments::is_word;
+use crate::basics::costs::{CHANGED_FAR_KEY_NS, charged, require};
+use crate::basics::data_budget::{charge_bytes, is_exceeded};
+use crate::basics::error::ErrorText;
+use crate::databases::indexes::build::SliceSize;
+use crate::databases::indexes::entry::Entry;
+use crate::databases::indexes::extraction::Extraction;
+use crate::databases::indexes::index::{Index, IndexHead, borrowed};
+use crate::databases::indexes::{ALIASES_MAX, Indexes, NAME_BYTES_MAX};
+use crate::execution::edit::Edit;
+use crate::execution::spec::Access;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 /// The work of the slice that runs within the command.
 const FIRST_SLICE_NS: u64 = 4_000_000;

@@ -6,10 +6,10 @@
 use quorate_search::{Definition, Field, FieldType, KeyType};
 
 use super::{Request, SearchResult, UNKNOWN_INDEX, indexes_to_read, named};
-use crate::indexes::index::Index;
-use crate::reply::Reply;
-use crate::spec::Access;
-use crate::view::View;
+use crate::databases::indexes::index::Index;
+use crate::execution::spec::Access;
+use crate::execution::view::View;
+use crate::values::reply::Reply;
 
 type Fields = Vec<(&'static str, Reply)>;
 

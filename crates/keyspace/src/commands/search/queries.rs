@@ -4,15 +4,15 @@ use quorate_search::{Hit, Returned, Search, number_text};
 
 use super::stored::Stored;
 use super::{Failure, Request, SearchResult, indexes_to_read};
+use crate::basics::costs::{charge_for, charged};
+use crate::basics::data_budget::charge_bytes;
+use crate::basics::error::{CommandError, ErrorText};
 use crate::commands::shown;
-use crate::costs::{charge_for, charged};
-use crate::data_budget::charge_bytes;
-use crate::error::{CommandError, ErrorText};
-use crate::hits::Hits;
-use crate::indexes::entry::METER;
-use crate::indexes::index::Index;
-use crate::reply::Reply;
-use crate::view::View;
+use crate::databases::indexes::entry::METER;
+use crate::databases::indexes::index::Index;
+use crate::execution::view::View;
+use crate::values::hits::Hits;
+use crate::values::reply::Reply;
 
 /// The cost and the memory of a hit in the reply, besides its values.
 pub(super) const HIT_NS: u64 = 600;

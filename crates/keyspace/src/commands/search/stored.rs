@@ -6,12 +6,12 @@ use quorate_json::{JsonError, JsonType, Node};
 use quorate_search::{Datum, SearchError, Source};
 
 use super::SearchResult;
-use crate::collection::Found;
-use crate::data_budget::charge_ns;
-use crate::error::CommandError;
-use crate::indexes::entry::METER;
-use crate::reply::Reply;
-use crate::view::View;
+use crate::basics::data_budget::charge_ns;
+use crate::basics::error::CommandError;
+use crate::databases::indexes::entry::METER;
+use crate::execution::view::View;
+use crate::values::collection::Found;
+use crate::values::reply::Reply;
 
 /// The cost of comparing two names.
 const NAME_NS: usize = 10;
