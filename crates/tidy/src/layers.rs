@@ -1,5 +1,5 @@
-//! The modules of the server and of the migration use only the modules below them. A table in the comment of
-//! their parent gives the order, so the map for the reader cannot go out of date.
+//! The modules of the server, of the migration and of the keyspace use only the modules below them. A table
+//! in the comment of their parent gives the order, so the map for the reader cannot go out of date.
 
 use std::path::Path;
 
@@ -7,17 +7,34 @@ use regex::Regex;
 
 use super::{TextFile, text_files};
 
+const KEYSPACE: &str = "crates/keyspace/src";
+
+/// The files of the keyspace that may use a higher layer, each with that layer.
+const UPWARD_IN_KEYSPACE: [&str; 3] = [
+    // A stored error has only the number of its command, and its text needs the name from the command table.
+    "basics/error.rs: commands",
+    // A search reads the trees of an index, which are private to `indexes`. Like any command, it needs a
+    // `View` for its estimate of work, and for hashes whose fields have expired.
+    "databases/indexes/planner.rs: execution",
+    // A client names a command, and the log stores its number. Only the command table has the row for both.
+    "execution/command.rs: commands",
+];
+
 /// The code of a file without its tests.
 fn code(file: &TextFile) -> &str {
     file.text.split("\n#[cfg(test)]\nmod tests").next().expect("at least one piece")
 }
 
+/// The modules in the table of `parent`, from the highest to the lowest.
+fn modules<'a>(files: &'a [TextFile], parent: &str) -> Vec<&'a str> {
+    let table = &files.iter().find(|file| file.path == Path::new(parent)).expect("the parent").text;
+    table.lines().filter_map(|line| line.strip_prefix("//! | ")?.split('`').nth(1)).collect()
+}
+
 /// The imports of a higher module among the modules of `parent`, which is a `lib.rs` or a file beside it. The
 /// table in `parent` lists the modules from the highest to the lowest.
 fn upward_imports(files: &[TextFile], parent: &str) -> Vec<String> {
-    let table = &files.iter().find(|file| file.path == Path::new(parent)).expect("the parent").text;
-    let rows = table.lines().filter_map(|line| line.strip_prefix("//! | ")?.split('`').nth(1));
-    let modules: Vec<&str> = rows.collect();
+    let modules = modules(files, parent);
     let place = |module: &str| modules.iter().position(|known| *known == module);
     let is_root = parent.ends_with("/lib.rs");
     let directory = parent.trim_end_matches("/lib.rs").trim_end_matches(".rs");
@@ -43,6 +60,38 @@ fn upward_imports(files: &[TextFile], parent: &str) -> Vec<String> {
         }
     }
     upward
+}
+
+/// The paths in this code that begin with `crate::`, and do not continue with one of these modules. Such a
+/// path leads through an export of `lib.rs`, which would hide an import of a higher module.
+fn paths_without_module<'a>(code: &'a str, modules: &[&str]) -> Vec<&'a str> {
+    let path = Regex::new(r"\bcrate::(\w*)").expect("a valid pattern");
+    let others = path.captures_iter(code).filter(|found| !modules.contains(&&found[1]));
+    others.map(|found| found.get(0).expect("the whole match").as_str()).collect()
+}
+
+#[test]
+fn the_layers_of_the_keyspace_use_only_those_below() {
+    let parent = format!("{KEYSPACE}/lib.rs");
+    // Tests may run whole commands, and a comment may link to a higher layer.
+    let is_test = |path: &Path| path.iter().any(|part| part == "tests" || part == "tests.rs");
+    let mut files = text_files();
+    files.retain(|file| file.path.starts_with(KEYSPACE) && !is_test(&file.path));
+    let is_layer = |file: &TextFile| file.path != Path::new(&parent);
+    for file in files.iter_mut().filter(|file| is_layer(file)) {
+        let lines = file.text.split_inclusive('\n');
+        file.text = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
+    }
+    let layers = modules(&files, &parent);
+    for file in files.iter().filter(|file| is_layer(file)) {
+        let hidden = paths_without_module(code(file), &layers);
+        assert!(hidden.is_empty(), "{}: name the layer in {hidden:?}", file.path.display());
+    }
+    let mut upward = upward_imports(&files, &parent);
+    upward.sort();
+    upward.dedup();
+    let allowed = UPWARD_IN_KEYSPACE.map(|import| format!("{KEYSPACE}/{import}"));
+    assert_eq!(upward, allowed, "the imports of a higher layer differ from UPWARD_IN_KEYSPACE");
 }
 
 #[test]
@@ -79,4 +128,10 @@ fn an_import_of_a_higher_module_is_found() {
     assert_eq!(count("src/part.rs", "src/part/low.rs", "use super::high::High;"), 1);
     assert_eq!(count("src/part.rs", "src/part/low/inner.rs", "use super::high::Own;"), 0);
     assert_eq!(count("src/part.rs", "src/part/low/inner.rs", "use crate::part::high::High;"), 1);
+}
+
+#[test]
+fn a_path_through_an_export_of_the_crate_is_found() {
+    let code = "use crate::low::Low; use crate::High; use crate::{low, High}; crate::exported::run();";
+    assert_eq!(paths_without_module(code, &["low"]), ["crate::High", "crate::", "crate::exported"]);
 }

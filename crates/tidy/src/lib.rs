@@ -7,7 +7,7 @@
 //! | `links` | every link leads to a file and a heading, in the repository and in the installed manual |
 //! | `reference` | the reference names every setting, metric, `INFO` field and error class |
 //! | `determinism` | every deterministic crate has a `clippy.toml` that rejects clocks and random orders |
-//! | `layers` | the modules of the server and of the migration use only those below them |
+//! | `layers` | the modules of the server, the migration and the keyspace use only those below them |
 //! | `checks` | `./check` installs nothing unasked, and never a service |
 //! | this file | the length of source files, and version numbers |
 
