@@ -8,16 +8,16 @@
 //! | `log_reader`, `spool` | read the log from the servers, and buffer it on the local disk |
 //! | `filter` | runs the command that encrypts or decrypts |
 //! | [`replay`] | builds the state at a point in time |
-//! | [`family`] | the archives of all groups, across their splits |
+//! | [`splits`] | the archives of all groups, across their splits |
 //! | [`ttls`] | extends the TTLs of a restored state |
 
-pub mod family;
 mod filter;
 mod keeper;
 mod log_reader;
 pub(crate) mod name;
 mod part;
 pub mod replay;
+pub mod splits;
 mod spool;
 pub mod ttls;
 

@@ -20,8 +20,8 @@ use quorate_replica::machine::entry::{self, UserWrite};
 use quorate_storage::WritePlace;
 use quorate_tool::groups::for_each;
 
-use super::archive::family::Archives;
 use super::archive::replay::{PointInTime, Replay, Watcher, stamp_ms};
+use super::archive::splits::Archives;
 use super::archive::time_of;
 use super::{Failed, complain, groups, print};
 

@@ -11,8 +11,8 @@
 //! | [`founding`] | which groups may be created, and on which machines |
 //! | [`plan`] | the changes of members that reach an operator's goal |
 //! | [`succession`] | which cluster is a group after a restore or a recovery, and when that cluster may start |
-//! | [`splitting`] | where the child of a split is founded, and whether its machines keep it |
-//! | [`takeover`] | when a parent gives up its child's keys, and which repairs a split allows |
+//! | [`splits`] | where the child of a split is founded, and whether its machines keep it |
+//! | [`splits::takeover`] | when a parent gives up its child's keys, and which repairs a split allows |
 //! | [`holding`] | whether a machine takes a group, and when it gives a group up |
 //! | [`leaders`] | which leadership to transfer, so that all machines have about the same work |
 //! | [`health`] | whether the cluster is healthy |
@@ -42,9 +42,8 @@ pub mod plan;
 #[cfg(feature = "sabotage")]
 mod sabotage;
 pub mod service;
-pub mod splitting;
+pub mod splits;
 pub mod succession;
-pub mod takeover;
 
 /// The number of copies of each group, unless the operator asks for another number.
 pub const COPIES: usize = 3;

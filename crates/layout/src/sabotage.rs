@@ -9,7 +9,7 @@ use crate::holding::{Directory, Holdings, NotAdmitted, Room};
 use crate::map::{GroupMap, Map};
 use crate::plan::{Group, Health, Layout};
 use crate::service::{Delay, Progress, ServerCondition};
-use crate::splitting::SplitState;
+use crate::splits::SplitState;
 
 pub(crate) fn may_found_empty() -> Option<bool> {
     is_on("founded-twice").then_some(true)

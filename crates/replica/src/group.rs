@@ -53,7 +53,6 @@ mod catch_up;
 mod checks;
 pub(crate) mod disk_refusals;
 mod eviction;
-mod following;
 mod founding;
 mod index_room;
 mod log_pieces;
@@ -71,6 +70,7 @@ mod requests;
 mod scrubbing;
 pub(crate) mod slow_links;
 mod snapshots;
+mod splits;
 mod victims;
 
 /// This server's part in one Raft group: the Raft node, the state machine, and the requests in progress.
@@ -94,7 +94,7 @@ pub(crate) struct Group {
     // What a leader proposes and confirms.
     proposals: Proposals,
     founding: FoundingProposal,
-    followed: following::Proposed,
+    followed: splits::Proposed,
     index_requests: IndexRequests,
     pub(crate) memory_limit: MemoryLimit,
     pub(crate) eviction: Eviction,

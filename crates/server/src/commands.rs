@@ -24,7 +24,7 @@ pub(crate) mod sentinel;
 mod server;
 mod servers;
 mod session;
-mod splitting;
+mod splits;
 pub(crate) mod supervision;
 mod syntax;
 pub(crate) mod table;

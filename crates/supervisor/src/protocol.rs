@@ -13,7 +13,7 @@ use quorate_basis::address::Address;
 use quorate_client::upstream::Socket;
 use quorate_layout::holding::Room;
 use quorate_layout::map::Map;
-use quorate_layout::splitting::Split;
+use quorate_layout::splits::Split;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

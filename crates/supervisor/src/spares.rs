@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_basis::groups::directory_of;
-use quorate_layout::splitting::Split;
+use quorate_layout::splits::Split;
 use quorate_storage::Identity;
 
 use crate::protocol::KEPT_LASTS;

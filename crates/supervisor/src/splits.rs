@@ -3,13 +3,13 @@
 //!
 //! 1. The first founder fetches a backup of the parent, and sends it to the other founders (`copying`).
 //! 2. It stores the members of the child. All founders learn them, and start their servers.
-//! 3. The machine that leads the child carries the parent's log to it, and commits the split (`carrying`).
+//! 3. The machine that leads the child carries the parent's log to it, and commits the split (`parent_log`).
 //! 4. The machines of the parent release the split when the child, or its successor, serves.
 //!
-//! Each step can be repeated after a crash. [`quorate_layout::splitting`] decides what becomes of the child.
+//! Each step can be repeated after a crash. [`quorate_layout::splits`] decides what becomes of the child.
 
-mod carrying;
 mod copying;
+mod parent_log;
 pub mod progress;
 pub mod repairs;
 pub mod sizes;
@@ -21,8 +21,8 @@ use std::rc::Rc;
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_layout::map::GroupMap;
-use quorate_layout::splitting::{Fate, Split};
-use quorate_layout::takeover::Phase;
+use quorate_layout::splits::takeover::Phase;
+use quorate_layout::splits::{Fate, Split};
 use quorate_resp::Frame;
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinHandle, spawn_local};
@@ -202,7 +202,11 @@ fn found(supervisor: &Rc<Supervisor>, view: &View, split: &Split) -> anyhow::Res
     match members {
         Some(members) if is_installed => {
             if slot.borrow().report().is_some_and(|report| report.splitting.followed.is_some()) {
-                tasks.for_child.start(carrying::carry(Rc::clone(supervisor), split.clone(), members.clone()));
+                tasks.for_child.start(parent_log::carry(
+                    Rc::clone(supervisor),
+                    split.clone(),
+                    members.clone(),
+                ));
             }
         }
         Some(members) if own.is_some() => install(supervisor, split, members)?,

@@ -7,7 +7,7 @@ mod import;
 mod index_builds;
 mod index_status;
 mod indexing;
-mod parting;
+mod splits;
 mod totals;
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub use database_limits::{DatabaseLimits, LimitTable};
 pub use import::Imported;
 pub use index_builds::build_reserve;
 pub use index_status::IndexStatus;
-pub use parting::{Halves, Parting, PartingStage};
+pub use splits::{Halves, Parting, PartingStage};
 
 /// All keys and values.
 #[derive(Clone, Debug)]

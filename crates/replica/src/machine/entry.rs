@@ -43,7 +43,7 @@
 //! | 41, forget the archive | |
 //! | 42 and 43 | as 27 and 28, with `follows` (4) after the acknowledged number; since format level 13. A refused or skipped write marks that field with the byte 3 |
 //! | 44, routed | the number of splits by which the write was routed (1), then 22 or the write; since format level 13 |
-//! | 45, a step of a split | its kind (1), and its fields (`writes/splits.rs`); since format level 13 |
+//! | 45, a step of a split | its kind (1), and its fields (`splits/steps.rs`); since format level 13 |
 //! | 46, note a backup | the event (1), the replicated time of its data in ms (8), and the maximum age in ms (8; all bits set if it stays); since format level 14 |
 //!
 //! A write without a user belongs to [`Caller::default`].
@@ -58,17 +58,16 @@ use crate::command::{Seq, SessionKey};
 use crate::machine::backup_records::BackupNote;
 use crate::machine::disk_shortage::{DiskShortage, SHORTAGE_BYTES_MAX};
 use crate::machine::migrations::MigrationStep;
-use crate::machine::splits::SplitStep;
+use crate::machine::splits::{SplitStep, parent_entry};
 use crate::machine::users::{Caller, UserChange};
 
-mod followed;
 mod limits;
 mod skipped;
 mod victim;
 mod writes;
 
-pub use followed::Followed;
-pub(crate) use followed::{follow, is_follow};
+pub use crate::machine::splits::parent_entry::Followed;
+pub(crate) use crate::machine::splits::parent_entry::{follow, is_follow};
 pub use limits::StateLimits;
 pub(crate) use skipped::{amended, describe_write};
 pub use skipped::{without, write_at, writes_of};
@@ -79,7 +78,7 @@ pub use writes::{encode_write, encode_write_of};
 const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
-const PAYLOAD_FOLLOW: u8 = 4;
+pub(super) const PAYLOAD_FOLLOW: u8 = 4;
 const FOUNDING_VERSION: u16 = 1;
 /// The version of the founding entry in a sharded cluster. Other clusters keep version 1, so that older
 /// binaries can still read their logs.
@@ -515,7 +514,7 @@ pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
             reader.end()?;
             Ok(EntryPayload::Level(level))
         }
-        PAYLOAD_FOLLOW => Ok(EntryPayload::Follow(Box::new(followed::parse(reader)?))),
+        PAYLOAD_FOLLOW => Ok(EntryPayload::Follow(Box::new(parent_entry::parse(reader)?))),
         _ => Err(Malformed("an unknown kind of entry")),
     }
 }

@@ -1,7 +1,7 @@
 //! The split of a group into a *parent*, which keeps the lower half of its slots, and a *child*.
 //!
 //! The child is a new Raft group that is founded from a backup of the parent. It then *follows* the parent:
-//! each of its log entries applies the next entry of the parent (`splits/following.rs`). So at every entry,
+//! each of its log entries applies the next entry of the parent (`splits/child.rs`). So at every entry,
 //! the child has the parent's keys, sessions, users, scripts and time. One entry of the parent, `Commit`,
 //! divides the keys, and both groups go their own ways from there.
 //!
@@ -23,16 +23,18 @@
 //!
 //! Each step can be repeated, or arrive late. An *attempt* is named by the index of its `Prepare`.
 
+mod child;
 mod encoding;
 mod fence;
-mod following;
 mod offline;
+pub(super) mod parent_entry;
+pub(super) mod steps;
 #[cfg(test)]
 mod tests;
 
 use quorate_keyspace::levels::LEVEL_OF_GROUP_SPLITS;
 use quorate_keyspace::{Placement, Sharding};
-use quorate_layout::splitting::{Split, SplitState};
+use quorate_layout::splits::{Split, SplitState};
 use quorate_raft::{Index, Position};
 use quorate_storage::ClusterId;
 

@@ -93,7 +93,7 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             call.ok()
         }
         [word, step, arguments @ ..] if is_word(word, "split") && call.client.identity.is_owner() => {
-            super::splitting::run(call, step, arguments)
+            super::splits::run(call, step, arguments)
         }
         _ if call.client.identity.is_owner() => supervision::run(call),
         _ => Err(CommandError::Syntax),

@@ -9,7 +9,7 @@ use quorate_basis::database_figures::DatabaseFigures;
 use quorate_basis::index_figures::IndexReport;
 use quorate_layout::map::{GroupMap, Place};
 use quorate_layout::service::Progress;
-use quorate_layout::splitting::SplitState;
+use quorate_layout::splits::SplitState;
 use quorate_raft::{NodeId, Role};
 use quorate_replica::cluster::member_info::MemberInfo;
 use quorate_replica::{ArchiveStatus, Event, Machine, Replica, Standing};

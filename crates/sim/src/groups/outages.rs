@@ -9,9 +9,9 @@
 //! | `faults` | the outages, and what "healthy" means |
 //! | `server`, `dispatch` | a real replica with the real `Clients` |
 //! | `disk` | a server's log and snapshots |
-//! | `split_states` | checks what machines and restores conclude from old states of the groups |
-//! | `split_repairs` | checks what each repair would make of the data in each stage of a split |
-//! | `splitter` | the operator who splits groups, and the invariants of a split |
+//! | `splits::states` | checks what machines and restores conclude from old states of the groups |
+//! | `splits::repairs` | checks what each repair would make of the data in each stage of a split |
+//! | `splits` | the operator who splits groups, and the invariants of a split |
 //! | `courier` | the promise that a blocked client misses nothing in a split |
 //! | `scout` | how a proxy hears of a split |
 //! | `uplink`, `health` | a real relay with its connection, and health checks |
@@ -37,9 +37,7 @@ mod proxy;
 mod scout;
 mod server;
 mod sharing;
-mod split_repairs;
-mod split_states;
-mod splitter;
+mod splits;
 mod uplink;
 mod workload;
 
@@ -59,7 +57,7 @@ use faults::{BREAKS_FOR, Fault, Record, State};
 use network::{Happening, Network, Process};
 use proxy::Proxy;
 use server::{GROUP_SIZE, Server, TICK, servers_of};
-use splitter::{Order, Splitter};
+use splits::{Order, Splitter};
 
 const APPLICATIONS: usize = 8;
 const PROXIES: usize = 2;

@@ -12,7 +12,7 @@ mod supervisor;
 use std::collections::BTreeMap;
 
 use quorate_layout::map::{GroupMap, Map};
-use quorate_layout::splitting::{Split, SplitState};
+use quorate_layout::splits::{Split, SplitState};
 
 use super::restores::members;
 use crate::migrations::Violation;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use quorate_basis::wording::list;
-use quorate_layout::splitting::Split;
-use quorate_layout::takeover::Phase;
+use quorate_layout::splits::Split;
+use quorate_layout::splits::takeover::Phase;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

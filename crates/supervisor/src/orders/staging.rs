@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use quorate_basis::address::parse_id;
 use quorate_basis::clock::now_ms;
 use quorate_basis::file_disk::FileDisk;
-use quorate_layout::splitting::Split;
+use quorate_layout::splits::Split;
 use quorate_raft::NodeId;
 use quorate_storage::{
     Disk, Identity, IfMissing, Incarnation, Origin, SEGMENT_BYTES_DEFAULT, SnapshotReceiver, Wal, WalConfig,

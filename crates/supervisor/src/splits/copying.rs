@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_basis::file_disk::FileDisk;
-use quorate_layout::splitting::Split;
+use quorate_layout::splits::Split;
 use quorate_raft::{Index, NodeId, Position, Term};
 use quorate_storage::{ClusterId, Disk, Identity, SnapshotFile, SnapshotReceiver};
 use tokio::task::{JoinSet, spawn_blocking};

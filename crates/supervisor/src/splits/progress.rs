@@ -2,7 +2,7 @@
 
 use quorate_basis::wording::{Bytes, list};
 use quorate_keyspace::Sharding;
-use quorate_layout::splitting::{Split, SplitState};
+use quorate_layout::splits::{Split, SplitState};
 
 use crate::protocol::{MachineReport, ProcessState};
 use crate::view::View;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_basis::wording::list;
-use quorate_layout::splitting::Split;
-use quorate_layout::takeover::Phase;
+use quorate_layout::splits::Split;
+use quorate_layout::splits::takeover::Phase;
 
 use crate::view::View;
 

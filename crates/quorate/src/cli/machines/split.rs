@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 
 use quorate_basis::wording::plural;
-use quorate_layout::splitting::Split;
+use quorate_layout::splits::Split;
 use quorate_resp::Frame;
 use quorate_supervisor::view::View;
 use quorate_tool::groups;

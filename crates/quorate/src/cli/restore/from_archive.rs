@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use quorate_backup::archive::family::Archives;
 use quorate_backup::archive::replay::PointInTime;
+use quorate_backup::archive::splits::Archives;
 use quorate_backup::archive::{time_of, ttls};
 use quorate_backup::groups;
 use quorate_backup::history::{LatestWrite, first_write};

@@ -1,7 +1,6 @@
 //! Encodes and decodes the writes of a bundle. The header of `entry.rs` has a table of the format.
 
 mod migrations;
-mod splits;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -10,6 +9,7 @@ use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Seq, SessionKey};
 use crate::machine::backup_records::{BackupEvent, BackupNote};
 use crate::machine::disk_shortage::DiskShortage;
+use crate::machine::splits;
 use crate::machine::users::{Caller, Login, USER_NAME_BYTES_MAX, UserChange};
 
 /// Bytes of a buffer that many encoded writes share. Writes are allocated and freed in order, and one
@@ -175,7 +175,7 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
         LoggedWrite::ForgetArchive => out.put_u8(WRITE_FORGET_ARCHIVE),
         LoggedWrite::Split(step) => {
             out.put_u8(WRITE_SPLIT);
-            splits::put(out, step);
+            splits::steps::put(out, step);
         }
         LoggedWrite::KeepAlive => out.put_u8(WRITE_KEEP_ALIVE),
         LoggedWrite::Refused { shortage, once } => {
@@ -324,7 +324,7 @@ fn parse_write(kind: u8, reader: &mut Reader) -> Result<LoggedWrite, Malformed> 
         WRITE_NOTE_ARCHIVE => Ok(LoggedWrite::NoteArchive { stored_ms: reader.u64()? }),
         WRITE_NOTE_BACKUP => parse_backup_note(reader).map(LoggedWrite::NoteBackup),
         WRITE_FORGET_ARCHIVE => Ok(LoggedWrite::ForgetArchive),
-        WRITE_SPLIT => Ok(LoggedWrite::Split(splits::parse(reader)?)),
+        WRITE_SPLIT => Ok(LoggedWrite::Split(splits::steps::parse(reader)?)),
         WRITE_KEEP_ALIVE => Ok(LoggedWrite::KeepAlive),
         WRITE_REFUSED => {
             Ok(LoggedWrite::Refused { shortage: DiskShortage::parse(reader)?, once: parse_once(reader)? })

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_layout::map::{GroupMap, Map};
-use quorate_layout::splitting::Split;
+use quorate_layout::splits::Split;
+use quorate_layout::splits::takeover::{Phase, await_dropped};
 use quorate_layout::succession::Succession;
-use quorate_layout::takeover::{Phase, await_dropped};
 
 use super::supervisor::{HOST_IN_SETTINGS, View};
 use super::{CHILD, DataDirectory, FIRST, Fault, MACHINES, PARENT, State, World};

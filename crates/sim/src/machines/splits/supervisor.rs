@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_layout::map::{GroupMap, Map};
-use quorate_layout::splitting::{Fate, Split, SplitState};
+use quorate_layout::splits::takeover::Phase;
+use quorate_layout::splits::{Fate, Split, SplitState};
 use quorate_layout::succession::Witness;
-use quorate_layout::takeover::Phase;
 
 use super::{CHILD, DataDirectory, FIRST, MACHINES, PARENT, Stage, State, World};
 

@@ -11,7 +11,7 @@ use quorate_keyspace::slots::SLOTS;
 use quorate_keyspace::{Placement, Sharding};
 use quorate_layout::holding::Room;
 use quorate_layout::plan::{Group, Health, Layout, Member, Vote};
-use quorate_layout::splitting::place_child;
+use quorate_layout::splits::place_child;
 use quorate_supervisor::splits::sizes::Sizes;
 use quorate_supervisor::view::View;
 

@@ -1,11 +1,11 @@
-//! What the other commands of `quorate machines` do about a split. [`quorate_layout::takeover`] has the
-//! rules.
+//! What the other commands of `quorate machines` do about a split. [`quorate_layout::splits::takeover`] has
+//! the rules.
 
 use std::collections::BTreeSet;
 
 use quorate_keyspace::Sharding;
-use quorate_layout::splitting::Split;
-use quorate_layout::takeover::Phase;
+use quorate_layout::splits::Split;
+use quorate_layout::splits::takeover::Phase;
 use quorate_storage::Origin;
 use quorate_supervisor::Owner;
 use quorate_supervisor::splits::repairs::found_again;

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::{Split, SplitState};
 use crate::map::Map;
-use crate::splitting::{Split, SplitState};
 use crate::succession::Succession;
 
 /// How far a split has come, by the reports of the machines that answer.

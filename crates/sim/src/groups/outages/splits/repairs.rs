@@ -8,7 +8,7 @@ use quorate_replica::Machine;
 use quorate_replica::machine::splits::Attempt;
 use quorate_storage::ClusterId;
 
-use super::disk::{Disk, Snapshot};
+use crate::groups::outages::disk::{Disk, Snapshot};
 
 #[derive(PartialEq, Eq)]
 struct Stage {
@@ -21,10 +21,10 @@ struct Stage {
 
 /// The stages in which the repairs were tried.
 #[derive(Default)]
-pub(super) struct SplitRepairs(Vec<Stage>);
+pub(crate) struct SplitRepairs(Vec<Stage>);
 
 impl SplitRepairs {
-    pub(super) fn watch(&mut self, machine: &Machine, disk: &Disk) -> Result<(), String> {
+    pub(in crate::groups::outages) fn watch(&mut self, machine: &Machine, disk: &Disk) -> Result<(), String> {
         let stage = Stage {
             cluster: machine.cluster(),
             placement: machine.keyspace().placement(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_keyspace::{Placement, Sharding};
 use quorate_layout::map::Map;
-use quorate_layout::splitting::{Fate, SplitState};
+use quorate_layout::splits::{Fate, SplitState};
 use quorate_replica::Machine;
 use quorate_replica::machine::splits::Attempt;
 use quorate_storage::ClusterId;
@@ -19,7 +19,7 @@ const RESTORES: usize = 2;
 type Stage = (ClusterId, Placement, Option<Attempt>, bool, bool);
 
 #[derive(Default)]
-pub(super) struct SplitStates(Vec<(Stage, Machine)>);
+pub(crate) struct SplitStates(Vec<(Stage, Machine)>);
 
 fn keys_of(machine: &Machine) -> impl Iterator<Item = (u8, Vec<u8>)> {
     [0, 1]
@@ -28,7 +28,7 @@ fn keys_of(machine: &Machine) -> impl Iterator<Item = (u8, Vec<u8>)> {
 }
 
 impl SplitStates {
-    pub(super) fn watch(&mut self, machine: &Machine) {
+    pub(crate) fn watch(&mut self, machine: &Machine) {
         let keyspace = machine.keyspace();
         let stage = (
             machine.cluster(),
@@ -45,7 +45,7 @@ impl SplitStates {
         }
     }
 
-    pub(super) fn check(&self, prng: &mut Prng) -> Result<(), String> {
+    pub(crate) fn check(&self, prng: &mut Prng) -> Result<(), String> {
         self.check_fates()?;
         (0..RESTORES).try_for_each(|_| self.check_restore(prng))
     }

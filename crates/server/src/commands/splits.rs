@@ -3,17 +3,14 @@
 //!
 //! ```text
 //! To any server of the parent:
-//!   GROUP SPLIT SIZES <sharding> <cursor>                          → [next cursor or 0, bytes of each group…]
-//!   GROUP SPLIT CHOOSE <sharding>                                  → OK
-//!   GROUP SPLIT PREPARE <sharding after the split> <founder>…      → attempt
-//!   GROUP SPLIT LOG <index> <term>                                 → as BACKUP LOG, with the inherited digest
-//!   GROUP SPLIT COMMIT <attempt> <child's cluster> <followed index> → OK
-//!   GROUP SPLIT CANCEL <attempt>                                   → OK
-//!   GROUP SPLIT RELEASE <attempt>                                  → OK
-//! To the leader of the child:
-//!   GROUP SPLIT PART <beginning of the entries>                    → OK
-//!   GROUP SPLIT FOLLOW <parent's cluster> <time> <entries>
-//!       → [proposed index, its term, applied index, its term, inherited digest], or nil after the takeover
+//!   GROUP SPLIT SIZES <sharding> <cursor>                          → [next cursor or 0, bytes of each
+//!   group…] GROUP SPLIT CHOOSE <sharding>                                  → OK GROUP SPLIT PREPARE
+//!   <sharding after the split> <founder>…      → attempt GROUP SPLIT LOG <index> <term>
+//!   → as BACKUP LOG, with the inherited digest GROUP SPLIT COMMIT <attempt> <child's cluster> <followed
+//!   index> → OK GROUP SPLIT CANCEL <attempt>                                   → OK GROUP SPLIT RELEASE
+//!   <attempt>                                  → OK To the leader of the child: GROUP SPLIT PART <beginning
+//!   of the entries>                    → OK GROUP SPLIT FOLLOW <parent's cluster> <time> <entries> →
+//!   [proposed index, its term, applied index, its term, inherited digest], or nil after the takeover
 //! ```
 //!
 //! One entry can be larger than a command may be. So `PART` sends bytes ahead, which the next `FOLLOW` of the

@@ -3,12 +3,15 @@
 //! The operator sends the steps of a split to any server, loses answers, pauses, cancels attempts, and sends
 //! steps of earlier attempts again. It also carries the parent's log to the child.
 
+mod repairs;
+mod states;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use quorate_keyspace::{Command, Placement, Reply as Data};
 use quorate_layout::map::Map;
-use quorate_layout::splitting::{Fate, Split};
+use quorate_layout::splits::{Fate, Split};
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::Machine;
 use quorate_replica::command::{Operation, ParentEntries, Reply, ReplyError};
@@ -22,10 +25,10 @@ use super::disk::Snapshot;
 use super::faults::Record;
 use super::network::{Happening, Network};
 use super::server::{EPOCH_MS, GROUP_SIZE, Server};
-use super::split_repairs::SplitRepairs;
-use super::split_states::SplitStates;
 use crate::groups::text;
 use crate::world::schedule::{MS, Micros, SECOND};
+use repairs::SplitRepairs;
+use states::SplitStates;
 
 /// The time after which the operator no longer waits for an answer.
 const PATIENCE: Micros = SECOND;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use quorate_layout::map::GroupMap;
-use quorate_layout::splitting::Split;
+use quorate_layout::splits::Split;
 use quorate_resp::Frame;
 use tokio::time::{Instant, sleep};
 

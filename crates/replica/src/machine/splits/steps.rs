@@ -13,8 +13,8 @@ use quorate_keyspace::Sharding;
 use quorate_raft::Index;
 use quorate_storage::ClusterId;
 
+use super::{SplitStep, parse_founders, put_founders};
 use crate::bytes_read::{Malformed, Reader};
-use crate::machine::splits::{SplitStep, parse_founders, put_founders};
 
 const PREPARE: u8 = 1;
 const COMMIT: u8 = 2;
@@ -22,7 +22,7 @@ const CANCEL: u8 = 3;
 const RELEASE: u8 = 4;
 const CHOOSE: u8 = 5;
 
-pub(super) fn put(out: &mut BytesMut, step: &SplitStep) {
+pub(crate) fn put(out: &mut BytesMut, step: &SplitStep) {
     let (kind, attempt) = match *step {
         SplitStep::Choose(sharding) => {
             out.put_u8(CHOOSE);
@@ -45,7 +45,7 @@ pub(super) fn put(out: &mut BytesMut, step: &SplitStep) {
     }
 }
 
-pub(super) fn parse(reader: &mut Reader) -> Result<SplitStep, Malformed> {
+pub(crate) fn parse(reader: &mut Reader) -> Result<SplitStep, Malformed> {
     match reader.u8()? {
         CHOOSE => Ok(SplitStep::Choose(sharding(reader)?)),
         PREPARE => Ok(SplitStep::Prepare { after: sharding(reader)?, founders: parse_founders(reader)? }),

@@ -4,6 +4,8 @@
 //! child that was chosen. The machines learn it from the reports of the parent's servers. A report can be
 //! old, but it shows only committed entries, so a decision that follows from any one report is safe.
 
+pub mod takeover;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_keyspace::view::FULL_DISK;
 use quorate_raft::{Entry, Index, Payload, Position, Term};
 
-use super::{EntryPayload, PAYLOAD_FOLLOW, batch_head};
 use crate::bytes_read::{Malformed, Reader};
+use crate::machine::entry::{self, EntryPayload, PAYLOAD_FOLLOW, batch_head};
 
 /// An entry of the parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,13 +40,13 @@ pub(crate) fn is_follow(payload: &[u8]) -> bool {
     payload.first() == Some(&PAYLOAD_FOLLOW)
 }
 
-pub(super) fn parse(mut reader: Reader) -> Result<Followed, Malformed> {
+pub(crate) fn parse(mut reader: Reader) -> Result<Followed, Malformed> {
     let (clock_ms, _limit) = (reader.u64()?, reader.u64()?);
     let position = Position::new(Term(reader.u64()?), Index(reader.u64()?));
     let payload = reader.take(reader.rest())?;
     if is_follow(&payload) {
         return Err(Malformed("a followed entry follows another entry"));
     }
-    let payload = if payload.is_empty() { None } else { Some(super::parse(&payload)?) };
+    let payload = if payload.is_empty() { None } else { Some(entry::parse(&payload)?) };
     Ok(Followed { clock_ms, position, payload })
 }
