@@ -44,7 +44,7 @@ use crate::machine::migrations::Migrations;
 use crate::machine::past_work::PastWork;
 use crate::machine::session::{GatewayAdmission, Sessions};
 use crate::machine::snapshot::MachineSnapshot;
-use crate::machine::splits::Lineage;
+use crate::machine::splits::SplitHistory;
 use crate::machine::users::{Caller, Users};
 
 /// The maximum number of expired sessions that one entry removes, so that no entry takes long.
@@ -115,7 +115,7 @@ pub struct Machine {
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
     pub(crate) backup_records: BackupRecords,
-    lineage: Lineage,
+    split_history: SplitHistory,
 }
 
 impl std::fmt::Debug for Machine {
@@ -226,7 +226,7 @@ impl Machine {
             ^ self.moves.digest()
             ^ self.archive.digest()
             ^ backup_records::digest(self.backup_records)
-            ^ self.lineage_record().map_or(0, |record| record.digest())
+            ^ self.split_record().map_or(0, |record| record.digest())
             ^ u64::from(placement.group() - 1) << 8
             ^ u64::from(placement.sharding().code() - 1);
         let state = data.wrapping_add(mix(limits ^ level << 48)).wrapping_add(self.users.digest() ^ moves);
@@ -257,7 +257,7 @@ impl Machine {
             moves: self.moves.clone(),
             archive: self.archive,
             backup_records: self.backup_records,
-            lineage: self.lineage_record(),
+            split_record: self.split_record(),
             gateways,
             clients,
             keyspace: self.keyspace.snapshot(),
@@ -294,7 +294,7 @@ impl Machine {
             moves,
             archive: ArchiveMark::default(),
             backup_records: BackupRecords::default(),
-            lineage: Lineage::default(),
+            split_history: SplitHistory::default(),
         }
     }
 

@@ -30,7 +30,7 @@ pub use database_limits::{DatabaseLimits, LimitTable};
 pub use import::Imported;
 pub use index_builds::build_reserve;
 pub use index_status::IndexStatus;
-pub use splits::{Halves, Parting, PartingStage};
+pub use splits::{Halves, SplitProgress, SplitStage};
 
 /// All keys and values.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub struct Keyspace {
     now_ms: u64,
     imported: Imported,
     placement: Placement,
-    parting: Option<Parting>,
+    split_progress: Option<SplitProgress>,
     limit_table: LimitTable,
     /// The accounted memory of all search indexes. 0 only if there is none.
     index_bytes: u64,
@@ -75,7 +75,7 @@ impl Keyspace {
             now_ms: 0,
             imported: Imported::default(),
             placement: Placement::ALONE,
-            parting: None,
+            split_progress: None,
             limit_table: LimitTable::default(),
             index_bytes: 0,
             level: 1,
@@ -107,7 +107,8 @@ impl Keyspace {
     pub fn frozen(&self) -> Self {
         let databases = self.databases.iter().map(Database::frozen).collect();
         let (scripts, history) = (Arc::clone(&self.scripts), self.history.clone());
-        let Self { databases_used, version, now_ms, placement, parting, index_bytes, level, .. } = *self;
+        let Self { databases_used, version, now_ms, placement, split_progress, index_bytes, level, .. } =
+            *self;
         Self {
             databases,
             databases_used,
@@ -116,7 +117,7 @@ impl Keyspace {
             version,
             now_ms,
             placement,
-            parting,
+            split_progress,
             index_bytes,
             level,
             ..Self::new(self.seed)

@@ -286,7 +286,7 @@ impl Group {
         // One entry removes only some of the expired keys.
         let has_expired_keys = keyspace.next_deadline_ms().is_some_and(|due| due <= keyspace.now_ms());
         let is_read = self.proposals.has_read && keyspace.next_expiry_ms().is_some_and(|due| due < clock_ms);
-        let is_parting = keyspace.has_slices_left();
+        let has_split_slices = keyspace.has_slices_left();
         let is_building = keyspace.has_indexes()
             && keyspace.next_build(&self.machine.limits_at(self.memory_limit.current)).is_some();
         // If the memory limit was lowered, keys must be evicted even without writes.
@@ -296,7 +296,7 @@ impl Group {
             || has_expired_keys
             || is_read
             || must_evict
-            || is_parting
+            || has_split_slices
             || is_building
         {
             self.propose_time_entry(out);

@@ -88,7 +88,7 @@ use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::GatewaySession;
-use crate::machine::splits::LineageRecord;
+use crate::machine::splits::SplitRecord;
 use crate::machine::users::Users;
 use quorate_keyspace::levels::LEVEL_OF_EXTENDED_SESSIONS;
 
@@ -140,7 +140,7 @@ pub struct MachineSnapshot {
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
     pub(crate) backup_records: BackupRecords,
-    pub(crate) lineage: Option<LineageRecord>,
+    pub(crate) split_record: Option<SplitRecord>,
     pub(crate) gateways: BTreeMap<SessionKey, GatewaySession>,
     pub(crate) clients: Clients,
     pub(crate) keyspace: KeyspaceSnapshot,

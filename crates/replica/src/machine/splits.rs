@@ -41,7 +41,7 @@ use quorate_storage::ClusterId;
 use super::Machine;
 use crate::cluster::members::VOTERS_MAX;
 use crate::command::{Reply, ReplyError};
-pub(crate) use encoding::{LINEAGE_BYTES_MAX, LineageRecord, parse_founders, put_founders};
+pub(crate) use encoding::{SPLIT_RECORD_BYTES_MAX, SplitRecord, parse_founders, put_founders};
 
 /// The node ids of the machines that get the child. Unused places are 0.
 pub type ChildFounders = [u64; VOTERS_MAX];
@@ -108,7 +108,7 @@ pub struct Following {
 
 /// The part that a group has in splits. It is empty if the group never had any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lineage {
+pub(crate) struct SplitHistory {
     /// While a child follows, this is the attempt of its parent.
     attempt: Option<Attempt>,
     following: Option<Following>,
@@ -129,7 +129,7 @@ fn refused(why: &str) -> Reply {
 impl Machine {
     /// The split of this group that is under way.
     pub fn split_attempt(&self) -> Option<Attempt> {
-        self.lineage.attempt.filter(|_| self.lineage.following.is_none())
+        self.split_history.attempt.filter(|_| self.split_history.following.is_none())
     }
 
     /// What the machines need to know about the splits of this group.
@@ -146,27 +146,27 @@ impl Machine {
                 founders: founders.into_iter().filter(|id| *id != 0).collect(),
             }),
             chosen: attempt.and_then(|attempt| attempt.commit).map(|(cluster, _)| cluster.to_string()),
-            followed: self.lineage.following.map(|following| following.position.index.0),
-            is_trimming: self.lineage.attempt.is_none() && self.is_splitting(),
+            followed: self.split_history.following.map(|following| following.position.index.0),
+            is_trimming: self.split_history.attempt.is_none() && self.is_splitting(),
         }
     }
 
     /// Set while this group is a child that has not taken over.
     pub fn following(&self) -> Option<Following> {
-        self.lineage.following
+        self.split_history.following
     }
 
     /// The placement that the settings of this group's servers must name. A following child still has the
     /// keyspace of its parent.
     pub fn own_placement(&self) -> Placement {
         let placement = self.keyspace.placement();
-        let as_child = self.lineage.following.and_then(|following| placement.split(following.child));
+        let as_child = self.split_history.following.and_then(|following| placement.split(following.child));
         as_child.map_or(placement, |[_, child]| child)
     }
 
     /// Whether a split is under way, or its foreign keys are not removed yet.
     pub fn is_splitting(&self) -> bool {
-        self.lineage.attempt.is_some() || self.keyspace.parting().is_some()
+        self.split_history.attempt.is_some() || self.keyspace.split_progress().is_some()
     }
 
     /// The index after which a child may still need the entries of this group.
@@ -177,7 +177,7 @@ impl Machine {
 
     /// The index of the entry with which this child has taken over. Its archive begins with that entry.
     pub(crate) fn takeover(&self) -> Option<Index> {
-        self.lineage.takeover
+        self.split_history.takeover
     }
 
     /// The digest of the part of the state that is equal in a parent and its following child.
@@ -187,7 +187,7 @@ impl Machine {
 
     /// Applies a step of a split, from the entry at `index`.
     pub(super) fn take_split_step(&mut self, index: Index, step: SplitStep) -> Reply {
-        let own = |index: Index| self.lineage.attempt.filter(|attempt| is_attempt(*attempt, index));
+        let own = |index: Index| self.split_history.attempt.filter(|attempt| is_attempt(*attempt, index));
         match step {
             _ if self.level < LEVEL_OF_GROUP_SPLITS => {
                 Reply::Error(ReplyError::NeedsUpgrade { command: "group|split", is_new: false })
@@ -252,7 +252,7 @@ impl Machine {
 
     fn prepare(&mut self, index: Index, after: Sharding, founders: ChildFounders) -> Reply {
         let (placement, child) = (self.keyspace.placement(), after.groups());
-        match (self.lineage.attempt, placement.split(child)) {
+        match (self.split_history.attempt, placement.split(child)) {
             _ if placement.sharding().at_founding() != after.at_founding() => {
                 refused("the group has not made this choice for database 0")
             }
@@ -261,7 +261,7 @@ impl Machine {
             _ if self.is_splitting() => refused("the previous split of this group has not ended"),
             _ if self.is_importing() => refused(IMPORTING),
             (_, Some([_, as_child])) => {
-                self.lineage.attempt = Some(Attempt { index, child, founders, commit: None });
+                self.split_history.attempt = Some(Attempt { index, child, founders, commit: None });
                 self.keyspace.prepare_split(as_child);
                 Reply::integer(index.0.cast_signed())
             }
@@ -276,7 +276,7 @@ impl Machine {
                 Reply::Error(ReplyError::NotServing("the group is still counting its keys".to_owned()))
             }
             (None, Some([as_parent, _])) => {
-                self.lineage.attempt = Some(Attempt { commit: Some((cluster, followed)), ..attempt });
+                self.split_history.attempt = Some(Attempt { commit: Some((cluster, followed)), ..attempt });
                 sabotage!(hide_foreign_keys(self, as_parent));
                 self.keyspace.split(as_parent);
                 Reply::OK
@@ -285,20 +285,20 @@ impl Machine {
     }
 
     fn cancel(&mut self) {
-        self.lineage.attempt = None;
-        self.keyspace.set_parting(None);
+        self.split_history.attempt = None;
+        self.keyspace.set_split_progress(None);
     }
 
     fn release(&mut self) {
-        self.lineage.attempt = None;
+        self.split_history.attempt = None;
         self.keyspace.trim();
     }
 
     /// Ends a split in a state that a new cluster is restored from. No child follows that cluster, and the
     /// sessions of ancestors end like all others.
     pub(super) fn end_split(&mut self) {
-        (self.lineage.ancestors, self.lineage.takeover) = Default::default();
-        match (self.split_attempt(), &mut self.lineage.following) {
+        (self.split_history.ancestors, self.split_history.takeover) = Default::default();
+        match (self.split_attempt(), &mut self.split_history.following) {
             (Some(Attempt { commit: None, .. }), _) => self.cancel(),
             (Some(_), _) => self.release(),
             (None, Some(following)) => following.is_abandoned = true,

@@ -44,7 +44,7 @@ impl Keyspace {
             }
         }
         self.remove_expired_fields(left);
-        self.continue_parting();
+        self.continue_split();
     }
 
     fn remove_expired_fields(&mut self, mut left: u64) {

@@ -1,4 +1,4 @@
-//! Which keys a group has, and how it parts with the others in a split.
+//! Which keys a group has, and how it gives up the others in a split.
 //!
 //! At a split, parent and child both have all keys, and each owns one half. The keys of the other half are
 //! *foreign*. No command sees a foreign key, and its removal causes no event. Keys are not stored by slot, so
@@ -49,16 +49,16 @@ impl Halves {
 
 /// The progress of a keyspace through a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Parting {
+pub struct SplitProgress {
     /// What the next slices do.
-    pub stage: PartingStage,
+    pub stage: SplitStage,
     /// The replicated time from which the next slice may run.
     pub next_slice_ms: u64,
 }
 
-/// The stages of a [`Parting`], in their order.
+/// The stages of a [`SplitProgress`], in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PartingStage {
+pub enum SplitStage {
     /// The group still owns all keys, and counts those of the upper half.
     Counting,
     /// The group keeps its foreign keys, because the child may not have taken over yet.
@@ -80,21 +80,21 @@ impl Keyspace {
     }
 
     /// The progress of a split, and the count of the keys if database 0 is spread.
-    pub fn parting(&self) -> Option<(Parting, Option<Halves>)> {
-        self.parting.map(|parting| (parting, self.databases[0].halves))
+    pub fn split_progress(&self) -> Option<(SplitProgress, Option<Halves>)> {
+        self.split_progress.map(|progress| (progress, self.databases[0].halves))
     }
 
-    /// Sets the result of [`Self::parting`], from a snapshot. `None` ends a split that was cancelled.
-    pub fn set_parting(&mut self, parting: Option<(Parting, Option<Halves>)>) {
-        let (parting, halves) = parting.unzip();
-        (self.parting, self.databases[0].halves) = (parting, halves.flatten());
+    /// Sets the result of [`Self::progress`], from a snapshot. `None` ends a split that was cancelled.
+    pub fn set_split_progress(&mut self, progress: Option<(SplitProgress, Option<Halves>)>) {
+        let (progress, halves) = progress.unzip();
+        (self.split_progress, self.databases[0].halves) = (progress, halves.flatten());
     }
 
     /// Begins to count the keys that will belong to this child.
     pub fn prepare_split(&mut self, child: Placement) {
         let halves = Halves { first_upper_slot: *child.slots().start(), counted_tables: 0, upper_keys: 0 };
-        let parting = Parting { stage: PartingStage::Counting, next_slice_ms: 0 };
-        self.set_parting(Some((parting, child.sharding().spreads(0).then_some(halves))));
+        let progress = SplitProgress { stage: SplitStage::Counting, next_slice_ms: 0 };
+        self.set_split_progress(Some((progress, child.sharding().spreads(0).then_some(halves))));
     }
 
     /// Whether the keys are counted, so that [`Self::split`] may follow.
@@ -106,7 +106,7 @@ impl Keyspace {
     /// that they miss something from here on, because half of the keys change in another group.
     pub fn split(&mut self, own: Placement) {
         self.placement = own;
-        self.parting = Some(Parting { stage: PartingStage::Keeping, next_slice_ms: 0 });
+        self.split_progress = Some(SplitProgress { stage: SplitStage::Keeping, next_slice_ms: 0 });
         self.news.published.has_gap = true;
         self.news.changes_all();
         self.history.forget();
@@ -120,8 +120,8 @@ impl Keyspace {
                 self.discard(Discarded::database(foreign));
             }
         }
-        let trimming = Parting { stage: PartingStage::Trimming(0), next_slice_ms: 0 };
-        self.parting = self.databases[0].halves.map(|_| trimming);
+        let trimming = SplitProgress { stage: SplitStage::Trimming(0), next_slice_ms: 0 };
+        self.split_progress = self.databases[0].halves.map(|_| trimming);
     }
 
     /// Continues as this group, and removes all other keys at once. This is for a state outside a server.
@@ -164,15 +164,15 @@ impl Keyspace {
 
     /// Whether further log entries are needed to count or remove keys.
     pub fn has_slices_left(&self) -> bool {
-        self.parting.is_some_and(|parting| match parting.stage {
-            PartingStage::Counting => !self.is_counted(),
-            PartingStage::Keeping => false,
-            PartingStage::Trimming(_) => true,
+        self.split_progress.is_some_and(|progress| match progress.stage {
+            SplitStage::Counting => !self.is_counted(),
+            SplitStage::Keeping => false,
+            SplitStage::Trimming(_) => true,
         })
     }
 
     pub(super) fn has_foreign_keys(&self) -> bool {
-        self.parting.is_some_and(|parting| parting.stage != PartingStage::Counting)
+        self.split_progress.is_some_and(|progress| progress.stage != SplitStage::Counting)
     }
 
     fn owns_upper(&self, halves: Halves) -> bool {
@@ -203,8 +203,9 @@ impl Keyspace {
 
     /// Runs the next slice, if one is due.
     #[inline]
-    pub(super) fn continue_parting(&mut self) {
-        if self.parting.is_some_and(|parting| parting.next_slice_ms <= self.now_ms) && self.has_slices_left()
+    pub(super) fn continue_split(&mut self) {
+        if self.split_progress.is_some_and(|progress| progress.next_slice_ms <= self.now_ms)
+            && self.has_slices_left()
         {
             self.run_slice();
         }
@@ -212,18 +213,19 @@ impl Keyspace {
 
     #[cold]
     fn run_slice(&mut self) {
-        let Some(Parting { mut stage, .. }) = self.parting else { return };
+        let Some(SplitProgress { mut stage, .. }) = self.split_progress else { return };
         match &mut stage {
-            PartingStage::Counting => self.count_slice(),
-            PartingStage::Keeping => {}
-            PartingStage::Trimming(tables) => {
+            SplitStage::Counting => self.count_slice(),
+            SplitStage::Keeping => {}
+            SplitStage::Trimming(tables) => {
                 *tables = self.trim_slice(*tables);
                 if usize::from(*tables) >= KEY_TABLES {
-                    return self.set_parting(None);
+                    return self.set_split_progress(None);
                 }
             }
         }
-        self.parting = Some(Parting { stage, next_slice_ms: self.now_ms.saturating_add(SLICE_EVERY_MS) });
+        self.split_progress =
+            Some(SplitProgress { stage, next_slice_ms: self.now_ms.saturating_add(SLICE_EVERY_MS) });
     }
 
     fn count_slice(&mut self) {
@@ -266,6 +268,6 @@ impl Keyspace {
 
     /// Lets the next slice run at any time, because the replicated time begins again.
     pub(super) fn forget_slice_time(&mut self) {
-        self.parting.iter_mut().for_each(|parting| parting.next_slice_ms = 0);
+        self.split_progress.iter_mut().for_each(|progress| progress.next_slice_ms = 0);
     }
 }

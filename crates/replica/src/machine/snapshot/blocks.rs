@@ -272,8 +272,10 @@ fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
 }
 
 fn put_placement(out: &mut BytesMut, snapshot: &MachineSnapshot) {
-    let Some(lineage) = &snapshot.lineage else { return out.put_slice(&snapshot.placement.to_bytes()) };
-    let bytes = lineage.to_bytes();
+    let Some(split_record) = &snapshot.split_record else {
+        return out.put_slice(&snapshot.placement.to_bytes());
+    };
+    let bytes = split_record.to_bytes();
     out.put_slice(&LINEAGE_FOLLOWS);
     put_number(out, bytes.len() as u64);
     out.put_slice(&bytes);

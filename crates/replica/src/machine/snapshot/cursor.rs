@@ -23,7 +23,7 @@ use crate::machine::import::{IMPORT_BYTES_MAX, Import};
 use crate::machine::migrations::{MIGRATIONS_BYTES_MAX, Migrations};
 use crate::machine::replies::{Recorded, Replies};
 use crate::machine::session::GatewaySession;
-use crate::machine::splits::{LINEAGE_BYTES_MAX, LineageRecord};
+use crate::machine::splits::{SPLIT_RECORD_BYTES_MAX, SplitRecord};
 use crate::machine::users::{USER_NAME_BYTES_MAX, USERS_BYTES_MAX, Users};
 
 use super::loader::LoadError;
@@ -231,14 +231,14 @@ impl<'a> Cursor<'a> {
         Ok(StateLimits::of_fields(fields))
     }
 
-    pub(super) fn placement(&mut self) -> Result<(Placement, Option<LineageRecord>), Stop> {
+    pub(super) fn placement(&mut self) -> Result<(Placement, Option<SplitRecord>), Stop> {
         let bytes = self.array()?;
         if bytes != LINEAGE_FOLLOWS {
             return Ok((Placement::of_bytes(bytes).ok_or(Stop::Wrong("there is no such group"))?, None));
         }
-        let bytes = self.bytes(LINEAGE_BYTES_MAX, "the record of splits is too large")?;
-        let lineage = LineageRecord::parse(bytes).map_err(|malformed| Stop::Wrong(malformed.0))?;
-        Ok((lineage.placement(), Some(lineage)))
+        let bytes = self.bytes(SPLIT_RECORD_BYTES_MAX, "the record of splits is too large")?;
+        let split_record = SplitRecord::parse(bytes).map_err(|malformed| Stop::Wrong(malformed.0))?;
+        Ok((split_record.placement(), Some(split_record)))
     }
 
     pub(super) fn archive_and_databases(&mut self) -> Result<ArchiveAndDatabases, Stop> {

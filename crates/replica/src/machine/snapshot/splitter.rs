@@ -29,7 +29,7 @@ use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::Sessions;
-use crate::machine::splits::LineageRecord;
+use crate::machine::splits::SplitRecord;
 use crate::machine::users::Users;
 use quorate_keyspace::LimitTable;
 use quorate_keyspace::indexes::{EntryMark, IndexHeads};
@@ -92,7 +92,7 @@ struct Head {
     import: Option<Import>,
     moves: Migrations,
     placement: Placement,
-    lineage: Option<LineageRecord>,
+    split_record: Option<SplitRecord>,
     archive: ArchiveMark,
     backup_records: BackupRecords,
     limit_table: LimitTable,
@@ -298,8 +298,8 @@ impl Splitter {
         machine.level = head.level;
         machine.keyspace.set_level(head.level);
         machine.keyspace.set_placement(head.placement);
-        if let Some(lineage) = head.lineage {
-            machine.set_lineage(lineage);
+        if let Some(split_record) = head.split_record {
+            machine.set_split_record(split_record);
         }
         machine.set_import(head.import);
         machine.set_migrations(head.moves);
@@ -422,7 +422,7 @@ impl Splitter {
             true if level >= LEVEL_OF_MIGRATIONS => (None, cursor.moves()?),
             true => (Some(cursor.import()?), Migrations::default()),
         };
-        let (placement, lineage) =
+        let (placement, split_record) =
             if contents & HAS_GROUP == 0 { (Placement::ALONE, None) } else { cursor.placement()? };
         let ArchiveAndDatabases { archive, backup_records, limit_table, indexes } =
             if level < LEVEL_OF_ARCHIVES {
@@ -453,7 +453,7 @@ impl Splitter {
             import,
             moves,
             placement,
-            lineage,
+            split_record,
             archive,
             backup_records,
             limit_table,

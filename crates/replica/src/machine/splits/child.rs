@@ -26,38 +26,38 @@ impl Machine {
         let following =
             Following { parent: self.cluster, position: self.applied, child, is_abandoned: false };
         let mut new = Self { cluster, membership: None, ..self };
-        new.lineage.following = Some(following);
+        new.split_history.following = Some(following);
         new.remember(Vec::new());
         new
     }
 
     /// Applies an entry of the parent, if it is the next one. `index` is that of the child's own entry.
     pub(in crate::machine) fn follow(&mut self, index: Index, Followed { position, payload, .. }: Followed) {
-        let Some(following) = self.lineage.following.filter(|it| is_next(*it, position.index)) else {
+        let Some(following) = self.split_history.following.filter(|it| is_next(*it, position.index)) else {
             return;
         };
-        let before = self.lineage.attempt.map(|attempt| attempt.index);
+        let before = self.split_history.attempt.map(|attempt| attempt.index);
         if let Some(payload) = payload {
             self.apply_payload(index_of_entry(position.index, index), payload, &mut NoObserver);
         }
-        let attempt = self.lineage.attempt.filter(|attempt| Some(attempt.index) == before);
+        let attempt = self.split_history.attempt.filter(|attempt| Some(attempt.index) == before);
         let chosen = attempt.and_then(|attempt| attempt.commit).map(|(cluster, _)| cluster);
         if chosen == Some(self.cluster) {
             self.take_over(following, position.index, index);
         } else {
             let is_abandoned = attempt.is_none() || chosen.is_some();
-            self.lineage.following = Some(Following { position, is_abandoned, ..following });
+            self.split_history.following = Some(Following { position, is_abandoned, ..following });
         }
     }
 
     /// Turns the parent's state, at the end of the entry with its `Commit`, into the child's state.
     fn take_over(&mut self, Following { parent, child, .. }: Following, last: Index, index: Index) {
         let as_child = self.keyspace.placement().sharding().placement(child);
-        self.lineage.ancestors.push((parent, last));
-        (self.lineage.attempt, self.lineage.following) = (None, None);
+        self.split_history.ancestors.push((parent, last));
+        (self.split_history.attempt, self.split_history.following) = (None, None);
         self.sessions.close_gateways();
         // The mark of the archive stays, so that the child keeps its log until the archiver has found it.
-        self.lineage.takeover = Some(index);
+        self.split_history.takeover = Some(index);
         self.begin_changes(index.0);
         self.keyspace.split(as_child.expect("`Commit` has added the child to the sharding"));
         self.keyspace.trim();
@@ -69,7 +69,7 @@ impl Machine {
         sabotage!(may_have_session(cluster == self.cluster));
         let is_inherited =
             |(ancestor, last): &(ClusterId, Index)| *ancestor == cluster && key.index <= last.0;
-        cluster == self.cluster || self.lineage.ancestors.iter().any(is_inherited)
+        cluster == self.cluster || self.split_history.ancestors.iter().any(is_inherited)
     }
 
     /// Whether the client's session with this id exists here, perhaps as a copy from an ancestor.

@@ -8,43 +8,43 @@
 //! | \[following\] | the parent's cluster id (16), term (8), index (8), the number of the child (1), 1 if abandoned (1) |
 //! | ancestors | their number (1); for each its cluster id (16) and an index (8) |
 //! | \[takeover\] | its index (8) |
-//! | \[parting\] | the stage (1), trimmed key tables (2), the time of the next slice (8), \[first upper slot (2), counted key tables (2), upper keys (8)\] |
+//! | \[split_progress\] | the stage (1), trimmed key tables (2), the time of the next slice (8), \[first upper slot (2), counted key tables (2), upper keys (8)\] |
 
 use bytes::{BufMut, Bytes};
-use quorate_keyspace::keyspace::{Halves, Parting, PartingStage};
+use quorate_keyspace::keyspace::{Halves, SplitProgress, SplitStage};
 use quorate_keyspace::{Placement, Sharding, mix};
 use quorate_raft::{Index, Position, Term};
 use quorate_storage::ClusterId;
 
-use super::{Attempt, ChildFounders, Following, Lineage};
+use super::{Attempt, ChildFounders, Following, SplitHistory};
 use crate::bytes_read::{Malformed, Reader};
 use crate::machine::Machine;
 
-/// The most bytes of an encoded [`LineageRecord`].
-pub(crate) const LINEAGE_BYTES_MAX: u64 = 512;
+/// The most bytes of an encoded [`SplitRecord`].
+pub(crate) const SPLIT_RECORD_BYTES_MAX: u64 = 512;
 
 /// Everything about splits in the state of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LineageRecord {
+pub(crate) struct SplitRecord {
     placement: Placement,
-    lineage: Lineage,
-    parting: Option<(Parting, Option<Halves>)>,
+    split_history: SplitHistory,
+    split_progress: Option<(SplitProgress, Option<Halves>)>,
 }
 
 impl Machine {
     /// `None` unless this group has split, is being split, or comes from a split.
-    pub(crate) fn lineage_record(&self) -> Option<LineageRecord> {
-        let (placement, parting) = (self.keyspace.placement(), self.keyspace.parting());
-        (placement.sharding().splits() > 0 || self.lineage != Lineage::default()).then(|| LineageRecord {
-            placement,
-            lineage: self.lineage.clone(),
-            parting,
-        })
+    pub(crate) fn split_record(&self) -> Option<SplitRecord> {
+        let (placement, split_progress) = (self.keyspace.placement(), self.keyspace.split_progress());
+        (placement.sharding().splits() > 0 || self.split_history != SplitHistory::default())
+            .then(|| SplitRecord { placement, split_history: self.split_history.clone(), split_progress })
     }
 
-    pub(in crate::machine) fn set_lineage(&mut self, LineageRecord { lineage, parting, .. }: LineageRecord) {
-        self.lineage = lineage;
-        self.keyspace.set_parting(parting);
+    pub(in crate::machine) fn set_split_record(
+        &mut self,
+        SplitRecord { split_history, split_progress, .. }: SplitRecord,
+    ) {
+        self.split_history = split_history;
+        self.keyspace.set_split_progress(split_progress);
     }
 }
 
@@ -96,7 +96,7 @@ fn place(reader: &mut Reader) -> Result<(ClusterId, Index), Malformed> {
     Ok((cluster(reader)?, Index(reader.u64()?)))
 }
 
-impl LineageRecord {
+impl SplitRecord {
     pub(crate) fn placement(&self) -> Placement {
         self.placement
     }
@@ -106,7 +106,7 @@ impl LineageRecord {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let Lineage { attempt, following, ancestors, takeover } = &self.lineage;
+        let SplitHistory { attempt, following, ancestors, takeover } = &self.split_history;
         let mut out = vec![self.placement.group()];
         out.put_u16_le(self.placement.sharding().code());
         put_optional(&mut out, *attempt, |out, Attempt { index, child, founders, commit }| {
@@ -126,21 +126,25 @@ impl LineageRecord {
             put_place(&mut out, *ancestor);
         }
         put_optional(&mut out, *takeover, |out, index| out.put_u64_le(index.0));
-        put_optional(&mut out, self.parting, |out, (Parting { stage, next_slice_ms }, halves)| {
-            let (stage, tables) = match stage {
-                PartingStage::Counting => (0, 0),
-                PartingStage::Keeping => (1, 0),
-                PartingStage::Trimming(tables) => (2, tables),
-            };
-            out.put_u8(stage);
-            out.put_u16_le(tables);
-            out.put_u64_le(next_slice_ms);
-            put_optional(out, halves, |out, Halves { first_upper_slot, counted_tables, upper_keys }| {
-                out.put_u16_le(first_upper_slot);
-                out.put_u16_le(counted_tables);
-                out.put_u64_le(upper_keys);
-            });
-        });
+        put_optional(
+            &mut out,
+            self.split_progress,
+            |out, (SplitProgress { stage, next_slice_ms }, halves)| {
+                let (stage, tables) = match stage {
+                    SplitStage::Counting => (0, 0),
+                    SplitStage::Keeping => (1, 0),
+                    SplitStage::Trimming(tables) => (2, tables),
+                };
+                out.put_u8(stage);
+                out.put_u16_le(tables);
+                out.put_u64_le(next_slice_ms);
+                put_optional(out, halves, |out, Halves { first_upper_slot, counted_tables, upper_keys }| {
+                    out.put_u16_le(first_upper_slot);
+                    out.put_u16_le(counted_tables);
+                    out.put_u64_le(upper_keys);
+                });
+            },
+        );
         out
     }
 
@@ -164,7 +168,7 @@ impl LineageRecord {
         })?;
         let ancestors = (0..reader.u8()?).map(|_| place(&mut reader)).collect::<Result<_, _>>()?;
         let takeover = optional(&mut reader, |reader| reader.u64().map(Index))?;
-        let parting = optional(&mut reader, parse_parting)?;
+        let split_progress = optional(&mut reader, parse_parting)?;
         reader.end()?;
         let is_possible = |following: Following| {
             following.is_abandoned
@@ -173,18 +177,22 @@ impl LineageRecord {
         if !following.is_none_or(is_possible) {
             return Err(Malformed("a group follows a parent that prepares no such split"));
         }
-        Ok(Self { placement, lineage: Lineage { attempt, following, ancestors, takeover }, parting })
+        Ok(Self {
+            placement,
+            split_history: SplitHistory { attempt, following, ancestors, takeover },
+            split_progress,
+        })
     }
 }
 
-fn parse_parting(reader: &mut Reader) -> Result<(Parting, Option<Halves>), Malformed> {
+fn parse_parting(reader: &mut Reader) -> Result<(SplitProgress, Option<Halves>), Malformed> {
     let stage = match (reader.u8()?, reader.u16()?) {
-        (0, 0) => PartingStage::Counting,
-        (1, 0) => PartingStage::Keeping,
-        (2, tables) => PartingStage::Trimming(tables),
+        (0, 0) => SplitStage::Counting,
+        (1, 0) => SplitStage::Keeping,
+        (2, tables) => SplitStage::Trimming(tables),
         _ => return Err(Malformed("a split has an unknown stage")),
     };
-    let parting = Parting { stage, next_slice_ms: reader.u64()? };
+    let split_progress = SplitProgress { stage, next_slice_ms: reader.u64()? };
     let halves = optional(reader, |reader| {
         Ok(Halves {
             first_upper_slot: reader.u16()?,
@@ -192,5 +200,5 @@ fn parse_parting(reader: &mut Reader) -> Result<(Parting, Option<Halves>), Malfo
             upper_keys: reader.u64()?,
         })
     })?;
-    Ok((parting, halves))
+    Ok((split_progress, halves))
 }

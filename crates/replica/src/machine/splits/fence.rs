@@ -31,7 +31,8 @@ impl Machine {
         if self.level < LEVEL_OF_GROUP_SPLITS {
             return caller.routed_by(None);
         }
-        let may_fence = self.lineage.attempt.is_some() || self.keyspace.placement().sharding().splits() > 0;
+        let may_fence =
+            self.split_history.attempt.is_some() || self.keyspace.placement().sharding().splits() > 0;
         if may_fence && caller.splits().is_none() { caller.routed_by(Some(UNROUTED)) } else { caller }
     }
 

@@ -5,7 +5,7 @@ use quorate_keyspace::Placement;
 use quorate_raft::Position;
 use quorate_storage::ClusterId;
 
-use super::Lineage;
+use super::SplitHistory;
 use crate::machine::Machine;
 
 impl Machine {
@@ -37,7 +37,7 @@ impl Machine {
         }
         if !self.is_exactly(wanted) {
             self.keyspace.keep_only(wanted);
-            self.lineage = Lineage::default();
+            self.split_history = SplitHistory::default();
             drop(self.take_discarded());
         }
         Ok(())
@@ -48,9 +48,9 @@ impl Machine {
     #[must_use]
     pub fn into_recovered(mut self, cluster: ClusterId) -> Self {
         sabotage!(into_recovered(&self, cluster));
-        let committed = self.lineage.attempt.take_if(|attempt| attempt.commit.is_some());
+        let committed = self.split_history.attempt.take_if(|attempt| attempt.commit.is_some());
         let mut new = self.into_new_cluster(cluster);
-        new.lineage.attempt = committed;
+        new.split_history.attempt = committed;
         new
     }
 

@@ -323,11 +323,11 @@ fn a_lower_level_records_no_splits() {
 fn a_group_that_cannot_be_split_says_why() {
     let mut group = Group::founded();
     let why = |reply: Reply| if let Reply::Error(error) = reply { error.to_string() } else { String::new() };
-    let digest = group.machine.lineage_record();
+    let digest = group.machine.split_record();
     assert!(why(group.step(preparing(4))).contains("does not create group 4"));
     group.machine.level = LEVEL_OF_GROUP_SPLITS - 1;
     assert!(why(group.step(preparing(3))).contains("upgrade finish"));
-    assert_eq!((digest, group.machine.lineage_record()), (None, None));
+    assert_eq!((digest, group.machine.split_record()), (None, None));
     let (attempt, mut parent, _) = split(|_| {});
     parent.step(SplitStep::Release { attempt });
     assert!(why(parent.step(preparing(5))).contains("has not ended"));
