@@ -405,7 +405,7 @@ impl Relay {
         TEMPORARY.iter().any(|word| error.starts_with(word))
     }
 
-    /// Whether the relay accepts parallel groups in its session. A proxy may then split a command, and run a
+    /// Whether the relay accepts parallel groups in its session. A proxy may then divide a command, and run a
     /// later command in one group although an earlier command fails in another group.
     fn is_parallel(&self) -> bool {
         self.session.as_ref().is_some_and(|session| session.ends_with(PARALLEL_OFFER))

@@ -44,8 +44,8 @@ pub(crate) fn is_overtaken() -> Option<bool> {
     is_on("overtaken-resent").then_some(false)
 }
 
-/// After two crashes, the relay takes the stored reply of one group for the reply to a split command.
-pub(crate) fn is_split_write() -> Option<bool> {
+/// After two crashes, the relay takes the stored reply of one group for the reply to a divided command.
+pub(crate) fn is_divided_write() -> Option<bool> {
     is_on("split-command-probed").then_some(false)
 }
 

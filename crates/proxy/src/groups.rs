@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_basis::address::Address;
 use quorate_client::upstream::Upstream;
 use quorate_keyspace::Sharding;
-use quorate_keyspace::levels::{LEVEL_OF_GROUP_SPLITS, LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
+use quorate_keyspace::levels::{LEVEL_OF_DIVIDED_COMMANDS, LEVEL_OF_GROUP_SPLITS, LEVEL_OF_SCRIPT_SCOPES};
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_routing::{ClientIds, GroupSet, ParallelGroups, Router, SharedScripts, SubscriberCounts};
 use tokio::sync::{Semaphore, watch};
@@ -35,7 +35,7 @@ use crate::threads::PerThread;
 use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 
 // A group is asked for its format level only until it accepts scripts for the whole group.
-const _: () = assert!(LEVEL_OF_SPLIT_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
+const _: () = assert!(LEVEL_OF_DIVIDED_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
 
 /// How long the child of a split counts as serving before it has answered. A command for all groups waits for
 /// the child during this time, and does not fail.
@@ -168,7 +168,7 @@ impl Groups {
         self.news.send_if_modified(|news| {
             let before = (news.accepting_whole_group, news.refusing_slots);
             news.accepting_whole_group.set(group, level >= LEVEL_OF_SCRIPT_SCOPES);
-            news.refusing_slots.set(group, level < LEVEL_OF_SPLIT_COMMANDS);
+            news.refusing_slots.set(group, level < LEVEL_OF_DIVIDED_COMMANDS);
             before != (news.accepting_whole_group, news.refusing_slots)
         });
     }

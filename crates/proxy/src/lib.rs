@@ -143,7 +143,7 @@ pub struct Settings {
     /// The address for clients of Redis Cluster, in a sharded cluster. Group `g` also listens on this port
     /// plus `10 * g`.
     pub cluster_listen: Option<HostAndPort>,
-    /// Whether pipelines go to all their groups at once, and commands such as `MGET` are split by group.
+    /// Whether pipelines go to all their groups at once, and commands such as `MGET` are divided by group.
     pub parallel_groups: bool,
     /// The availability zone of the proxy, whose servers it prefers. Empty if it has none.
     pub zone: Arc<str>,

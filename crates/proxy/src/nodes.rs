@@ -137,7 +137,7 @@ async fn tell_living(
     pending::<()>().await;
 }
 
-/// Asks the groups for their format levels, until all have the level that nodes and split commands need.
+/// Asks the groups for their format levels, until all have the level that nodes and divided commands need.
 pub(crate) async fn watch_levels(groups: Arc<Groups>) {
     while groups.news().borrow().accepting_whole_group.iter().count() < groups.all().len() {
         sleep(ASK_EVERY).await;
@@ -146,7 +146,7 @@ pub(crate) async fn watch_levels(groups: Arc<Groups>) {
 }
 
 /// Asks each available group for its format level. A format level never falls, so a group is asked only until
-/// it has the format level that nodes and split commands need.
+/// it has the format level that nodes and divided commands need.
 pub(crate) async fn learn_levels(groups: &Groups) {
     for (group, state) in (1..).zip(groups.all()) {
         let choice = *state.health.choice().borrow();

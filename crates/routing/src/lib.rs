@@ -20,7 +20,7 @@
 //! | `settings` | login, database, protocol and other state that each group connection needs |
 //! | `transaction` | the state between `MULTI` and `EXEC`; the first key decides the group |
 //! | `round` | commands for several groups, and how their replies are merged |
-//! | `split` | with parallel groups, divides a command such as `MGET` by group, and joins the replies |
+//! | `divided_command` | with parallel groups, divides a command such as `MGET` by group, and joins the replies |
 //! | `reply_order` | with parallel groups, puts the replies of the groups into the order of the commands |
 //! | `scan` | the cursor of `SCAN`, which goes through all groups |
 //! | `session` | the session of a client that numbers its own commands, as the client libraries do |
@@ -56,6 +56,7 @@ mod client_ids;
 mod cluster_map;
 mod command_name;
 mod debugger;
+mod divided_command;
 mod forecast;
 mod group_set;
 mod node;
@@ -70,7 +71,6 @@ mod scripts;
 mod session;
 mod settings;
 mod shared_map;
-mod split;
 mod subscriber_counts;
 mod subscriptions;
 mod target;

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::GroupSet;
 use crate::command_name::SentCommand;
-use crate::split::Split;
+use crate::divided_command::DividedCommand;
 
 /// The most commands of one client that are in flight to several groups, or whose replies are held. Further
 /// commands wait. This is enough for the 1,000 commands that a relay sends at once, in each of 16 groups.
@@ -21,7 +21,7 @@ pub const HELD_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Unanswered {
     pub(crate) groups: GroupSet,
     /// `None` if the command has gone to one group as a whole.
-    pub(crate) split: Option<Split>,
+    pub(crate) divided: Option<DividedCommand>,
     pub(crate) command: SentCommand,
     pub(crate) is_silent: bool,
 }
@@ -29,7 +29,8 @@ pub(crate) struct Unanswered {
 impl Unanswered {
     fn bytes(&self) -> usize {
         // The copy of a whole command shares its memory with the command that a relay holds.
-        size_of::<Self>() + self.split.as_ref().map_or(0, |split| split.bytes() + self.command.copy.len())
+        size_of::<Self>()
+            + self.divided.as_ref().map_or(0, |divided| divided.bytes() + self.command.copy.len())
     }
 }
 
@@ -212,7 +213,7 @@ mod tests {
     fn send(order: &mut ReplyOrder, group: u8) {
         order.sent(group, Purpose::Answer);
         let (groups, command) = (GroupSet::of(group), SentCommand::default());
-        order.push(Unanswered { groups, split: None, command, is_silent: false });
+        order.push(Unanswered { groups, divided: None, command, is_silent: false });
     }
 
     #[test]

@@ -387,7 +387,10 @@ impl Router {
             self.fail_transaction(&refusal);
         } else {
             let partial = self.waiting.front().and_then(|next| next.partial.as_ref());
-            self.answer(partial.map_or(refusal.clone(), |split| split.join(&[(group, refusal)], false)), out);
+            self.answer(
+                partial.map_or(refusal.clone(), |divided| divided.join(&[(group, refusal)], false)),
+                out,
+            );
         }
     }
 

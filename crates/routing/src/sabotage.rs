@@ -157,7 +157,7 @@ pub(crate) fn has_changed() -> Option<bool> {
     is_on("partial-called-refused").then_some(false)
 }
 
-/// A split command gets the error of its first group, although another group may have run its part.
+/// A divided command gets the error of its first group, although another group may have run its part.
 pub(crate) fn rank() -> Option<u8> {
     is_on("first-error-counts").then_some(0)
 }
@@ -167,7 +167,7 @@ pub(crate) fn groups_of_slots(is_parallel: bool) -> Option<Option<GroupSet>> {
     (is_on("slots-left-to-the-group") && !is_parallel).then_some(None)
 }
 
-/// Writes are split although the groups do not accept several slots yet.
+/// Writes are divided although the groups do not accept several slots yet.
 pub(crate) fn refusal_before_upgrade() -> Option<Option<&'static str>> {
     is_on("split-before-upgrade").then_some(None)
 }
@@ -177,7 +177,7 @@ pub(crate) fn has_announced() -> Option<bool> {
     is_on("parallel-unannounced").then_some(true)
 }
 
-/// A proxy without the setting refuses to split the retry of a command that another proxy has split.
+/// A proxy without the setting refuses to divide the retry of a command that another proxy has divided.
 pub(crate) fn is_parallel(has_setting: bool) -> Option<bool> {
     (is_on("retry-not-split") && !has_setting).then_some(false)
 }

@@ -8,7 +8,7 @@
 //!
 //! A proxy with parallel groups *offers* them at the end of the id of each session that it opens. A client
 //! that knows the rules of that mode *announces* this with `SESSION USE … PARALLEL`. Each proxy then uses the
-//! groups in parallel for that client, whatever its own setting is: a retry must be split like the first
+//! groups in parallel for that client, whatever its own setting is: a retry must be divided like the first
 //! attempt.
 
 use bytes::Bytes;

@@ -227,7 +227,7 @@ impl Command {
         self.request.role = match needs_probe {
             // A probe would return the reply of one group, although the other groups may not have run their
             // parts.
-            true if is_parallel && self.request.is_split_write() => Role::Refused(IN_DOUBT),
+            true if is_parallel && self.request.is_divided_write() => Role::Refused(IN_DOUBT),
             true => self.stopped(false),
             false => Role::Refused(STOPPED),
         };

@@ -162,9 +162,9 @@ impl Request {
         words(&self.bytes).next().is_some_and(|own| own.eq_ignore_ascii_case(name))
     }
 
-    /// Whether the command is a write that a proxy with parallel groups may split by group.
-    pub(super) fn is_split_write(&self) -> bool {
-        sabotage!(is_split_write());
+    /// Whether the command is a write that a proxy with parallel groups may divide by group.
+    pub(super) fn is_divided_write(&self) -> bool {
+        sabotage!(is_divided_write());
         self.is_named(b"mset") || self.is_named(b"del") || self.is_named(b"unlink")
     }
 

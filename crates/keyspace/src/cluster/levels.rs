@@ -78,9 +78,9 @@ pub const LEVEL_OF_REMEMBERED_SCRIPTS: u16 = 12;
 pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
 /// `SCAN` and `RANDOMKEY` look at a part of a key table, so they cost the same at every size.
 pub const LEVEL_OF_SHORT_SCANS: u16 = 12;
-/// A single command with [`Flags::SPLITS`](crate::execution::flags::Flags::SPLITS) may use several slots of
-/// one group.
-pub const LEVEL_OF_SPLIT_COMMANDS: u16 = 12;
+/// A single command with [`Flags::DIVISIBLE`](crate::execution::flags::Flags::DIVISIBLE) may use several
+/// slots of one group.
+pub const LEVEL_OF_DIVIDED_COMMANDS: u16 = 12;
 /// A source has at most one migration. That migration stays known even after other migrations have taken over
 /// all its databases.
 pub const LEVEL_OF_UNIQUE_MIGRATIONS: u16 = 12;

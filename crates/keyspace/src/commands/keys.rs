@@ -19,23 +19,23 @@ const BOTH: Keys = Keys::range(1, 2, 1);
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(50, "del", -2, Keys::ALL, del)
-        .with(Flags::SHORT.and(Flags::SPLITS))
+        .with(Flags::SHORT.and(Flags::DIVISIBLE))
         .access(WRITES)
         .about("key [key ...]", "Deletes keys."),
     Spec::write(51, "unlink", -2, Keys::ALL, del)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .since("4.0.0")
         .access(WRITES)
         .about("key [key ...]", "Deletes keys. The same as DEL."),
     Spec::read(52, "exists", -2, Keys::ALL, exists)
         .with(Flags::INSPECTS)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .access(TOUCHES)
         .about("key [key ...]", "Counts how many of the keys exist."),
     Spec::read(53, "touch", -2, Keys::ALL, exists)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .since("3.2.1")
         .access(TOUCHES)

@@ -52,14 +52,14 @@ pub(super) static COMMANDS: &[Spec] = &[
         .access(TOUCHES)
         .about("key", "Returns the length of a value."),
     Spec::read(5, "mget", -2, Keys::ALL, mget)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .group("string")
         .about("key [key ...]", "Returns the values of keys."),
     Spec::write(6, "mset", -3, PAIRS, mset)
         .with(Flags::SETS_STRINGS)
         .grows()
-        .with(Flags::SHORT.and(Flags::SPLITS))
+        .with(Flags::SHORT.and(Flags::DIVISIBLE))
         .since("1.0.1")
         .group("string")
         .access(WRITES)

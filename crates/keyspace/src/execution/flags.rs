@@ -62,9 +62,9 @@ impl Flags {
     pub const WHOLE_DATABASE: Self = Self(1 << 23);
     /// The command deletes the keys of all databases.
     pub const ALL_DATABASES: Self = Self(1 << 24);
-    /// The command treats each of its keys by itself, so a proxy can split it by group. Outside of
+    /// The command treats each of its keys by itself, so a proxy can divide it by group. Outside of
     /// transactions, scripts and `ONCE`, a group accepts the command with keys of several of its slots.
-    pub const SPLITS: Self = Self(1 << 25);
+    pub const DIVISIBLE: Self = Self(1 << 25);
     /// The command can add its data to another database than the current one, and checks the memory limit of
     /// that database itself.
     pub const NAMES_TARGET: Self = Self(1 << 26);

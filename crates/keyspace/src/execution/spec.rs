@@ -452,10 +452,10 @@ impl Spec {
         !self.has(Flags::FAST.and(Flags::SHORT))
     }
 
-    /// For a command that a proxy can split by group: how many arguments belong to each key, including the
+    /// For a command that a proxy can divide by group: how many arguments belong to each key, including the
     /// key itself.
     pub fn words_per_key(&self) -> Option<usize> {
-        self.has(Flags::SPLITS).then_some(self.keys.step)
+        self.has(Flags::DIVISIBLE).then_some(self.keys.step)
     }
 
     /// Whether the command can fail after it has changed something, and so always needs undo records.

@@ -2,8 +2,8 @@
 //!
 //! In a sharded cluster, a command, transaction or script may touch one slot of a spread database, or one
 //! whole database. That holds even if two slots are in the same group: otherwise an application would work or
-//! fail depending on the number of groups. The exception is a single command with [`Flags::SPLITS`], such as
-//! `MGET`. A proxy either splits such a command by group, or refuses it whatever the number of groups is.
+//! fail depending on the number of groups. The exception is a single command with [`Flags::DIVISIBLE`], such
+//! as `MGET`. A proxy either divides such a command by group, or refuses it whatever the number of groups is.
 //!
 //! **This rule and its charge are part of the log format.** Change them only for a new format level.
 
@@ -12,7 +12,7 @@ use std::cell::Cell;
 use crate::basics::costs::charged;
 use crate::basics::data_budget::charge_ns;
 use crate::basics::error::{CommandError, ErrorText};
-use crate::cluster::levels::LEVEL_OF_SPLIT_COMMANDS;
+use crate::cluster::levels::LEVEL_OF_DIVIDED_COMMANDS;
 use crate::cluster::slots::{Home, Placement, Sharding, is_in_each_group};
 use crate::execution::feed::Feed;
 use crate::execution::flags::Flags;
@@ -32,7 +32,7 @@ pub(crate) struct Touched {
     /// Set while a script runs that may use all keys of this group together, see
     /// [`WHOLE_GROUP`](crate::commands::scripts::scope::WHOLE_GROUP).
     pub(crate) spans_group: Cell<bool>,
-    /// The client has wrapped the command in `ONCE`, which a proxy never splits.
+    /// The client has wrapped the command in `ONCE`, which a proxy never divides.
     pub(crate) is_wrapped: bool,
     /// The command may use several slots of this group.
     spans_slots: Cell<bool>,
@@ -44,7 +44,8 @@ impl Touched {
     /// Notes that this command runs by itself, and not in a transaction or script.
     #[inline]
     pub(crate) fn begin_single(&self, spec: &Spec, level: u16) {
-        self.spans_slots.set(spec.has(Flags::SPLITS) && level >= LEVEL_OF_SPLIT_COMMANDS && !self.is_wrapped);
+        self.spans_slots
+            .set(spec.has(Flags::DIVISIBLE) && level >= LEVEL_OF_DIVIDED_COMMANDS && !self.is_wrapped);
         self.is_single.set(!spec.runs_script());
     }
 

@@ -63,7 +63,7 @@ mod key_walk;
 mod load_worker;
 mod loader;
 mod open_value;
-mod splitter;
+mod parser;
 #[cfg(test)]
 mod tests;
 
@@ -78,7 +78,7 @@ use quorate_storage::ClusterId;
 pub use blocks::Blocks;
 pub use load_worker::LoadWorker;
 pub use loader::{LoadError, Loader};
-pub use splitter::{Keys, Splitter};
+pub use parser::{Keys, SnapshotParser};
 
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;

@@ -18,7 +18,7 @@ use quorate_storage::{
 };
 
 use crate::machine::Machine;
-use crate::machine::snapshot::{Blocks, LoadError, LoadWorker, MachineSnapshot, Splitter};
+use crate::machine::snapshot::{Blocks, LoadError, LoadWorker, MachineSnapshot, SnapshotParser};
 use crate::status::LogDamage;
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use backups::OpenBackups;
@@ -66,7 +66,7 @@ pub fn load(file: &SnapshotFile) -> Result<Box<Machine>, RestoreError> {
 }
 
 /// Loads the state of a snapshot on the current thread, from a reader at the beginning of the file. The
-/// server does the same on several threads, with [`Splitter`] and [`LoadWorker`].
+/// server does the same on several threads, with [`SnapshotParser`] and [`LoadWorker`].
 ///
 /// # Errors
 /// If the file is damaged or contains no valid state.
@@ -78,14 +78,14 @@ fn restore_with(
     reader: &mut SnapshotReader<'_>,
     mut worker: LoadWorker,
 ) -> Result<Box<Machine>, RestoreError> {
-    let mut splitter = Splitter::new(reader.cluster(), reader.position()).for_worker(&worker);
+    let mut parser = SnapshotParser::new(reader.cluster(), reader.position()).for_worker(&worker);
     let mut block = Vec::new();
     while let Some(content) = reader.block_into(&mut block)? {
         let content = &block[content];
-        let keys = splitter.block(content).map_err(|error| RestoreError::content(reader, error))?;
+        let keys = parser.block(content).map_err(|error| RestoreError::content(reader, error))?;
         worker.load(&keys, content);
     }
-    finish(reader, splitter, vec![worker])
+    finish(reader, parser, vec![worker])
 }
 
 /// Assembles the state after everything was read. Compares its digest with the one at the end of the file.
@@ -94,10 +94,10 @@ fn restore_with(
 /// If the digest is wrong.
 pub fn finish(
     reader: &SnapshotReader<'_>,
-    splitter: Splitter,
+    parser: SnapshotParser,
     workers: Vec<LoadWorker>,
 ) -> Result<Box<Machine>, RestoreError> {
-    let machine = splitter.finish(workers).map_err(|error| RestoreError::content(reader, error))?;
+    let machine = parser.finish(workers).map_err(|error| RestoreError::content(reader, error))?;
     let (recorded, computed) = (reader.digest(), machine.digest());
     match recorded {
         Some(recorded) if recorded == computed => Ok(Box::new(machine)),

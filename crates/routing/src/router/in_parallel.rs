@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::{Expected, Output, Router};
 use crate::GroupSet;
+use crate::divided_command::{self, DividedCommand};
 use crate::replies::{command, error, is_error, name_full_group};
 use crate::reply_order::{Answered, Purpose, Unanswered};
 use crate::session::{Session, is_expired};
-use crate::split::{self, Split};
 use crate::target::Target;
 
 const NEEDS_SETTING: &str = "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. Give them the same {tag}, \
@@ -29,10 +29,10 @@ const OVERTAKEN: &str = "SESSIONEXPIRED later commands may have run in other gro
 pub enum ParallelGroups {
     /// The commands of a connection take effect in order.
     Off,
-    /// The setting is on, but a group is below [`LEVEL_OF_SPLIT_COMMANDS`](quorate_keyspace::levels).
-    /// Writes are not split, because only some groups might run their parts, and sessions get no offer.
+    /// The setting is on, but a group is below [`LEVEL_OF_DIVIDED_COMMANDS`](quorate_keyspace::levels).
+    /// Writes are not divided, because only some groups might run their parts, and sessions get no offer.
     BeforeUpgrade,
-    /// Pipelines go to all their groups at once, and commands such as `MGET` are split.
+    /// Pipelines go to all their groups at once, and commands such as `MGET` are divided.
     On,
 }
 
@@ -88,11 +88,13 @@ impl Router {
         self.holding > 0
     }
 
-    /// The groups of the next command, if it can be split and has keys of several slots.
+    /// The groups of the next command, if it can be divided and has keys of several slots.
     fn groups_of_slots(&self) -> Option<GroupSet> {
         sabotage!(groups_of_slots(self.is_parallel()));
         let next = self.waiting.front().filter(|_| self.sharding.spreads(self.settings.database()))?;
-        *next.groups_of_slots.get_or_init(|| split::groups_of_slots(self.next_words(), self.sharding))
+        *next
+            .groups_of_slots
+            .get_or_init(|| divided_command::groups_of_slots(self.next_words(), self.sharding))
     }
 
     /// Sends the next command, which does not block. `first` is the group of its first key.
@@ -118,7 +120,7 @@ impl Router {
         }
     }
 
-    /// The error for the next command, which has keys of several slots. `None` if the command is split.
+    /// The error for the next command, which has keys of several slots. `None` if the command is divided.
     fn refusal_of_slots(&self) -> Option<&'static str> {
         // The first attempt may have run before the only group chose to spread database 0.
         if self.sharding.groups() == 1 && self.session.as_ref().is_some_and(|it| it.was_sent(it.next)) {
@@ -128,7 +130,8 @@ impl Router {
             ParallelGroups::BeforeUpgrade if self.is_parallel() => {
                 sabotage!(refusal_before_upgrade());
                 // In a session, the command may be a retry of which some parts have run.
-                (self.session.is_none() && split::is_write(self.next_words())).then_some(NEEDS_UPGRADE)
+                (self.session.is_none() && divided_command::is_write(self.next_words()))
+                    .then_some(NEEDS_UPGRADE)
             }
             ParallelGroups::Off | ParallelGroups::On if self.is_parallel() => None,
             ParallelGroups::Off => Some(NEEDS_SETTING),
@@ -177,9 +180,9 @@ impl Router {
         let (number, caching) = (self.session.as_ref().map_or(0, |it| it.next), self.caching.take());
         let partial = self.waiting.front_mut().and_then(|next| next.partial.take());
         let (words, is_silent) = self.take_next();
-        let (split, parts, sent) = if groups.iter().nth(1).is_some() || partial.is_some() {
-            let (split, parts) = Split::of(&words, self.sharding, partial.as_deref());
-            (Some(split), parts, self.sent_command(&words, || command(&words)))
+        let (divided, parts, sent) = if groups.iter().nth(1).is_some() || partial.is_some() {
+            let (divided, parts) = DividedCommand::of(&words, self.sharding, partial.as_deref());
+            (Some(divided), parts, self.sent_command(&words, || command(&words)))
         } else {
             let whole = command(&words);
             (
@@ -197,7 +200,7 @@ impl Router {
             }
             self.send_in_parallel(group, part, Purpose::Answer, out);
         }
-        self.parallel.push(Unanswered { groups, split, command: sent, is_silent });
+        self.parallel.push(Unanswered { groups, divided, command: sent, is_silent });
         true
     }
 
@@ -235,8 +238,8 @@ impl Router {
     }
 
     fn tell_parallel_answer(&mut self, unanswered: &Unanswered, replies: &[(u8, Bytes)], out: &mut Output) {
-        let answer = match &unanswered.split {
-            Some(split) => split.join(replies, self.session.is_some()),
+        let answer = match &unanswered.divided {
+            Some(divided) => divided.join(replies, self.session.is_some()),
             None => replies[0].1.clone(),
         };
         // `PARTIAL` hides this error, but the later commands must still go to a new session.

@@ -202,12 +202,12 @@ impl Router {
 
     /// Queues the parts of a command again that were refused.
     pub(super) fn resend_parts(&mut self, unanswered: Unanswered, replies: Vec<(u8, Bytes)>) {
-        let Unanswered { mut split, command, is_silent, .. } = unanswered;
-        if let Some(split) = &mut split {
-            split.keep(replies.into_iter().filter(|(_, reply)| !self.is_split_refusal(reply)));
+        let Unanswered { mut divided, command, is_silent, .. } = unanswered;
+        if let Some(divided) = &mut divided {
+            divided.keep(replies.into_iter().filter(|(_, reply)| !self.is_split_refusal(reply)));
         }
         let waiting = Waiting::new(Ok(words_of(&command.copy)));
-        self.resending.again.push(Waiting { is_silent, partial: split.map(Box::new), ..waiting });
+        self.resending.again.push(Waiting { is_silent, partial: divided.map(Box::new), ..waiting });
     }
 
     /// Gives the client this answer, unless an earlier command must be sent again first.

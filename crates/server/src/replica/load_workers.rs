@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::{self, ScopedJoinHandle, available_parallelism};
 
 use quorate_replica::Machine;
-use quorate_replica::machine::snapshot::{Keys, LoadWorker, Splitter};
+use quorate_replica::machine::snapshot::{Keys, LoadWorker, SnapshotParser};
 use quorate_replica::transfer::snapshot_worker::{self, RestoreError};
 use quorate_storage::SnapshotReader;
 
@@ -27,19 +27,19 @@ struct Piece {
 /// Loads the state from the beginning of a snapshot.
 pub(crate) fn load(reader: &mut SnapshotReader<'_>) -> Result<Box<Machine>, RestoreError> {
     let workers = available_parallelism().map_or(1, NonZero::get).min(WORKERS_MAX);
-    let mut splitter = Splitter::new(reader.cluster(), reader.position());
+    let mut parser = SnapshotParser::new(reader.cluster(), reader.position());
     let (pieces, given) = sync_channel(BLOCKS_WAITING_MAX);
     let (used, buffers) = channel();
     let given = Mutex::new(given);
     let workers = thread::scope(|scope| {
         let threads = (0..workers).map(|_| scope.spawn(|| fill(&given, &used))).collect();
-        let read = read(reader, &mut splitter, &pieces, &buffers);
+        let read = read(reader, &mut parser, &pieces, &buffers);
         // Closing the channel ends the threads.
         drop(pieces);
         let workers = join(threads);
         read.map(|()| workers)
     })?;
-    snapshot_worker::finish(reader, splitter, workers)
+    snapshot_worker::finish(reader, parser, workers)
 }
 
 fn join<T>(threads: Vec<ScopedJoinHandle<'_, T>>) -> Vec<T> {
@@ -62,7 +62,7 @@ fn fill(given: &Mutex<Receiver<Piece>>, used: &Sender<Vec<u8>>) -> LoadWorker {
 /// Reads all blocks, and passes each to the next free thread.
 fn read(
     reader: &mut SnapshotReader<'_>,
-    splitter: &mut Splitter,
+    parser: &mut SnapshotParser,
     pieces: &SyncSender<Piece>,
     buffers: &Receiver<Vec<u8>>,
 ) -> Result<(), RestoreError> {
@@ -70,7 +70,7 @@ fn read(
         let mut buffer = buffers.try_recv().unwrap_or_default();
         let Some(content) = reader.block_into(&mut buffer)? else { return Ok(()) };
         let keys =
-            splitter.block(&buffer[content.clone()]).map_err(|error| RestoreError::content(reader, error))?;
+            parser.block(&buffer[content.clone()]).map_err(|error| RestoreError::content(reader, error))?;
         pieces.send(Piece { buffer, content, keys }).expect("the threads run until the reader ends");
     }
 }

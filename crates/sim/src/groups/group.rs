@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_frontend::{Page, Part};
-use quorate_keyspace::levels::{LEVEL_OF_SCRIPT_SCOPES, LEVEL_OF_SPLIT_COMMANDS};
+use quorate_keyspace::levels::{LEVEL_OF_DIVIDED_COMMANDS, LEVEL_OF_SCRIPT_SCOPES};
 use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, commands};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Protocol;
@@ -120,7 +120,7 @@ impl Group {
             self.keyspace.set_placement(Placement::ALONE);
         }
         let level = match command.calls().first().map(|call| call.spec.name) {
-            Some("mset") => LEVEL_OF_SPLIT_COMMANDS - u16::from(!self.accepts_slots),
+            Some("mset") => LEVEL_OF_DIVIDED_COMMANDS - u16::from(!self.accepts_slots),
             _ => LEVEL_OF_SCRIPT_SCOPES - u16::from(is_on("script-counts-one-group")),
         };
         let reply = self.keyspace.write(command, &Context::new(LIMITS, 0, 0).at_level(level));

@@ -1,4 +1,4 @@
-//! Encodes a snapshot of the state machine, block by block. The layout is in `snapshot.rs`, and `splitter.rs`
+//! Encodes a snapshot of the state machine, block by block. The layout is in `snapshot.rs`, and `parser.rs`
 //! decodes it.
 //!
 //! # One flag, two encodings

@@ -5,7 +5,7 @@ use quorate_keyspace::Keyspace;
 use quorate_keyspace::load::{DatabaseHead, KeyLoader};
 
 use super::cursor::{Cursor, KeyRecord};
-use super::splitter::Keys;
+use super::parser::Keys;
 use crate::machine::entry::StateLimits;
 
 /// Collects the keys of some of the blocks.
@@ -36,13 +36,13 @@ impl LoadWorker {
     }
 
     fn records(&mut self, seed: u64, bytes: &[u8]) {
-        // The splitter has already checked the limits.
+        // The parser has already checked the limits.
         let limits =
             StateLimits { key_bytes_max: u64::MAX, value_bytes_max: u64::MAX, ..StateLimits::default() };
         let mut cursor = Cursor { rest: bytes };
         while !cursor.rest.is_empty() {
             let Ok(KeyRecord { database, kind, meta, key, value }) = cursor.key_and_value(&limits) else {
-                unreachable!("the splitter has read these keys");
+                unreachable!("the parser has read these keys");
             };
             self.is_malformed |= !self.keys.add(seed, (database, key, meta), kind, value);
         }

@@ -6,7 +6,7 @@ use quorate_storage::ClusterId;
 
 use super::MACHINE_SNAPSHOT_FORMAT;
 use super::load_worker::LoadWorker;
-use super::splitter::Splitter;
+use super::parser::SnapshotParser;
 use crate::machine::Machine;
 
 /// Why the blocks do not contain the expected state. The [`Loader`] cannot be used any more.
@@ -49,19 +49,19 @@ pub enum LoadError {
 
 /// Decodes the blocks of a snapshot in order, on one thread.
 pub struct Loader {
-    splitter: Splitter,
+    parser: SnapshotParser,
     worker: LoadWorker,
 }
 
 impl Loader {
     /// The group whose state this is. It is known after the first blocks.
     pub fn placement(&self) -> Option<quorate_keyspace::Placement> {
-        self.splitter.placement()
+        self.parser.placement()
     }
 
     /// Expects the state of this cluster at this position.
     pub fn new(cluster: ClusterId, position: Position) -> Self {
-        Self { splitter: Splitter::new(cluster, position), worker: LoadWorker::default() }
+        Self { parser: SnapshotParser::new(cluster, position), worker: LoadWorker::default() }
     }
 
     /// Decodes the next block.
@@ -69,7 +69,7 @@ impl Loader {
     /// # Errors
     /// If this cannot be the next block of the expected state.
     pub fn block(&mut self, content: &[u8]) -> Result<(), LoadError> {
-        let keys = self.splitter.block(content)?;
+        let keys = self.parser.block(content)?;
         self.worker.load(&keys, content);
         Ok(())
     }
@@ -79,12 +79,12 @@ impl Loader {
     /// # Errors
     /// If a block is missing, or the digest is wrong.
     pub fn finish(self) -> Result<Machine, LoadError> {
-        self.splitter.finish(vec![self.worker])
+        self.parser.finish(vec![self.worker])
     }
 
     /// Bytes kept of an incomplete record.
     #[cfg(test)]
     pub(super) fn carried(&self) -> usize {
-        self.splitter.carried()
+        self.parser.carried()
     }
 }

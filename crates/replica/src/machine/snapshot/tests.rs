@@ -189,14 +189,14 @@ fn load_at<'a>(position: Position, blocks: impl IntoIterator<Item = &'a [u8]>) -
 }
 
 fn load_in_parallel(position: Position, blocks: &[&[u8]], workers: usize) -> Result<Machine, LoadError> {
-    let mut splitter = Splitter::new(cluster(), position);
+    let mut parser = SnapshotParser::new(cluster(), position);
     let mut workers: Vec<_> = (0..workers).map(|_| LoadWorker::default()).collect();
     let count = workers.len();
     for (number, block) in blocks.iter().enumerate() {
-        let keys = splitter.block(block)?;
+        let keys = parser.block(block)?;
         workers[number % count].load(&keys, block);
     }
-    splitter.finish(workers)
+    parser.finish(workers)
 }
 
 fn load(machine: &Machine, blocks: &[Bytes]) -> Result<Machine, LoadError> {
@@ -543,12 +543,12 @@ fn long_values_are_written_and_loaded_in_pieces() {
         check_equal(&machine, &load(&machine, &blocks).unwrap());
         // A server without room for the state still checks the digest.
         let mut worker = LoadWorker::without_keys();
-        let mut splitter = Splitter::new(cluster(), machine.applied_position()).for_worker(&worker);
+        let mut parser = SnapshotParser::new(cluster(), machine.applied_position()).for_worker(&worker);
         for block in &blocks {
-            worker.load(&splitter.block(block).unwrap(), block);
-            assert!(splitter.carried() < 150_000, "a value of 300 kB is copied");
+            worker.load(&parser.block(block).unwrap(), block);
+            assert!(parser.carried() < 150_000, "a value of 300 kB is copied");
         }
-        assert_eq!(splitter.finish(vec![worker]).unwrap().digest(), machine.digest());
+        assert_eq!(parser.finish(vec![worker]).unwrap().digest(), machine.digest());
     }
 }
 

@@ -55,7 +55,7 @@ impl Machine {
                 is_counted: true,
                 command: command @ Command::Single(call),
                 ..
-            } if call.spec.has(Flags::SPLITS)
+            } if call.spec.has(Flags::DIVISIBLE)
                 && let Some(stored) = self.reply_of_other(*session, *seq, command) =>
             {
                 // A fenced retry has older parts than the first attempt, whose part in the child may be

@@ -104,7 +104,7 @@ pub(super) struct Workload {
     has_package: bool,
     /// Most commands of the application are blocking commands.
     is_worker: bool,
-    /// The proxies split commands.
+    /// The proxies divide commands.
     is_parallel: bool,
     /// The cluster keeps database 0 whole, so no command needs tags.
     is_whole: bool,
@@ -228,7 +228,7 @@ impl Workload {
         }
     }
 
-    /// Two commands that are split. If a part of the `DEL` ran twice, or before the `MSET`, its count would
+    /// Two commands that are divided. If a part of the `DEL` ran twice, or before the `MSET`, its count would
     /// be too low.
     fn store_and_remove(&mut self, prng: &mut Prng) -> Vec<Request> {
         let suffix = prng.draw();

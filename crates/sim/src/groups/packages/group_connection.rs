@@ -122,7 +122,7 @@ impl Group {
                 written = Some(number(value));
                 reply = self.write(connection, written.map(|value| Command::Single(push(value))), now_ms);
             }
-            // The group's part of a split command. The key is a tag, followed by the number of the write.
+            // The group's part of a divided command. The key is a tag, followed by the number of the write.
             ["del", key] => {
                 written = key.split_once('}').map(|(_, value)| number(value));
                 reply = self.write(connection, written.map(|value| Command::Single(push(value))), now_ms);

@@ -47,7 +47,7 @@ pub struct Keys {
     pub(super) seed: u64,
     /// The record that began in an earlier block and ends in this one, if there is one.
     pub(super) first: Vec<u8>,
-    /// If the record of `first` has a long value, the splitter builds the value and puts it here.
+    /// If the record of `first` has a long value, the parser builds the value and puts it here.
     pub(super) built: Option<Box<(Name, BuiltValue)>>,
     /// All other keys: a range of the block.
     pub(super) rest: Range<usize>,
@@ -55,7 +55,7 @@ pub struct Keys {
 
 /// Decodes the blocks of a snapshot except for their keys, which it only locates. Cannot be used after an
 /// error.
-pub struct Splitter {
+pub struct SnapshotParser {
     cluster: ClusterId,
     position: Position,
     /// The first record of the snapshot; `None` until that record is decoded.
@@ -99,7 +99,7 @@ struct Head {
     indexes: IndexHeads,
 }
 
-impl Splitter {
+impl SnapshotParser {
     /// The group whose state this is, as soon as the first record is decoded.
     pub(super) fn placement(&self) -> Option<Placement> {
         self.head.as_ref().map(|head| head.placement)
@@ -127,7 +127,7 @@ impl Splitter {
         }
     }
 
-    /// Adapts this splitter to the worker. If the worker keeps no keys, the splitter builds no long
+    /// Adapts this parser to the worker. If the worker keeps no keys, the parser builds no long
     /// values either.
     #[must_use]
     pub(crate) fn for_worker(self, worker: &LoadWorker) -> Self {

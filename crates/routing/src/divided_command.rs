@@ -1,4 +1,4 @@
-//! Splits a command such as `MGET` into one command for each group that has some of its keys, and joins the
+//! Divides a command such as `MGET` into one command for each group that has some of its keys, and joins the
 //! replies. Each group runs its command atomically, but the groups do not run theirs at one instant.
 
 use bytes::{Bytes, BytesMut};
@@ -10,7 +10,7 @@ use crate::session::{is_expired, is_sent_again};
 
 const MALFORMED: &str = "ERR a group has not answered with one value for each key";
 
-/// The groups of a command in database 0 that can be split. `None` for any other command, and if all keys
+/// The groups of a command in database 0 that can be divided. `None` for any other command, and if all keys
 /// have one home.
 pub(crate) fn groups_of_slots(words: &[Bytes], sharding: Sharding) -> Option<GroupSet> {
     // `SET` is the most frequent command with two arguments, and this is quicker than looking it up.
@@ -28,9 +28,9 @@ pub(crate) fn is_write(words: &[Bytes]) -> bool {
     commands::find(words).is_some_and(quorate_keyspace::Spec::is_write)
 }
 
-/// What the router needs to join the replies to a command that it has split.
+/// What the router needs to join the replies to a command that it has divided.
 #[derive(Debug)]
-pub(crate) struct Split {
+pub(crate) struct DividedCommand {
     /// The group of each key, in the order of the keys.
     owners: Vec<u8>,
     is_write: bool,
@@ -38,8 +38,8 @@ pub(crate) struct Split {
     earlier: Vec<(u8, Bytes)>,
 }
 
-impl Split {
-    /// Splits a command for which [`groups_of_slots`] has returned groups. Also returns the command for each
+impl DividedCommand {
+    /// Divides a command for which [`groups_of_slots`] has returned groups. Also returns the command for each
     /// of these groups, in the order of their numbers. `before` is an earlier attempt, whose answered parts
     /// are left out.
     pub(crate) fn of(words: &[Bytes], sharding: Sharding, before: Option<&Self>) -> (Self, Vec<(u8, Bytes)>) {
@@ -176,14 +176,14 @@ mod tests {
     }
 
     fn joined(line: &'static str, [one, two]: [&'static str; 2], can_retry: bool) -> String {
-        let answer = Split::of(&words(line), two_groups(), None)
+        let answer = DividedCommand::of(&words(line), two_groups(), None)
             .0
             .join(&[(1, one.into()), (2, two.into())], can_retry);
         String::from_utf8(answer.into()).unwrap()
     }
 
     #[test]
-    fn only_valid_commands_with_several_slots_are_split() {
+    fn only_valid_commands_with_several_slots_are_divided() {
         let groups = |line| groups_of_slots(&words(line), two_groups()).map(|groups| groups.to_string());
         assert_eq!(groups("mset a b d b").unwrap(), "group 2");
         assert_eq!(groups("DEL a a b").unwrap(), "groups 1, 2");
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn keys_and_values_keep_their_order() {
         let parts = [(1, command(&words("mset b 2"))), (2, command(&words("mset a 1 d 3 a 4")))];
-        assert_eq!(Split::of(&words("mset a 1 b 2 d 3 a 4"), two_groups(), None).1, parts);
+        assert_eq!(DividedCommand::of(&words("mset a 1 b 2 d 3 a 4"), two_groups(), None).1, parts);
         let replies = ["*2\r\n$-1\r\n$0\r\n\r\n", "*2\r\n$2\r\n\r\n\r\n_\r\n"];
         assert_eq!(joined("mget a b d b", replies, false), "*4\r\n$2\r\n\r\n\r\n$-1\r\n_\r\n$0\r\n\r\n");
         assert_eq!(joined("mget a b", ["*1\r\n$9\r\n", "*0\r\n"], false), format!("-{MALFORMED}\r\n"));
