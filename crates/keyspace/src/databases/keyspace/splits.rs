@@ -84,7 +84,7 @@ impl Keyspace {
         self.split_progress.map(|progress| (progress, self.databases[0].halves))
     }
 
-    /// Sets the result of [`Self::progress`], from a snapshot. `None` ends a split that was cancelled.
+    /// Sets the result of [`Self::split_progress`], from a snapshot. `None` ends a split that was cancelled.
     pub fn set_split_progress(&mut self, progress: Option<(SplitProgress, Option<Halves>)>) {
         let (progress, halves) = progress.unzip();
         (self.split_progress, self.databases[0].halves) = (progress, halves.flatten());

@@ -8,7 +8,7 @@
 //! | \[following\] | the parent's cluster id (16), term (8), index (8), the number of the child (1), 1 if abandoned (1) |
 //! | ancestors | their number (1); for each its cluster id (16) and an index (8) |
 //! | \[takeover\] | its index (8) |
-//! | \[split_progress\] | the stage (1), trimmed key tables (2), the time of the next slice (8), \[first upper slot (2), counted key tables (2), upper keys (8)\] |
+//! | \[progress\] | the stage (1), trimmed key tables (2), the time of the next slice (8), \[first upper slot (2), counted key tables (2), upper keys (8)\] |
 
 use bytes::{BufMut, Bytes};
 use quorate_keyspace::keyspace::{Halves, SplitProgress, SplitStage};
@@ -168,7 +168,7 @@ impl SplitRecord {
         })?;
         let ancestors = (0..reader.u8()?).map(|_| place(&mut reader)).collect::<Result<_, _>>()?;
         let takeover = optional(&mut reader, |reader| reader.u64().map(Index))?;
-        let split_progress = optional(&mut reader, parse_parting)?;
+        let split_progress = optional(&mut reader, parse_progress)?;
         reader.end()?;
         let is_possible = |following: Following| {
             following.is_abandoned
@@ -185,7 +185,7 @@ impl SplitRecord {
     }
 }
 
-fn parse_parting(reader: &mut Reader) -> Result<(SplitProgress, Option<Halves>), Malformed> {
+fn parse_progress(reader: &mut Reader) -> Result<(SplitProgress, Option<Halves>), Malformed> {
     let stage = match (reader.u8()?, reader.u16()?) {
         (0, 0) => SplitStage::Counting,
         (1, 0) => SplitStage::Keeping,
