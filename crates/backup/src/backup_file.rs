@@ -147,7 +147,7 @@ pub fn describe(machine: &Machine) -> String {
         "state{} at {}: {}, digest {:016x}, data digest {:016x}",
         group.unwrap_or_default(),
         machine.applied_position(),
-        plural(machine.keyspace().keys(), "key"),
+        plural(machine.keyspace().keys_with_foreign(), "key"),
         machine.digest(),
         machine.keyspace().data_digest(),
     )

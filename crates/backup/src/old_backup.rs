@@ -100,7 +100,7 @@ fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine
         bail!("something follows the last key");
     }
     let machine = state.finish()?;
-    if machine.keyspace().keys() != keys {
+    if machine.keyspace().keys_with_foreign() != keys {
         bail!("some keys were refused");
     }
     Ok(machine)

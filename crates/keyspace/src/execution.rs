@@ -5,7 +5,7 @@
 //! | `run` | How commands and transactions run, in the log and outside of it |
 //! | `command` | A command or transaction, and its encoding in the log |
 //! | `spec`, `flags`, `categories` | One row of the command table |
-//! | `view` | The interface for reading, and the context of a command |
+//! | `view` | The interface for reading keys and walking through them, and the context of a command |
 //! | `edit` | The interface for writing, with undo |
 //! | `list_writer` | Writes the list with which a command replies |
 //! | `touched` | The rule of sharding for the keys of one command |

@@ -38,7 +38,7 @@ impl Group {
         let keyspace = self.machine.keyspace();
         let status = |number: u8| DatabaseStatus {
             number,
-            keys: keyspace.own_keys(number),
+            keys: keyspace.keys_in(number),
             expiring_keys: keyspace.sizes().find(|it| it.0 == usize::from(number)).map_or(0, |it| it.2),
             used_bytes: keyspace.bytes_of(number),
             limits: keyspace.limit_table().of(number),
@@ -52,7 +52,7 @@ impl Group {
             let has_settings = keyspace.limit_table().of(number) != DatabaseLimits::default();
             let was_used =
                 self.gateway.key_uses.commands[usize::from(number)] + keyspace.evicted_from(number) > 0;
-            keyspace.own_keys(number) > 0
+            keyspace.keys_in(number) > 0
                 || keyspace.placement().has_database(number) && (has_settings || was_used)
         };
         DatabaseSet::ALL.filter(is_used).numbers().map(status).collect()

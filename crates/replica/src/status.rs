@@ -242,7 +242,7 @@ impl Status {
             replay_percent: group.and_then(Group::replay_percent),
             refuses_data: member.and_then(Member::refuses_data),
             members: node.map_or_else(BTreeSet::new, |node| node.voters().clone()),
-            keys: machine.map_or(0, |machine| machine.keyspace().keys()),
+            keys: machine.map_or(0, |machine| machine.keyspace().keys_with_foreign()),
             databases: group.map_or_else(Vec::new, Group::database_statuses),
             removed_keys: machine.map_or((0, 0), |machine| machine.keyspace().removed()),
             memory: machine.map_or_else(Memory::default, crate::machine::Machine::memory),

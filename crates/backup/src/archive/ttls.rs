@@ -20,7 +20,7 @@ pub fn extend_to(machine: Machine, now_ms: u64) -> anyhow::Result<Machine> {
     let mut writes = Vec::new();
     let later = |deadline_ms: u64| deadline_ms.saturating_add(by_ms).to_string().into_bytes();
     for database in 0..DATABASES as u8 {
-        for (key, value) in machine.keyspace().iter(database) {
+        for (key, value) in machine.keyspace().iter_with_foreign(database) {
             let deadline_ms = value.meta().deadline_ms;
             if deadline_ms > 0 {
                 writes.push(command(database, &[b"pexpireat", key, &later(deadline_ms)])?);

@@ -231,7 +231,7 @@ fn place(edit: &mut Edit<'_>, to: u8, key: &[u8], taken: &Taken<'_>, replaces: b
 
 fn dbsize(view: &View<'_>, _: &Args<'_>) -> CommandResult {
     view.data()?;
-    Ok(Reply::Integer(i64::try_from(view.state()?.own_keys(view.database)).unwrap_or(i64::MAX)))
+    Ok(Reply::Integer(i64::try_from(view.state()?.keys_in(view.database)).unwrap_or(i64::MAX)))
 }
 
 /// Returns the serial number of the last write command, and the version of each key (0 = missing). The server

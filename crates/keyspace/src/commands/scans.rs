@@ -12,12 +12,10 @@
 use super::collection_commands::{STEPS_PER_WORK, ScanOptions};
 use super::is_word;
 use super::keys::type_name;
-use crate::basics::costs::{KEY_TABLE_NS, PAGE_NS, SORTED_KEY_NS, charge_for, charged};
-use crate::basics::data_budget::charge_ns;
 use crate::basics::error::CommandError;
 use crate::cluster::levels::LEVEL_OF_SHORT_SCANS;
 use crate::databases::KEY_TABLES;
-use crate::databases::key_table::{KeyTable, POSITIONS};
+use crate::databases::key_table::POSITIONS;
 use crate::execution::list_writer::ListWriter;
 use crate::execution::spec::{Args, CommandResult};
 use crate::execution::view::View;
@@ -44,16 +42,9 @@ fn names(view: &View<'_>, values: &[Record<'_>]) -> Reply {
 }
 
 fn whole_table<'a>(view: &View<'a>, key_table: usize) -> Result<Examined<'a>, CommandError> {
-    let values = view.key_table(key_table)?;
+    let values = view.sorted_keys(key_table)?;
     view.context.charge(values.len() as u64 + 1)?;
     Ok(Examined { count: values.len(), values, next: None })
-}
-
-/// A key table that is going to be read in the order of the positions. `None` if it is empty.
-fn open<'a>(view: &View<'a>, number: usize) -> Result<Option<&'a KeyTable>, CommandError> {
-    let key_table = view.data()?.key_table(number).filter(|key_table| !key_table.is_empty());
-    charged(charge_ns(KEY_TABLE_NS + if key_table.is_some() { PAGE_NS } else { 0 }))?;
-    Ok(key_table)
 }
 
 /// Examines `count` keys from this position on, and all further keys with the position of the last one.
@@ -62,17 +53,16 @@ fn part_of_table<'a>(
     (key_table, position): (usize, u64),
     count: usize,
 ) -> Result<Examined<'a>, CommandError> {
-    let (state, mut examined) = (view.state()?, Examined { count: 0, values: Vec::new(), next: None });
-    let Some(key_table) = open(view, key_table)? else { return Ok(examined) };
+    let mut examined = Examined { count: 0, values: Vec::new(), next: None };
+    let Some(walk) = view.walk(key_table)? else { return Ok(examined) };
     let mut last = None;
-    for (position, value) in key_table.ordered_from(state.hasher(), position) {
-        if examined.count >= count && last != Some(position) {
-            examined.next = Some(position);
+    for key in walk.starting_at(position) {
+        if examined.count >= count && last != Some(key.position) {
+            examined.next = Some(key.position);
             break;
         }
-        charged(charge_for(SORTED_KEY_NS, value.key().len()))?;
-        (examined.count, last) = (examined.count + 1, Some(position));
-        examined.values.extend(view.shows(value).then_some(value));
+        examined.values.extend(view.examine(&key)?);
+        (examined.count, last) = (examined.count + 1, Some(key.position));
     }
     view.context.charge(examined.count as u64 + 1)?;
     Ok(examined)
@@ -156,12 +146,11 @@ pub(super) fn randomkey(view: &View<'_>, _: &Args<'_>) -> CommandResult {
 /// Some keys from this position on. Continues at the start of the key table, so the result is empty only if
 /// the key table has no key that has not expired.
 fn candidates<'a>(view: &View<'a>, number: usize, position: u64) -> Result<Vec<Record<'a>>, CommandError> {
-    let (state, mut values) = (view.state()?, Vec::new());
-    let Some(key_table) = open(view, number)? else { return Ok(values) };
-    let before = key_table.ordered_from(state.hasher(), 0).take_while(|(other, _)| *other < position);
-    for (_, value) in key_table.ordered_from(state.hasher(), position).chain(before) {
-        charged(charge_for(SORTED_KEY_NS, value.key().len()))?;
-        values.extend(view.shows(value).then_some(value));
+    let mut values = Vec::new();
+    let Some(walk) = view.walk(number)? else { return Ok(values) };
+    let before = walk.starting_at(0).take_while(|key| key.position < position);
+    for key in walk.starting_at(position).chain(before) {
+        values.extend(view.examine(&key)?);
         if values.len() == CANDIDATES_MAX {
             break;
         }

@@ -45,7 +45,9 @@ impl fmt::Debug for Discarded {
         match &self.0 {
             Content::Database(database) => write!(f, "{} discarded keys", database.keys),
             Content::Indexes(indexes) => write!(f, "discarded indexes of {} bytes", indexes.bytes),
-            Content::Frozen(keyspace) => write!(f, "a discarded view of {} keys", keyspace.keys()),
+            Content::Frozen(keyspace) => {
+                write!(f, "a discarded view of {} keys", keyspace.keys_with_foreign())
+            }
             Content::Collection(value) => write!(f, "a discarded collection of {} bytes", value.len()),
         }
     }

@@ -7,6 +7,7 @@ mod import;
 mod index_builds;
 mod index_status;
 mod indexing;
+mod own_keys;
 mod splits;
 mod totals;
 
@@ -153,7 +154,7 @@ impl Keyspace {
     /// # Panics
     /// If there are keys already.
     pub fn set_seed(&mut self, seed: u64) {
-        assert_eq!(self.keys(), 0, "the seed was changed after the first key");
+        assert_eq!(self.keys_with_foreign(), 0, "the seed was changed after the first key");
         (self.seed, self.hasher) = (seed, Hasher::new(seed));
     }
 
@@ -239,12 +240,6 @@ impl Keyspace {
         self.find(database, key).filter(|value| !is_expired(value.meta, self.now_ms))
     }
 
-    /// All keys and values of a database without a defined order, for tests and checks.
-    pub fn iter(&self, database: u8) -> impl Iterator<Item = (&[u8], Record<'_>)> {
-        let values = self.database(database).key_tables.iter().flat_map(|key_table| key_table.iter());
-        values.map(|value| (value.key(), value))
-    }
-
     // --- writing ---
 
     /// Counts a write command. The keys that it changes get the new number as their version.
@@ -292,7 +287,7 @@ impl Keyspace {
         Some(removed)
     }
 
-    /// Restores the old state of a key when [`Edit::end`] undoes a change.
+    /// Restores the old state of a key when a command undoes a change.
     pub(crate) fn restore(&mut self, database: u8, key: &[u8], old: Option<(Value, Meta)>) {
         self.remove(database, key);
         if let Some((value, meta)) = old {

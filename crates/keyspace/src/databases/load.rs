@@ -125,7 +125,7 @@ impl Keyspace {
         KeyspaceSnapshot {
             seed: self.seed(),
             version: self.version(),
-            keys: self.keys(),
+            keys: self.keys_with_foreign(),
             data_bytes: self.data_bytes(),
             heads,
             scripts: Arc::clone(self.scripts()),

@@ -14,14 +14,14 @@
 //! **The limits and units in this file are part of the log format**, because they decide whether a log entry
 //! takes effect. Change them only for a new format level.
 
+mod walks;
+
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::basics::costs::{
-    CHANGED_ITEM_NS, KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, charged, require,
-};
+use crate::basics::costs::{CHANGED_ITEM_NS, KEY_NS, charge_for, charged, require};
 use crate::basics::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::basics::error::{CommandError, ErrorText};
 use crate::basics::hashing::mix;
@@ -511,23 +511,5 @@ impl<'a> View<'a> {
         let mut rest = hash.clone();
         rest.remove_due(state.now_ms(), due);
         Ok((!rest.is_empty()).then_some(Found::Open(Cow::Owned(rest))))
-    }
-
-    /// Whether a command that lists keys includes this one: the key has not expired, and no split has given
-    /// it to another group.
-    pub(crate) fn shows(&self, value: Record<'_>) -> bool {
-        self.state.is_some_and(|state| {
-            !is_expired(value.meta, state.now_ms()) && !state.is_foreign(self.database, value.key())
-        })
-    }
-
-    /// The keys of a key table in a fixed order, because the order of the hash table differs from server to
-    /// server.
-    pub(crate) fn key_table(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
-        let Some(key_table) = self.data()?.key_table(number) else { return Ok(Vec::new()) };
-        charged(charge_ns(KEY_TABLE_NS + key_table.len() as u64 * SORTED_KEY_NS))?;
-        let mut values: Vec<Record<'a>> = key_table.iter().filter(|value| self.shows(*value)).collect();
-        values.sort_unstable_by_key(|value| value.key());
-        Ok(values)
     }
 }

@@ -50,7 +50,7 @@ fn a_full_database_refuses_only_what_adds_data_to_it() {
         let is_named =
             matches!(&reply, Reply::OtherError(text) if text.starts_with(b"OOM") && line == script);
         assert!(reply == FULL || is_named, "{line}: {reply:?}");
-        assert_eq!((keyspace.own_keys(1), keyspace.own_keys(2)), (2, 1), "{line}");
+        assert_eq!((keyspace.keys_in(1), keyspace.keys_in(2)), (2, 1), "{line}");
     }
     assert_eq!(run(&mut keyspace, 2, "set k v"), Reply::Ok);
     assert!(matches!(run(&mut keyspace, 1, "script|load|return 1"), Reply::Value(_)));
@@ -67,7 +67,7 @@ fn a_refused_transaction_leaves_its_keys_and_settings_as_they_were() {
         vec![call(2, "set k v"), call(0, "database setlimits 2 policy allkeys-lfu"), call(1, "set k v")];
     let transaction = Command::Transaction(Transaction { watched: Vec::new(), commands }.into());
     assert_eq!(write(&mut keyspace, &transaction), FULL);
-    assert_eq!((keyspace.own_keys(2), keyspace.limit_table().of(2)), (1, DatabaseLimits::default()));
+    assert_eq!((keyspace.keys_in(2), keyspace.limit_table().of(2)), (1, DatabaseLimits::default()));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn no_command_takes_a_database_far_over_its_limit() {
                   for i = 1, 5 do redis.call('bf.reserve', 'k' .. i, 0.01, 50000000) end|0";
     for (database, line) in [(1, "setrange k 400000000 v"), (2, copies)] {
         let reply = run(&mut keyspace, database, line);
-        assert_eq!((reply, keyspace.own_keys(1), keyspace.own_keys(2)), (FULL, 1, 2), "{line}");
+        assert_eq!((reply, keyspace.keys_in(1), keyspace.keys_in(2)), (FULL, 1, 2), "{line}");
     }
 }
 

@@ -216,7 +216,7 @@ fn take(cluster: &Target) -> Result<Vec<Backup>, Failed> {
 /// The keys of a group, with their databases. The keys that an import keeps in every group are left out,
 /// because Redis refuses a file that has a key twice.
 pub(super) fn values(keyspace: &Keyspace) -> impl Iterator<Item = (u8, Record<'_>)> {
-    let all =
-        (0..DATABASES as u8).flat_map(|number| keyspace.iter(number).map(move |(_, value)| (number, value)));
+    let all = (0..DATABASES as u8)
+        .flat_map(|number| keyspace.iter_with_foreign(number).map(move |(_, value)| (number, value)));
     all.filter(|(_, value)| keyspace.placement().is_alone() || !is_in_each_group(value.key()))
 }

@@ -37,7 +37,7 @@ impl Differences {
         let mut progress = Progress::new(step.clone(), &complain);
         destination.for_each_batch(keyspace, |master, batch| {
             self.compared += batch.len() as u64;
-            progress.step(&step, Some((self.compared - before, keyspace.keys())));
+            progress.step(&step, Some((self.compared - before, keyspace.keys_with_foreign())));
             match batch {
                 [(name, value)] if is_large(value) => self.compare_large(master, name, value),
                 batch => self.compare_batch(master, batch, keyspace.now_ms()),

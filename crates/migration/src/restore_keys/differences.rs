@@ -124,8 +124,9 @@ impl Differences {
                 if selection.deletes { KeySummary::of(state, database, value).bytes } else { 0 };
         }
         if selection.replaces_database() {
-            for (key, value) in
-                keyspace.iter(database).filter(|(key, _)| key.starts_with(IMPORT_PART.as_bytes()))
+            for (key, value) in keyspace
+                .iter_with_foreign(database)
+                .filter(|(key, _)| key.starts_with(IMPORT_PART.as_bytes()))
             {
                 self.leftovers.push((database, key.to_vec()));
                 self.freed_bytes += value.used_bytes(state.level());

@@ -66,7 +66,7 @@ impl Selection<'_> {
                 && !key.starts_with(IMPORT_PART.as_bytes())
         };
         keyspace
-            .iter(database)
+            .iter_with_foreign(database)
             .map(|(_, value)| value)
             .filter(move |it| is_selected(it.key()) && is_alive(keyspace, *it))
     }

@@ -200,7 +200,7 @@ fn in_json(survivor: &Survivor) -> String {
         snapshot.index.0,
         directory.entry_count(),
         directory.outcome != Outcome::Clean,
-        machine.keyspace().keys(),
+        machine.keyspace().keys_with_foreign(),
         machine.digest(),
         machine.keyspace().data_digest(),
         machine.now_ms(),

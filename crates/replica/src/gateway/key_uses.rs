@@ -63,7 +63,7 @@ fn fit<T: Copy + Default>(table: &mut Vec<T>, keyspace: &Keyspace, databases: Da
         *table = Vec::new();
         return;
     }
-    let keys: u64 = databases.numbers().map(|database| keyspace.own_keys(database)).sum();
+    let keys: u64 = databases.numbers().map(|database| keyspace.keys_in(database)).sum();
     let wanted = usize::try_from(keys).unwrap_or(usize::MAX).clamp(KEYS_MIN, KEYS_MAX) * factor;
     if table.is_empty() {
         *table = vec![T::default(); wanted.next_power_of_two()];

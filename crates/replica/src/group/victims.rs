@@ -62,7 +62,7 @@ impl Eviction {
         EvictionPlan { victims, growth, .. }: &mut EvictionPlan,
     ) {
         let used: u64 = among.numbers().map(|database| keyspace.bytes_of(database)).sum();
-        let keys: u64 = among.numbers().map(|database| keyspace.own_keys(database)).sum();
+        let keys: u64 = among.numbers().map(|database| keyspace.keys_in(database)).sum();
         let wanted = usize::try_from(bytes / (used / keys.max(1)).max(1)).unwrap_or(usize::MAX);
         let taken =
             self.proposed_keys.len() + victims.keys.len() + self.overwritten.len() + growth.overwritten.len();

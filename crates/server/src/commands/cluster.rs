@@ -164,13 +164,13 @@ fn answer_for_slot(
 ) -> Result<Outcome, CommandError> {
     let replica = call.server.replica.get();
     let keyspace = replica.as_ref().and_then(Replica::machine).map(Machine::keyspace);
-    let count = keyspace.map_or(0, Keyspace::keys);
+    let count = keyspace.map_or(0, Keyspace::keys_with_foreign);
     if count > COUNTED_MAX {
         return Err(CommandError::err(format!(
             "this group of servers has {count} keys, and the search for those of a slot looks at {COUNTED_MAX} at most; use DBSIZE or SCAN"
         )));
     }
-    let keys = keyspace.into_iter().flat_map(|keyspace| keyspace.iter(0)).map(|(key, _)| key);
+    let keys = keyspace.into_iter().flat_map(|keyspace| keyspace.iter_with_foreign(0)).map(|(key, _)| key);
     answer(keys.filter(|key| slot_of(key) == slot).collect(), &mut call.reply());
     Ok(Outcome::Answered)
 }

@@ -73,8 +73,9 @@ impl Scenario {
         }
         for Group { keyspace, .. } in &self.groups {
             let placement = keyspace.placement();
-            let mut keys = (0..DATABASES as u8)
-                .flat_map(|database| keyspace.iter(database).map(move |(key, _)| (database, key)));
+            let mut keys = (0..DATABASES as u8).flat_map(|database| {
+                keyspace.iter_with_foreign(database).map(move |(key, _)| (database, key))
+            });
             if let Some((_, key)) = keys.find(|(database, key)| !placement.has_key(*database, key)) {
                 return Err(format!("{placement} has the key {} of another group", text(key)));
             }

@@ -175,30 +175,18 @@ impl Keyspace {
         self.split_progress.is_some_and(|progress| progress.stage != SplitStage::Counting)
     }
 
-    fn owns_upper(&self, halves: Halves) -> bool {
+    pub(super) fn owns_upper(&self, halves: Halves) -> bool {
         *self.placement.slots().start() == halves.first_upper_slot
     }
 
     /// Whether this key belongs to the other group of a split.
     #[inline]
-    pub fn is_foreign(&self, database: u8, key: &[u8]) -> bool {
+    pub(crate) fn is_foreign(&self, database: u8, key: &[u8]) -> bool {
         self.has_foreign_keys()
             && match self.database(database).halves {
                 Some(halves) => halves.is_upper(key) != self.owns_upper(halves),
                 None => !self.placement.has_database(database),
             }
-    }
-
-    /// The number of keys in this database that are not foreign.
-    pub fn own_keys(&self, database: u8) -> u64 {
-        let Database { keys, halves, .. } = *self.database(database);
-        match halves {
-            _ if !self.has_foreign_keys() => keys,
-            Some(halves) if self.owns_upper(halves) => halves.upper_keys,
-            Some(halves) => keys.saturating_sub(halves.upper_keys),
-            None if self.placement.has_database(database) => keys,
-            None => 0,
-        }
     }
 
     /// Runs the next slice, if one is due.

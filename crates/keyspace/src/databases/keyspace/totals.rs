@@ -5,15 +5,10 @@ use crate::basics::hashing::mix;
 use crate::databases::database::Database;
 
 impl Keyspace {
-    /// The number of keys in all databases, including expired ones that are not removed yet.
-    pub fn keys(&self) -> u64 {
-        self.databases.iter().map(|database| database.keys).sum()
-    }
-
     /// For each database with keys: its number, how many keys it has, and how many of them have a TTL.
     pub fn sizes(&self) -> impl Iterator<Item = (usize, u64, u64)> {
         let sizes = (0..).zip(&self.databases).map(|(number, database)| {
-            let keys = self.own_keys(number);
+            let keys = self.keys_in(number);
             (keys, keys.min(database.deadlines.len() as u64))
         });
         sizes.enumerate().filter(|(_, (keys, _))| *keys > 0).map(|(number, (keys, due))| (number, keys, due))

@@ -172,7 +172,8 @@ impl<'a> Recovery<'a> {
             None => {}
         }
         let machine = replay.into_state()?;
-        let mut text = format!("{place} at {reached}: {}\n", plural(machine.keyspace().keys(), "key"));
+        let mut text =
+            format!("{place} at {reached}: {}\n", plural(machine.keyspace().keys_with_foreign(), "key"));
         if let Some(write) = latest.describe() {
             text.push_str(&format!("last command: {write}\n"));
         }

@@ -83,7 +83,7 @@ fn load_backup(path: &Path) -> Result<Machine, Failed> {
         "{} at {}: {}\n",
         name(),
         utc(machine.now_ms()),
-        plural(machine.keyspace().keys(), "key")
+        plural(machine.keyspace().keys_with_foreign(), "key")
     ))?;
     Ok(machine)
 }

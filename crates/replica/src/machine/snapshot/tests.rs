@@ -211,11 +211,11 @@ fn check_equal(one: &Machine, other: &Machine) {
     let counts = |machine: &Machine| {
         let (sessions, keyspace) = (machine.sessions(), machine.keyspace());
         let deadlines = (sessions.next_deadline_ms(), keyspace.next_deadline_ms());
-        (sessions.clients(), deadlines, keyspace.keys(), machine.memory())
+        (sessions.clients(), deadlines, keyspace.keys_with_foreign(), machine.memory())
     };
     assert_eq!(counts(one), counts(other));
     for database in 0..DATABASES_USED {
-        for (key, value) in one.keyspace().iter(database) {
+        for (key, value) in one.keyspace().iter_with_foreign(database) {
             let content = |machine: &Machine| {
                 let found = machine.keyspace().get(database, key)?;
                 Some((found.meta(), dump(found, machine.keyspace().seed())))
@@ -537,7 +537,7 @@ fn long_values_are_written_and_loaded_in_pieces() {
     let item = entry::bundle(head, [entry::encode_write_of(&Caller::default(), &write)].iter());
     history.apply(Payload::Data(entry::batch(NOW_MS, 0, &[item])));
     let machine = history.machine;
-    assert_eq!(machine.keyspace().keys(), 62);
+    assert_eq!(machine.keyspace().keys_with_foreign(), 62);
     for block_bytes in [7, 1_000, 30_000] {
         let blocks = encode(&machine, block_bytes);
         check_equal(&machine, &load(&machine, &blocks).unwrap());

@@ -182,7 +182,10 @@ fn each_group_sees_only_its_own_keys_at_every_stage() {
     });
     parent.has_keys(kept);
     parent.restart();
-    assert_eq!(parent.machine.keyspace.keys(), (kept + moved) as u64, "the child may not have taken over");
+    let keyspace = &parent.machine.keyspace;
+    assert_eq!((keyspace.keys(), keyspace.iter(0).count()), (kept as u64, kept));
+    let stored = (keyspace.keys_with_foreign(), keyspace.iter_with_foreign(0).count());
+    assert_eq!(stored, ((kept + moved) as u64, kept + moved), "the child may not have taken over");
     assert_eq!(parent.step(SplitStep::Release { attempt }), Reply::OK);
     for (group, count) in [(&mut parent, kept), (&mut child, moved)] {
         while group.machine.is_splitting() {
@@ -191,7 +194,7 @@ fn each_group_sees_only_its_own_keys_at_every_stage() {
             group.write(&LoggedWrite::KeepAlive);
         }
         group.has_keys(count);
-        assert_eq!(group.machine.keyspace.keys(), count as u64);
+        assert_eq!(group.machine.keyspace.keys_with_foreign(), count as u64);
     }
 }
 
@@ -304,7 +307,7 @@ fn a_restored_group_takes_no_part_in_the_split_of_its_backup() {
         let mut restored = Group { machine, log: Vec::new() };
         restored.finish_slices();
         assert!(!restored.machine.is_splitting());
-        restored.machine.keyspace.keys() as usize
+        restored.machine.keyspace.keys_with_foreign() as usize
     };
     let (_, parent, _) = split(|parent| assert_eq!(restored(parent), KEYS));
     assert_eq!(restored(&parent), keys().filter(|(_, moves)| !moves).count());

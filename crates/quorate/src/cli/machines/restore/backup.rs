@@ -101,7 +101,7 @@ impl Backup {
             machine.narrow_to(wanted).map_err(anyhow::Error::msg).with_context(name)?;
             file = backup_file::temporary(|directory| backup_file::write(&machine, directory))?;
         }
-        let summary = format!("{} at {}", plural(machine.keyspace().keys(), "key"), utc(machine.now_ms()));
+        let keys = plural(machine.keyspace().keys_with_foreign(), "key");
         let digest = file.verify(&mut |_, _| {}).with_context(name)?;
         let origin = Origin { cluster: file.cluster(), position: file.position(), digest };
         Ok(Self {
@@ -109,7 +109,7 @@ impl Backup {
             file: Rc::new(file),
             origin,
             memory_bytes: machine.memory().total(),
-            summary,
+            summary: format!("{keys} at {}", utc(machine.now_ms())),
             is_after_split: found.groups() >= group,
         })
     }

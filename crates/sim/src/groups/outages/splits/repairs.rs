@@ -88,7 +88,7 @@ fn values_of(machine: &Machine) -> BTreeMap<(u8, &[u8]), Vec<u8>> {
     let of_database = |database| {
         machine
             .keyspace()
-            .iter(database)
+            .iter_with_foreign(database)
             .map(move |(key, record)| ((database, key), record.to_bytes().into_owned()))
     };
     [0, 1].into_iter().flat_map(of_database).collect()

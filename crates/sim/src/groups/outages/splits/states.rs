@@ -22,9 +22,9 @@ type Stage = (ClusterId, Placement, Option<Attempt>, bool, bool);
 pub(crate) struct SplitStates(Vec<(Stage, Machine)>);
 
 fn keys_of(machine: &Machine) -> impl Iterator<Item = (u8, Vec<u8>)> {
-    [0, 1]
-        .into_iter()
-        .flat_map(|database| machine.keyspace().iter(database).map(move |(key, _)| (database, key.to_vec())))
+    [0, 1].into_iter().flat_map(|database| {
+        machine.keyspace().iter_with_foreign(database).map(move |(key, _)| (database, key.to_vec()))
+    })
 }
 
 impl SplitStates {
@@ -35,7 +35,7 @@ impl SplitStates {
             keyspace.placement(),
             machine.split_attempt(),
             machine.is_splitting(),
-            keyspace.keys() > 0,
+            keyspace.keys_with_foreign() > 0,
         );
         if machine.following().is_none()
             && machine.limits().is_some()
