@@ -14,9 +14,9 @@ use quorate_keyspace::view::WORK_MAX;
 use quorate_raft::{Entry, NodeId, Payload, Position, Term};
 use quorate_replica::Machine;
 use quorate_replica::command::{Seq, SessionKey};
-use quorate_replica::machine::NoObserver;
 use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
 use quorate_replica::machine::users::Caller;
+use quorate_replica::machine::{ClockAndSeed, NoObserver};
 use quorate_storage::ClusterId;
 
 /// Commands in one entry.
@@ -125,9 +125,9 @@ fn answer_get(bencher: Bencher<'_, '_>, keys: u64) {
         number += 1;
         Command::of(&[&b"get"[..], &key(scattered(number, keys))]).unwrap()
     };
-    bencher
-        .with_inputs(next)
-        .bench_local_refs(|command| state.machine.answer(&Caller::default(), command, (0, 0), WORK_MAX));
+    bencher.with_inputs(next).bench_local_refs(|command| {
+        state.machine.answer(&Caller::default(), command, ClockAndSeed::default(), WORK_MAX)
+    });
 }
 
 /// Appends to a value of this size.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_keyspace::scripts::trace;
-use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Permissions};
+use quorate_keyspace::{Call, Command, Keyspace, Limits, Permissions};
 
 use crate::admission::charge::Charge;
+use crate::machine::ClockAndSeed;
 use crate::request::{Answer, ConnectionId};
 
 /// A read, with the frozen keyspace on which another thread runs it.
@@ -17,8 +18,7 @@ pub struct LongRead {
     pub(crate) command: Command,
     pub(crate) keyspace: Keyspace,
     pub(crate) limits: Limits,
-    pub(crate) clock_ms: u64,
-    pub(crate) seed: u64,
+    pub(crate) clock_and_seed: ClockAndSeed,
     pub(crate) permissions: Option<Arc<dyn Permissions>>,
     pub(crate) charge: Charge,
     /// Set when the client is gone.
@@ -47,7 +47,9 @@ impl LongRead {
     pub fn run_while(self, has_time: impl Fn() -> bool + 'static) -> FinishedRead {
         let is_abandoned = self.is_abandoned;
         let may_go_on = Box::new(move || !is_abandoned.load(Ordering::Relaxed) && has_time());
-        let context = Context::new(self.limits, self.clock_ms, self.seed)
+        let context = self
+            .clock_and_seed
+            .context(self.limits)
             .in_group_at(self.keyspace.level())
             .permitted(self.permissions);
         let (connection, tag) = self.to;

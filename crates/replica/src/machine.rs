@@ -6,6 +6,7 @@ pub mod archive;
 pub mod backup_records;
 pub(crate) mod batch;
 pub(crate) mod clients;
+mod clock_and_seed;
 pub mod disk_shortage;
 pub mod entry;
 mod execution;
@@ -30,7 +31,7 @@ use std::sync::Arc;
 
 use quorate_keyspace::history::{Chunk, History};
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_MIGRATIONS};
-use quorate_keyspace::{Command, Context, Keyspace, Limits, mix};
+use quorate_keyspace::{Command, Keyspace, Limits, mix};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position};
 use quorate_storage::{ClusterId, WritePlace};
 
@@ -46,6 +47,7 @@ use crate::machine::session::{GatewayAdmission, Sessions};
 use crate::machine::snapshot::MachineSnapshot;
 use crate::machine::splits::SplitHistory;
 use crate::machine::users::{Caller, Users};
+pub use clock_and_seed::ClockAndSeed;
 
 /// The maximum number of expired sessions that one entry removes, so that no entry takes long.
 const EXPIRED_SESSIONS_PER_ENTRY_MAX: usize = 64;
@@ -298,13 +300,12 @@ impl Machine {
         }
     }
 
-    /// Answers a command that changes nothing. `clock_ms` is the current time for replies like that of `TTL`,
-    /// and `seed` determines random choices. `None` if that needs more work than `work_max`.
+    /// Answers a command that changes nothing. `None` if that needs more work than `work_max`.
     pub fn answer(
         &self,
         caller: &Caller,
         command: &Command,
-        clock_and_seed: (u64, u64),
+        clock_and_seed: ClockAndSeed,
         work_max: u64,
     ) -> Option<Reply> {
         self.answer_counting(caller, command, clock_and_seed, work_max, None, &mut 0)
@@ -316,18 +317,19 @@ impl Machine {
         &self,
         caller: &Caller,
         command: &Command,
-        (clock_ms, seed): (u64, u64),
+        clock_and_seed: ClockAndSeed,
         work_max: u64,
         may_go_on: Option<Box<dyn Fn() -> bool>>,
         work: &mut u64,
     ) -> Option<Reply> {
         sabotage!(answer(self, command));
-        sabotage!(answer_at_once(self, caller, command, (clock_ms, seed), work_max));
+        sabotage!(answer_at_once(self, caller, command, clock_and_seed, work_max));
         if let Some(denial) = self.denial(caller, command) {
             return Some(denial);
         }
-        let clock_ms = clock_ms.max(self.now_ms());
-        let context = Context::new(self.read_limits(), clock_ms, seed)
+        let context = clock_and_seed
+            .not_before(self.now_ms())
+            .context(self.read_limits())
             .within(work_max)
             .in_group_at(self.level)
             .permitted(self.script_permissions(caller, command));

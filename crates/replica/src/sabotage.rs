@@ -23,9 +23,9 @@ use crate::event::{Compaction, ConnectionId, DiskWrite, Outbox};
 use crate::gateway::pending::Reads;
 use crate::group::proposals::Proposals;
 use crate::group::{Group, disk_refusals};
-use crate::machine::Machine;
 use crate::machine::entry::{FoundingEntry, Item, LoggedWrite, StateLimits};
 use crate::machine::users::Caller;
+use crate::machine::{ClockAndSeed, Machine};
 use crate::member::Member;
 use crate::member::succession::Advantage;
 use crate::replica::Replica;
@@ -155,11 +155,11 @@ pub(crate) fn answer_at_once(
     machine: &Machine,
     caller: &Caller,
     command: &Command,
-    context: (u64, u64),
+    clock_and_seed: ClockAndSeed,
     work_max: u64,
 ) -> Option<Option<crate::command::Reply>> {
     (is_on("long-reads-at-once") && work_max < WORK_MAX)
-        .then(|| correctly(|| machine.answer(caller, command, context, WORK_MAX)))
+        .then(|| correctly(|| machine.answer(caller, command, clock_and_seed, WORK_MAX)))
 }
 
 /// Changes nothing: it only counts the work for [`take_read_work`].

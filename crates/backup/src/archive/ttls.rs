@@ -7,6 +7,7 @@ use quorate_keyspace::dump::{self, Dialect};
 use quorate_keyspace::{Call, Command, DATABASES, Reply as Data};
 use quorate_replica::Machine;
 use quorate_replica::command::Reply;
+use quorate_replica::machine::ClockAndSeed;
 use quorate_replica::machine::users::Caller;
 
 use crate::state_writer::StateWriter;
@@ -69,7 +70,7 @@ fn fields(machine: &Machine, database: u8, key: &[u8]) -> anyhow::Result<Vec<Vec
 }
 
 fn ask(machine: &Machine, database: u8, words: &[&[u8]]) -> anyhow::Result<Data> {
-    match machine.answer(&Caller::owner(), &command(database, words)?, (0, 0), u64::MAX) {
+    match machine.answer(&Caller::owner(), &command(database, words)?, ClockAndSeed::default(), u64::MAX) {
         Some(Reply::Data(data)) => Ok(data.expanded()),
         other => Err(anyhow!("unexpected answer: {other:?}")),
     }

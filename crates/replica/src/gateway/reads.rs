@@ -10,8 +10,8 @@ use super::{AttachedRead, Gateway, ReadContext};
 use crate::command::{Reply, ReplyError};
 use crate::event::ChangedKey;
 use crate::long_read::{FinishedRead, LongRead};
-use crate::machine::Machine;
 use crate::machine::users::Caller;
+use crate::machine::{ClockAndSeed, Machine};
 use crate::request::{Answer, ConnectionId};
 
 const INPUT_ENDED: &str = "the client has closed its connection while this long read waited; not executed";
@@ -88,10 +88,10 @@ impl Gateway {
         }
     }
 
-    fn next_clock_and_seed(&mut self) -> (u64, u64) {
+    fn next_clock_and_seed(&mut self) -> ClockAndSeed {
         let ReadContext { clock_ms, clock_known_ms, seed } = &mut self.context;
         *seed = seed.wrapping_add(1);
-        (clock_ms.saturating_add(self.now_ms - *clock_known_ms), *seed)
+        ClockAndSeed { clock_ms: clock_ms.saturating_add(self.now_ms - *clock_known_ms), seed: *seed }
     }
 
     /// Gives a long read the current state. Answers the read instead if its session, its user or the group
@@ -103,13 +103,12 @@ impl Gateway {
             self.answers.push(Answer { connection, tag, reply });
             return None;
         }
-        let (clock_ms, seed) = self.next_clock_and_seed();
+        let clock_and_seed = self.next_clock_and_seed().not_before(state.now_ms());
         Some(LongRead {
             to: (connection, tag),
             keyspace: state.keyspace().frozen(),
             limits: state.read_limits(),
-            clock_ms: clock_ms.max(state.now_ms()),
-            seed,
+            clock_and_seed,
             permissions: state.script_permissions(&caller, &command),
             command,
             charge,

@@ -6,6 +6,7 @@ use quorate_keyspace::{Command, Reply as Data};
 use quorate_raft::{Entry, NodeId, Payload, Position, Term};
 use quorate_replica::Loader;
 use quorate_replica::command::{Reply, Seq, SessionKey};
+use quorate_replica::machine::ClockAndSeed;
 use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
 use quorate_replica::machine::users::Caller;
 use quorate_replica::machine::{ApplyObserver, Machine};
@@ -42,7 +43,12 @@ impl Database {
             let bundle = entry::bundle(head, [entry::encode_write(&LoggedWrite::Plain(command))].iter());
             apply(&mut self.machine, entry::batch(NOW_MS, 0, &[bundle]))
         } else {
-            self.machine.answer(&Caller::default(), &command, (NOW_MS, 1), u64::MAX)
+            self.machine.answer(
+                &Caller::default(),
+                &command,
+                ClockAndSeed { clock_ms: NOW_MS, seed: 1 },
+                u64::MAX,
+            )
         };
         let Some(Reply::Data(data)) = reply else { panic!("the command has not run: {reply:?}") };
         data.expanded()

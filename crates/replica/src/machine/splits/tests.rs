@@ -5,6 +5,7 @@ use quorate_raft::{Entry, NodeId, Payload, Term};
 
 use super::*;
 use crate::command::{Seq, SessionId, SessionKey};
+use crate::machine::ClockAndSeed;
 use crate::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
 use crate::machine::snapshot::Loader;
 use crate::machine::users::Caller;
@@ -134,7 +135,7 @@ impl Group {
     }
 
     fn read(&self, line: &str) -> Data {
-        let reply = self.machine.answer(&Caller::owner(), &command(line), (0, 0), u64::MAX);
+        let reply = self.machine.answer(&Caller::owner(), &command(line), ClockAndSeed::default(), u64::MAX);
         let Some(Reply::Data(data)) = reply else { panic!("{reply:?}") };
         data.expanded()
     }
@@ -388,7 +389,8 @@ fn the_child_continues_the_build_of_an_index() {
     child.restart();
     let (restored, search) =
         (child.machine.into_new_cluster(cluster(9)), in_database("ft.search i @n<=10 limit 0 0"));
-    let found = restored.answer(&Caller::owner(), search.command().unwrap(), (0, 0), u64::MAX);
+    let found =
+        restored.answer(&Caller::owner(), search.command().unwrap(), ClockAndSeed::default(), u64::MAX);
     assert!(
         matches!(&found, Some(Reply::Data(quorate_keyspace::Reply::Hits(hits))) if hits.total == 7),
         "{found:?}"
