@@ -16,11 +16,13 @@
 //! | `databases` | sets of databases, and their sizes | |
 //! | `feed` | the commands that read the change feed of a cluster | |
 //! | `keys` | the commands that find, read and write keys | |
+//! | `error_reply` | the classes of error replies | |
 
 #![forbid(unsafe_code)]
 
 mod cluster;
 mod databases;
+mod error_reply;
 pub mod export;
 mod feed;
 pub mod import;

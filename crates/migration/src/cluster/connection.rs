@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use bytes::Bytes;
 use quorate_client::pipeline::Pipeline;
 use quorate_keyspace::long_strings::STRING_BYTES_MAX;
 use quorate_keyspace::{ErrorText, GroupReply, Placement, Sharding, dump};
 use quorate_resp::{Frame, encode_command};
 
+use crate::error_reply::ErrorReply;
 use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
 use crate::{Target, complain};
 
@@ -58,9 +59,7 @@ impl Cluster {
     pub(crate) async fn ask<A: AsRef<[u8]> + Clone>(&self, command: &[A]) -> anyhow::Result<Frame> {
         let name = String::from_utf8_lossy(command[0].as_ref()).into_owned();
         match self.send(&[command.to_vec()]).await?.pop() {
-            Some(Frame::Error(text)) => {
-                Err(anyhow!("the cluster refuses {name}: {}", String::from_utf8_lossy(&text)))
-            }
+            Some(Frame::Error(text)) => Err(ErrorReply::new("the cluster", &name, &text).into()),
             answer => answer.with_context(|| format!("the cluster has not answered {name}")),
         }
     }

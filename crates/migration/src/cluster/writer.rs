@@ -17,6 +17,7 @@ use super::migrations::{Membership, OVERTAKEN, join_run};
 use super::record::{RECORD, Record, RecordPlace};
 use super::route::{Route, group_of};
 use crate::Target;
+use crate::error_reply::{ErrorClass, ErrorReply};
 use crate::keys::{Name, Pieces, Scan, Words, encoded, error_in, select};
 use crate::source::server::text;
 use crate::source::share::Share;
@@ -109,7 +110,7 @@ impl Writer {
     /// explains the possible causes.
     fn in_group<T>(&self, group: usize, result: anyhow::Result<T>) -> anyhow::Result<T> {
         let result = result.map_err(|error| {
-            let has_ended = self.is_enrolled() && error.to_string().contains("SESSIONEXPIRED");
+            let has_ended = self.is_enrolled() && ErrorClass::of(&error) == Some(ErrorClass::SessionExpired);
             if has_ended {
                 anyhow!("{OVERTAKEN}, or this import was idle for longer than the TTL of its session")
             } else {
@@ -310,9 +311,7 @@ impl Writer {
     pub(crate) fn ask<A: AsRef<[u8]> + Clone>(&self, command: &[A]) -> anyhow::Result<Frame> {
         let name = String::from_utf8_lossy(command[0].as_ref());
         match self.send(&[command.to_vec()])?.pop() {
-            Some(Frame::Error(text)) => {
-                Err(anyhow!("the cluster refuses {name}: {}", String::from_utf8_lossy(&text)))
-            }
+            Some(Frame::Error(text)) => Err(ErrorReply::new("the cluster", &name, &text).into()),
             answer => answer.with_context(|| format!("the cluster has not answered {name}")),
         }
     }

@@ -6,6 +6,7 @@ use tokio::sync::watch::Sender;
 
 use super::changes::Changes;
 use crate::cluster::connection::Cluster;
+use crate::error_reply::ErrorClass;
 use crate::feed::{self, Position};
 use crate::server_connection::ask;
 use crate::{Target, complain, wait};
@@ -33,7 +34,7 @@ impl Cluster {
                 Ok(None) => {}
                 // The cluster has forgotten some changes. The error ends with the position at which to
                 // continue.
-                Err(error) if error.to_string().contains("CHANGESLOST") => {
+                Err(error) if ErrorClass::of(&error) == Some(ErrorClass::ChangesLost) => {
                     let text = error.to_string();
                     position = text.rsplit(' ').next().and_then(feed::parse_position).unwrap_or(position);
                     changes.lose();

@@ -9,6 +9,7 @@ use quorate_resp::Frame;
 
 use crate::cluster::connection::Cluster;
 use crate::complain;
+use crate::error_reply::ErrorClass;
 
 /// The time between two checks of the users.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -40,7 +41,7 @@ pub(super) async fn watch(cluster: Cluster) {
                 }
                 known = Some(users);
             }
-            Err(error) if error.to_string().contains("NOPERM") => {
+            Err(error) if ErrorClass::of(&error) == Some(ErrorClass::NoPermission) => {
                 return complain(&format!("changes of users cannot be reported: {error:#}"));
             }
             // The task that follows the keys reports the same failure.

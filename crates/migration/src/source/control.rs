@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::server::{Questions, SCHEME, Source, text};
 use crate::complain;
+use crate::error_reply::{ErrorClass, ErrorReply};
 use crate::server_connection::{Info, ServerConnection};
 
 /// The longest time for which the source pauses writes (`CLIENT PAUSE`). After that, writes get errors.
@@ -182,7 +183,7 @@ impl SourceControl {
         let Frame::Error(why) = &answer else { return Ok(answer) };
         // The later arguments may contain a password.
         let command = command.iter().take(3).copied().collect::<Vec<_>>().join(" ");
-        bail!("{} refuses {command}: {}", self.source, String::from_utf8_lossy(why))
+        Err(ErrorReply::new(&self.source, &command, why).into())
     }
 
     fn call(&self, command: &[&str]) -> anyhow::Result<Frame> {
@@ -471,7 +472,7 @@ impl SourceControl {
     fn rewrite(&self) -> anyhow::Result<()> {
         match self.ask(&["CONFIG", "REWRITE"]) {
             // This is harmless: without a configuration file, a restart cannot load outdated settings.
-            Err(error) if error.to_string().contains("without a config file") => Ok(()),
+            Err(error) if ErrorClass::of(&error) == Some(ErrorClass::NoConfigFile) => Ok(()),
             done => done.map(drop),
         }
     }

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use clap::Args;
 use quorate_basis::address::Address;
 use quorate_basis::text_file;
@@ -19,6 +19,7 @@ use quorate_resp::{Frame, ReplyLimits};
 use rustls::ClientConfig;
 
 use super::share::Share;
+use crate::error_reply::{ErrorClass, ErrorReply};
 use crate::keys::{self, Content, Name, Value, Words, words};
 use crate::server_connection::{Info, ServerConnection};
 use crate::{complain, parse_server, read_tls};
@@ -391,7 +392,7 @@ impl Questions {
         } else {
             ""
         };
-        Err(anyhow!("{} refuses {name}: {}{instead}", self.source, String::from_utf8_lossy(&text)))
+        Err(ErrorReply::new(&self.source, &name, &text).with_advice(instead).into())
     }
 
     pub(crate) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
@@ -487,7 +488,9 @@ impl Questions {
     pub(crate) fn read_without_position(&mut self, names: &[Name]) -> anyhow::Result<Found> {
         if !self.has_hidden_shards && !matches!(self.source.share, Share::Group(_)) {
             match self.read(names) {
-                Err(why) if format!("{why:#}").contains("CROSSSLOT") => self.has_hidden_shards = true,
+                Err(why) if ErrorClass::of(&why) == Some(ErrorClass::CrossSlot) => {
+                    self.has_hidden_shards = true;
+                }
                 found => return found,
             }
         }
@@ -499,7 +502,8 @@ impl Questions {
 
     /// Fails if the source has refused to read this key, which must not count as a missing key.
     fn dumped(&self, (_, key): &Name, content: Content) -> anyhow::Result<Option<Value>> {
-        content.map_err(|why| anyhow!("the key {}: {} refuses DUMP: {why}", key.escape_ascii(), self.source))
+        let refuser = || format!("the key {}: {}", key.escape_ascii(), self.source);
+        content.map_err(|why| ErrorReply::new(refuser(), "DUMP", why.as_bytes()).into())
     }
 
     /// Reads keys without a transaction. Also returns the time of the source.
