@@ -1,4 +1,6 @@
 //! Counts the elements of an array, and then finds any of them without reading the array again.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::error::JsonError;
 use crate::meter::Meter;

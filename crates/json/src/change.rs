@@ -1,4 +1,6 @@
 //! What a command does to one value.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::borrow::Cow;
 use std::ops::Range;

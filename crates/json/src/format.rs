@@ -1,4 +1,6 @@
 //! Builds the texts of replies.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::error::JsonError;
 use crate::meter::Meter;

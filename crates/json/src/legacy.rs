@@ -1,4 +1,6 @@
 //! Chooses the match with which a write replies if its legacy path has several.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::cmp::Reverse;
 

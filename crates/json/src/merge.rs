@@ -1,4 +1,6 @@
 //! JSON Merge Patch (RFC 7396) on canonical texts.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::error::JsonError;
 use crate::format::append;

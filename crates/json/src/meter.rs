@@ -1,4 +1,6 @@
 //! How this crate charges for work and memory.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::error::JsonError;
 

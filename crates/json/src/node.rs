@@ -1,4 +1,6 @@
 //! A value inside a canonical text.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,6 @@
 //! Checks a JSON text, and turns it into its canonical text.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::borrow::Cow;
 

@@ -2,6 +2,8 @@
 //!
 //! A path that is `$`, or begins with `$.` or `$[`, is a `JSONPath`. Any other path is a *legacy path*: the
 //! same syntax without the `$`, and without the first dot if the client likes.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::error::JsonError;
 use crate::meter::Meter;

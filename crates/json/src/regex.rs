@@ -4,6 +4,8 @@
 //! (Thompson's construction). So the time is at most the product of the lengths of expression and string.
 //! `\d`, `\w`, `\s` and `\b` know only ASCII, because the tables of Unicode change. In the first edition, so
 //! does the flag `i`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::cases::next_case;
 use crate::error::JsonError;

@@ -4,6 +4,9 @@
 //! another, its change must see the result for the other. Then a copy of the document is built from its end,
 //! so that the values before the current one are still where the path has found them, and a value is changed
 //! after the values inside it. The first edition always builds that copy.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition. The code
+//! of both editions is interleaved here (`Meter::is_first_edition`), and each must keep its own charges.
 
 use std::borrow::Cow;
 

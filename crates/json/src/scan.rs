@@ -2,6 +2,8 @@
 //!
 //! The scan works on blocks of 64 bytes. For each block, it computes one bit for each byte that is a bracket
 //! or a comma outside of strings. The brackets tell it which commas separate the children.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::error::JsonError;
 use crate::meter::Meter;

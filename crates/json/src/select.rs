@@ -1,4 +1,6 @@
 //! Finds the values that a path matches.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::cmp::Ordering;
 

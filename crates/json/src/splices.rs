@@ -1,5 +1,7 @@
 //! A new text as a list of replacements in the old text, so that a small change of a large document copies
 //! nothing.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
 //! The definition of an index: which keys it has, and which of their values.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeSet;
 

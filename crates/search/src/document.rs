@@ -1,4 +1,6 @@
 //! The values that an index takes from one key.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_json::{JsonError, JsonType, Meter, Node};
 

@@ -1,4 +1,6 @@
 //! `BITFIELD`: integers of any width inside a string.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::bits::{READ_BYTES_MAX, offset};
 use super::{integer, is_word, syntax};

@@ -1,4 +1,6 @@
 //! Strings as sequences of bits. Bit 0 is the highest bit of the first byte.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
 //! The commands `BF.*`, for [Bloom filters](crate::values::bloom).
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_resp::parse_integer;
 

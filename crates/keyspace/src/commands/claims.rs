@@ -1,6 +1,8 @@
 //! `XCLAIM` and `XAUTOCLAIM`, which give pending entries to another consumer.
 //!
 //! A *pending* entry of a stream was delivered to a consumer, but is not acknowledged yet.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::consumer_groups::{
     admit_delivery, announce, assign, find_group, no_group, release, seen, times_max,

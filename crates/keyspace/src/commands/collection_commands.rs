@@ -3,6 +3,8 @@
 //! A *name* is a field of a hash, or a member of a set or sorted set. A *place* is the index of an item in
 //! its collection. A *unit of work* is the unit in which a command estimates its own work
 //! (`Context::charge`).
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,6 @@
 //! Unions, intersections and differences of sorted sets. Members of ordinary sets count with score 1.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::collection_commands::{charge_names, common, counted_keys, not_negative};
 use super::sorted_sets::{Scored, number, store};

@@ -1,5 +1,7 @@
 //! Comparisons with the value of a string, such as `IFEQ`, with which a client changes a lock only if it
 //! still holds the lock. The *digest* of a value is its 64-bit XXH3 hash, as in Redis.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::hash::Hasher as _;
 

@@ -1,6 +1,8 @@
 //! The commands of consumer groups, whose consumers share the entries of a stream.
 //!
 //! A *pending* entry was delivered to a consumer, but is not acknowledged yet.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::redelivery::{add_history, deliver_idle};
 use super::streams::{

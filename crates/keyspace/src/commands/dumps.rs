@@ -1,4 +1,6 @@
 //! `DUMP` and `RESTORE`: single values in the format of Redis, so that tools can copy them.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::{integer, is_word, syntax};
 use crate::basics::data_budget::charge_ns;

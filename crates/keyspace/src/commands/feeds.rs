@@ -1,6 +1,7 @@
 //! Reads [feeds](crate::execution::feed) for `XREAD`.
 //!
-//! The changes come from the *history*, in which each server remembers the latest changes of all keys.
+//! The changes come from the *history*, in which each server remembers the latest changes of all keys. A
+//! feed is never read in the log, so the costs in this file can change in any version.
 
 use std::collections::BTreeMap;
 

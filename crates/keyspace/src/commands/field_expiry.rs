@@ -1,4 +1,6 @@
 //! The commands that set, read and remove the TTLs of hash fields, such as `HEXPIRE`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::{integer, is_word};
 use crate::basics::error::{CommandError, ErrorText};

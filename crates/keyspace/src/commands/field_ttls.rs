@@ -1,4 +1,6 @@
 //! Commands that read, set or delete hash fields, and change their TTLs in the same step, such as `HSETEX`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeSet;
 

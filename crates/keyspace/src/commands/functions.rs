@@ -1,5 +1,7 @@
 //! The commands for libraries of functions. The texts of libraries are part of the replicated state, like
 //! those of scripts.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::sync::Arc;
 

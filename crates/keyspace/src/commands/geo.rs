@@ -1,4 +1,6 @@
 //! The geospatial commands, on sorted sets whose scores encode locations on the earth.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::sorted_sets::number;
 use super::zadd::zadd;

@@ -1,4 +1,6 @@
 //! Hashes: keys whose values consist of fields.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::collection_commands::{copy, random_options, random_places, scan};
 use super::counters::{decimal_sum, sum};

@@ -1,4 +1,6 @@
 //! The `HyperLogLog` commands, on strings that estimate how many distinct elements were added.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use crate::basics::error::{CommandError, ErrorText};
 use crate::cluster::levels::LEVEL_OF_RELEASE;

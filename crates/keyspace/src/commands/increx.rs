@@ -1,4 +1,6 @@
 //! `INCREX`, which adds to a number within bounds and sets its TTL in one step, as a rate limit needs it.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_resp::parse_integer;
 

@@ -6,6 +6,8 @@
 //!
 //! Each command looks for its key before it parses anything, because the check of the arguments
 //! ([`Keyspace::check`](crate::databases::keyspace::Keyspace::check)) runs without a budget.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 mod reads;
 mod replies;

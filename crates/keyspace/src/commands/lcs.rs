@@ -1,4 +1,6 @@
 //! `LCS`: the longest common subsequence of two strings.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::{integer, is_word, syntax};
 use crate::basics::costs::charged;

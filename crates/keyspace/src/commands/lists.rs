@@ -1,4 +1,6 @@
 //! Lists: keys whose values consist of elements in an order that the clients determine.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 

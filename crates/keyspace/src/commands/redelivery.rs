@@ -2,6 +2,8 @@
 //! CLAIM` delivers entries that are released or have been idle for long enough.
 //!
 //! A released entry stays pending in its group, but belongs to no consumer.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::consumer_groups::{
     admit_delivery, announce, assign, find_group, idle, no_group, release, seen, times_max,

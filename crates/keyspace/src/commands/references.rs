@@ -2,6 +2,8 @@
 //!
 //! A group has a *reference* to an entry if the entry is pending in the group, or if the group has not
 //! received the entry yet.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! The commands for scripts. A script runs as one command on every server. If the script exceeds its budget,
 //! all of its changes are undone.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Sets: keys whose values consist of distinct members.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::collection_commands::{charge_names, common, counted_keys, not_negative, random_places, scan};
 use super::{integer, is_word, syntax};

@@ -1,6 +1,8 @@
 //! Sorted sets: keys whose values consist of distinct members with scores.
 //!
 //! A *place* is the index of a member in the order of the scores, counted from 0.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
 //! `SORT`: the elements of a list, a set or a sorted set in another order, perhaps with values of other keys.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

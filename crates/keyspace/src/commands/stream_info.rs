@@ -1,4 +1,6 @@
 //! `XINFO`, which describes streams, their groups and their consumers.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::consumer_groups::{idle, no_group_of_key};
 use super::streams::{entries, find, id_reply, read};

@@ -1,6 +1,8 @@
 //! Streams: entries with fields in the order of their ids.
 //!
 //! A *place* is the index of an entry in its stream.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
 //! Strings: reading, setting and changing them.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::comparisons::Comparison;
 use super::expiry::{Ttl, Unit, deadline, persist};

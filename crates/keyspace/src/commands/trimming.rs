@@ -1,4 +1,6 @@
 //! The options of `XADD` and `XTRIM`, and how these commands remove the oldest entries of a stream.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::references::{ConsumerGroups, References};
 use super::streams::{find, id};

@@ -1,4 +1,6 @@
 //! `ZADD`, with its options.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! One key while it is changed. This kind of slot is unrelated to the hash slots in `slots.rs`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeMap;
 

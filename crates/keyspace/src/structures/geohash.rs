@@ -3,6 +3,8 @@
 //!
 //! Latitude and longitude are divided into 2^26 steps each, and their bits alternate. All servers must
 //! compute equal distances, so the trigonometric functions come from `libm`, not from the system.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use crate::basics::costs::{DISTANCE_NS, EXACT_DISTANCE_NS};
 use crate::basics::data_budget::charge_ns;

@@ -1,5 +1,7 @@
 //! Compares a text with many patterns at once. Each comparison answers one *question*: whether the text
 //! matches a pattern of a given subset, such as the key patterns that allow a user to read.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use crate::structures::glob::One;
 

@@ -3,6 +3,8 @@
 //! A collection keeps its items as pairs of byte strings in a B+ tree. A *place* is the index of an item in
 //! that tree, counted from 0. Each access to the items is charged to the budget of the running command. If
 //! the budget is exhausted, lookups find nothing and changes are skipped.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 mod builder;
 mod bulk_changes;

@@ -10,6 +10,8 @@
 //! | `00` | its length minus 1 (6 bits), of zeros |
 //! | `01` | its length minus 1 (14 bits), of zeros |
 //! | `1` | the value minus 1 (5 bits), the length minus 1 (2 bits) |
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 use std::sync::OnceLock;

@@ -2,6 +2,8 @@
 //!
 //! The *version* is the serial number of the write command that last changed the key, and the *deadline* is
 //! its expiry time. A small collection is *packed*: it is stored as one block of bytes.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::borrow::Cow;
 

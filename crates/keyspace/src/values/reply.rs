@@ -1,4 +1,6 @@
 //! Replies as data. The server encodes them for the client's protocol; sessions and snapshots store them.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use bytes::{Buf, BufMut, BytesMut};
 

@@ -1,4 +1,6 @@
 //! The global functions, such as `pcall` and `tostring`, and the `coroutine` library.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::sync::Arc;
 

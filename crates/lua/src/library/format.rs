@@ -1,4 +1,6 @@
 //! `string.format`, with the conversions of C's `printf`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::machine::{Arguments, Host, Machine, Result};
 use crate::number;

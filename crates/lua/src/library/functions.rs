@@ -1,5 +1,7 @@
 //! `redis.register_function`, with which a library declares its functions. Scripts can call
 //! `register_function` only while the text of the library runs.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::machine::{Arguments, Fail, Function, Host, Machine, Result};
 use crate::value::Value;

@@ -1,5 +1,7 @@
 //! The `math` library. The system's functions differ in their last digits from machine to machine, so the
 //! crate `libm` computes the results instead.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::convert::identity;
 

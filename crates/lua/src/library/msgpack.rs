@@ -1,4 +1,6 @@
 //! `cmsgpack`: encoding and decoding of `MessagePack`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};

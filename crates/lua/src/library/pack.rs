@@ -1,4 +1,6 @@
 //! The `struct` library, which packs values into binary strings and unpacks them.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};

@@ -1,4 +1,6 @@
 //! The patterns of `find`, `match`, `gmatch` and `gsub`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use crate::data_budget::{DataBudget, Spent};
 use crate::machine::{Machine, Result};

@@ -1,4 +1,6 @@
 //! The `redis` library, such as `redis.call`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use sha1::{Digest, Sha1};
 use smallvec::SmallVec;

@@ -1,4 +1,6 @@
 //! The `string` library.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::Row;
 use super::pattern::Match;

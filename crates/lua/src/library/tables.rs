@@ -1,4 +1,6 @@
 //! The `table` library.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};

@@ -1,4 +1,6 @@
 //! Calls of functions, and coroutines.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::{Closure, Fail, Frame, Host, Machine, Result, Thread, ThreadState};
 use crate::opcode::{ALL, Capture};

@@ -1,4 +1,6 @@
 //! The loop that runs instructions.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use std::hint::cold_path;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! The error messages of a script, with the location and the name of the variable.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::{ChunkName, Fail, Frame, Machine, Result};
 use crate::opcode::{CONSTANT, Op, Operand, Prototype};

@@ -3,6 +3,8 @@
 //! Arithmetic on numbers cannot fail, call a function or move the stack. So a loop for these instructions
 //! alone keeps its state in the processor's registers, which the loop for [all instructions](super::execute)
 //! cannot. Both loops must give an instruction the same effect, and charge one step for it.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::operators::Arithmetic;
 use crate::opcode::{CONSTANT, Op, Operand};

@@ -1,4 +1,6 @@
 //! The slow paths of operators: strings that are used as numbers, and metatables.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::{Host, Machine, Result};
 use crate::nan;

@@ -1,4 +1,6 @@
 //! Converts the replies of commands to Lua values, and the result of a script to a reply.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new edition.
 
 use super::{Fail, Machine, Outcome, Result};
 use crate::value::{Text, Value, to_integer};

@@ -6,6 +6,8 @@
 //! - A client can let its reads pass through the log. The session stores their replies, so a retry does not
 //!   see the writes that were sent behind the read.
 //! - A retried read without a stored reply is refused if a later command has run.
+//!
+//! **The limit for the work of a read is part of the log format.** Change it only for a new format level.
 
 use quorate_keyspace::levels::LEVEL_OF_ORDERED_RETRIES;
 use quorate_keyspace::{Command, ErrorText, Reply as Data};

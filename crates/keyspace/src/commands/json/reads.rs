@@ -1,5 +1,7 @@
 //! The commands that read documents. Redis treats a missing key, a missing match and a wrong type in another
 //! way for nearly each of them, and clients rely on that.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeSet;
 

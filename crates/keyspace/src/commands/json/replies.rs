@@ -1,4 +1,6 @@
 //! Converts JSON values to replies.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_json::{JsonType, Node, Number};
 

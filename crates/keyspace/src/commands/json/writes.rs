@@ -1,5 +1,7 @@
 //! The commands that change documents. Each computes its new texts and its reply before it stores anything,
 //! so that a command that fails has changed nothing.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,6 @@
 //! Runs the commands that a script calls with `redis.call`, and charges for them.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_lua::{Host, Left, Stopped};
 use quorate_resp::parse_integer;

@@ -1,4 +1,6 @@
 //! Converts the replies of commands for scripts, and the results of scripts into replies.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_lua::Reply as Lua;
 use quorate_resp::double_text;

@@ -1,4 +1,6 @@
 //! The commands that create, change and delete indexes. Each makes a new list of the database's indexes.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::sync::Arc;
 

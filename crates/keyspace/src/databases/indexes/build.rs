@@ -2,6 +2,8 @@
 //!
 //! The same slices *revise* an index from before format level 14: they apply the limits of that level to its
 //! entries. The index stays complete meanwhile, and no entry grows.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::Source;
 use super::extraction::{Cause, Occasion};

@@ -1,4 +1,6 @@
 //! The entry of one key in an index, and the postings that follow from it.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_json::{Edition, Meter};
 use quorate_search::{Definition, Document, FIELDS_MAX, KeyType, Term};

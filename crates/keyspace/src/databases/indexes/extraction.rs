@@ -3,6 +3,8 @@
 //!
 //! The indexes of a key share the limits for that key. An entry keeps its larger share when further indexes
 //! arrive, so all entries of a key together can have 1 + 1/2 + … + 1/32, or about four times, these limits.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_search::{Definition, Document, Integers, Term, Unindexed};
 

@@ -1,4 +1,6 @@
 //! One index: its definition, and how its entries change.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! The interpreter of this thread, and the limits of one script.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! A small collection is *packed*: it is stored as one block of bytes. To *open* a collection is to prepare
 //! it for a change, which costs more if it is packed or has expired fields.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 

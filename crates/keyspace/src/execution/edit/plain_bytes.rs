@@ -2,6 +2,8 @@
 //!
 //! The values of these types are *plain bytes*. They are stored like strings, and have the size limit of a
 //! string that is changed in place. Only the commands of a type know what its bytes mean.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_json::Splices;
 

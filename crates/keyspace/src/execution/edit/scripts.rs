@@ -1,4 +1,6 @@
 //! Changes of scripts and libraries.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::sync::Arc;
 

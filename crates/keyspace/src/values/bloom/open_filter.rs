@@ -1,4 +1,6 @@
 //! A Bloom filter while a command looks for items, or adds them.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeMap;
 

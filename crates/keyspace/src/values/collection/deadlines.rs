@@ -7,6 +7,8 @@
 //! | (empty) | |
 //! | `f`, field | deadline in ms (8 bytes) |
 //! | `t`, deadline (8 bytes), field | |
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::{Collection, Kind, REMOVED_PART, digest_of, with_hash};
 use crate::basics::costs::{KEPT_FIELD_NS, REMOVED_FIELD_NS};

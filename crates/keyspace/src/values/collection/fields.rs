@@ -3,6 +3,8 @@
 //!
 //! Results and costs must equal those of [`Collection::set`](super::Collection::set) and
 //! [`Collection::remove`](super::Collection::remove).
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::borrow::Cow;
 use std::ops::Range;

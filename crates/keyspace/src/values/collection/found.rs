@@ -1,5 +1,7 @@
 //! Read access to a collection, whether or not it is packed (stored as one block of bytes, because it is
 //! small).
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;

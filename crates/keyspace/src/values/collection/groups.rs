@@ -7,6 +7,8 @@
 //! | `g`, name of a group | [`Group`] |
 //! | `n`, number of a group (4), number of a consumer (4) | [`Consumer`], its name |
 //! | `p`, number of a group (4), id of an entry | [`Pending`] |
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

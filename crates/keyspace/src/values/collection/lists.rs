@@ -1,5 +1,7 @@
 //! Lists. Each element is a pair with an empty key. The digest of a list depends on the order of the
 //! elements.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
 //! Reads the payload of `RESTORE`.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::packed::{decompress, intset, listpack, ziplist, zipmap};
 use super::{EXPIRING_HASH, FOOTER_BYTES, HASH, LIST, SET, SORTED_SET, STREAM, STRING, checksum, streams};

@@ -2,6 +2,8 @@
 //!
 //! Such a payload begins with the id of the module's type. Numbers and texts follow, each preceded by a mark
 //! that says which of them it is.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_json::{Edition, Meter};
 

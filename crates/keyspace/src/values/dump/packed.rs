@@ -1,5 +1,7 @@
 //! The compact encodings of Redis (listpack, ziplist, zipmap and intset), which store several short texts or
 //! numbers in one piece of memory. All decoders return `None` for malformed input.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::load::{Reader, charge_for_text};
 

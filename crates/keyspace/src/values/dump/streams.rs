@@ -3,6 +3,8 @@
 //! A listpack begins with the number of its entries, the number of deleted entries, the number of fields of
 //! the first entry, the names of those fields, and a 0. Each entry consists of flags, its id minus the id of
 //! the listpack, its fields, and the number of listpack elements that these parts take.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

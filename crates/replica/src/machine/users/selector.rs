@@ -1,4 +1,6 @@
 //! A set of permissions: commands, keys, channels and databases.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_keyspace::commands::is_word;
 use quorate_keyspace::{Access, Categories, DatabaseSet, Patterns, matches};
