@@ -11,7 +11,10 @@
 //! | module | content |
 //! |---|---|
 //! | `frame` | the greeting, and the format of the frames |
-//! | `multiplexer` | the virtual connections of one end, and their flow control |
+//! | `multiplexer` | the state of one end, its output, and its pings |
+//! | `multiplexer::receiving` | reads the frames from the socket |
+//! | `multiplexer::opening` | opens and closes virtual connections |
+//! | `multiplexer::flow_control` | reads and writes the data of a virtual connection, within its credit |
 //! | `output` | the bytes that wait for the socket, and the order of the writers that wait for room |
 //! | `sabotage` | deliberate bugs for the simulator |
 
