@@ -7,6 +7,7 @@ pub mod archive;
 pub mod backup_records;
 pub(crate) mod batch;
 pub(crate) mod clients;
+mod clock_and_seed;
 pub mod disk_shortage;
 pub mod entry;
 mod execution;
@@ -31,7 +32,7 @@ use std::sync::Arc;
 
 use quorate_keyspace::history::{Chunk, History};
 use quorate_keyspace::levels::{LEVEL_FIRST, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_MIGRATIONS};
-use quorate_keyspace::{Command, Context, Keyspace, Limits, mix};
+use quorate_keyspace::{Command, Keyspace, Limits, mix};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position};
 use quorate_storage::{ClusterId, WritePlace};
 
@@ -45,8 +46,9 @@ use crate::machine::migrations::Migrations;
 use crate::machine::past_work::PastWork;
 use crate::machine::session::{GatewayAdmission, Sessions};
 use crate::machine::snapshot::MachineSnapshot;
-use crate::machine::splits::Lineage;
+use crate::machine::splits::SplitHistory;
 use crate::machine::users::{Caller, Users};
+pub use clock_and_seed::ClockAndSeed;
 
 /// The maximum number of expired sessions that one entry removes, so that no entry takes long.
 const EXPIRED_SESSIONS_PER_ENTRY_MAX: usize = 64;
@@ -116,7 +118,7 @@ pub struct Machine {
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
     pub(crate) backup_records: BackupRecords,
-    lineage: Lineage,
+    split_history: SplitHistory,
 }
 
 impl std::fmt::Debug for Machine {
@@ -227,7 +229,7 @@ impl Machine {
             ^ self.moves.digest()
             ^ self.archive.digest()
             ^ backup_records::digest(self.backup_records)
-            ^ self.lineage_record().map_or(0, |record| record.digest())
+            ^ self.split_record().map_or(0, |record| record.digest())
             ^ u64::from(placement.group() - 1) << 8
             ^ u64::from(placement.sharding().code() - 1);
         let state = data.wrapping_add(mix(limits ^ level << 48)).wrapping_add(self.users.digest() ^ moves);
@@ -258,7 +260,7 @@ impl Machine {
             moves: self.moves.clone(),
             archive: self.archive,
             backup_records: self.backup_records,
-            lineage: self.lineage_record(),
+            split_record: self.split_record(),
             gateways,
             clients,
             keyspace: self.keyspace.snapshot(),
@@ -295,17 +297,16 @@ impl Machine {
             moves,
             archive: ArchiveMark::default(),
             backup_records: BackupRecords::default(),
-            lineage: Lineage::default(),
+            split_history: SplitHistory::default(),
         }
     }
 
-    /// Answers a command that changes nothing. `clock_ms` is the current time for replies like that of `TTL`,
-    /// and `seed` determines random choices. `None` if that needs more work than `work_max`.
+    /// Answers a command that changes nothing. `None` if that needs more work than `work_max`.
     pub fn answer(
         &self,
         caller: &Caller,
         command: &Command,
-        clock_and_seed: (u64, u64),
+        clock_and_seed: ClockAndSeed,
         work_max: u64,
     ) -> Option<Reply> {
         self.answer_counting(caller, command, clock_and_seed, work_max, None, &mut 0)
@@ -317,18 +318,19 @@ impl Machine {
         &self,
         caller: &Caller,
         command: &Command,
-        (clock_ms, seed): (u64, u64),
+        clock_and_seed: ClockAndSeed,
         work_max: u64,
         may_go_on: Option<Box<dyn Fn() -> bool>>,
         work: &mut u64,
     ) -> Option<Reply> {
         sabotage!(answer(self, command));
-        sabotage!(answer_at_once(self, caller, command, (clock_ms, seed), work_max));
+        sabotage!(answer_at_once(self, caller, command, clock_and_seed, work_max));
         if let Some(denial) = self.denial(caller, command) {
             return Some(denial);
         }
-        let clock_ms = clock_ms.max(self.now_ms());
-        let context = Context::new(self.read_limits(), clock_ms, seed)
+        let context = clock_and_seed
+            .not_before(self.now_ms())
+            .context(self.read_limits())
             .within(work_max)
             .in_group_at(self.level)
             .permitted(self.script_permissions(caller, command));

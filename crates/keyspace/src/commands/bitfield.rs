@@ -1,13 +1,15 @@
 //! `BITFIELD`: integers of any width inside a string.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::bits::{READ_BYTES_MAX, offset};
 use super::{integer, is_word, syntax};
-use crate::edit::{CHANGE_WORK, Edit};
-use crate::error::{CommandError, ErrorText};
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::execution::edit::{CHANGE_WORK, Edit};
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::View;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(85, "bitfield", -2, Keys::FIRST, bitfield)

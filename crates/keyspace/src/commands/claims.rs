@@ -1,18 +1,21 @@
 //! `XCLAIM` and `XAUTOCLAIM`, which give pending entries to another consumer.
 //!
 //! A *pending* entry of a stream was delivered to a consumer, but is not acknowledged yet.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::consumer_groups::{
     admit_delivery, announce, assign, find_group, no_group, release, seen, times_max,
 };
 use super::streams::{id, id_reply, interval, write};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Consumer, Group, Id, Kind};
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText, shown};
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Spec};
-use crate::view::Context;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::commands::shown;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Spec};
+use crate::execution::view::Context;
+use crate::values::collection::{Collection, Consumer, Group, Id, Kind};
+use crate::values::reply::Reply;
 
 /// `XAUTOCLAIM` examines at most this many entries for each entry that `COUNT` asks for.
 const EXAMINED_PER_COUNT: usize = 10;

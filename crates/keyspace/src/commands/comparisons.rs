@@ -1,18 +1,20 @@
 //! Comparisons with the value of a string, such as `IFEQ`, with which a client changes a lock only if it
 //! still holds the lock. The *digest* of a value is its 64-bit XXH3 hash, as in Redis.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::hash::Hasher as _;
 
 use twox_hash::XxHash3_64;
 
 use super::is_word;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::levels::LEVEL_OF_EXTENSIONS;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::view::{Context, View};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_EXTENSIONS;
+use crate::execution::edit::Edit;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 const DELEX: u16 = 299;
 

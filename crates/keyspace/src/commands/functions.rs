@@ -1,25 +1,28 @@
 //! The commands for libraries of functions. The texts of libraries are part of the replicated state, like
 //! those of scripts.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::sync::Arc;
 
 use super::scripting::{RUNS, split};
 use super::{FCALL_RO, is_word, syntax};
-use crate::categories::Categories;
-use crate::costs::{FOUND_NS, ITEM_NS};
-use crate::data_budget::charge_ns;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText, shown};
-use crate::glob::{matches, steps_per_byte};
-use crate::levels::LEVEL_OF_REAL_WORK;
-use crate::reply::Reply;
-use crate::scripts::inside::Data;
-use crate::scripts::libraries::Library;
-use crate::scripts::libraries::flags_of;
-use crate::scripts::run::{self, Given, STEPS_PER_WORK, Start, left_of, run};
-use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump, edition_of};
-use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{Context, View};
+use crate::basics::costs::{FOUND_NS, ITEM_NS};
+use crate::basics::data_budget::charge_ns;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_REAL_WORK;
+use crate::commands::scripts::inside::Data;
+use crate::commands::scripts::run::{self, Given, Start, left_of, run};
+use crate::commands::shown;
+use crate::databases::scripts::interpreter::STEPS_PER_WORK;
+use crate::databases::scripts::libraries::{Library, flags_of};
+use crate::databases::scripts::{SCRIPT_BYTES_MAX, Scripts, dump};
+use crate::execution::categories::Categories;
+use crate::execution::edit::{Edit, edition_of};
+use crate::execution::spec::{Args, CommandResult, Keys, Spec};
+use crate::execution::view::{Context, View};
+use crate::structures::glob::{matches, steps_per_byte};
+use crate::values::reply::Reply;
 
 /// The fixed cost of loading a library, in units of `WORK_NS`. Compiling and running its text cost extra.
 const LIBRARY_WORK: u64 = 100;
@@ -167,8 +170,9 @@ fn load(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     match library(edit.context, text)? {
         Ok(library) => {
             let (name, context) = (library.name.clone(), edit.context);
-            let reply =
-                edit.change_libraries(|scripts| scripts.add_library(library, !options.is_empty(), context))?;
+            let reply = edit.change_libraries(|scripts| {
+                scripts.add_library(library, !options.is_empty(), context.script_owner, context.level())
+            })?;
             Ok(if reply == Reply::Ok { Reply::bytes(name.as_bytes()) } else { reply })
         }
         Err(text) => other(&text),
@@ -212,7 +216,9 @@ fn restore(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         if flushes {
             scripts.forget_libraries();
         }
-        libraries.into_iter().try_for_each(|library| scripts.add_library(library, replaces, context))
+        libraries.into_iter().try_for_each(|library| {
+            scripts.add_library(library, replaces, context.script_owner, context.level())
+        })
     })
 }
 

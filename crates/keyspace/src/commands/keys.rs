@@ -2,40 +2,40 @@
 
 use super::scans::{keys, randomkey, scan};
 use super::{integer, is_word, syntax};
-use crate::DATABASES;
-use crate::categories::Categories;
-use crate::collection::Kind;
-use crate::database_set::DatabaseSet;
-use crate::edit::Edit;
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::value::Value;
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::DATABASES;
+use crate::databases::database_set::DatabaseSet;
+use crate::execution::categories::Categories;
+use crate::execution::edit::Edit;
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::View;
+use crate::values::collection::Kind;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
+use crate::values::value::Value;
 
 const BOTH: Keys = Keys::range(1, 2, 1);
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(50, "del", -2, Keys::ALL, del)
-        .with(Flags::SHORT.and(Flags::SPLITS))
+        .with(Flags::SHORT.and(Flags::DIVISIBLE))
         .access(WRITES)
         .about("key [key ...]", "Deletes keys."),
     Spec::write(51, "unlink", -2, Keys::ALL, del)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .since("4.0.0")
         .access(WRITES)
         .about("key [key ...]", "Deletes keys. The same as DEL."),
     Spec::read(52, "exists", -2, Keys::ALL, exists)
         .with(Flags::INSPECTS)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .access(TOUCHES)
         .about("key [key ...]", "Counts how many of the keys exist."),
     Spec::read(53, "touch", -2, Keys::ALL, exists)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .since("3.2.1")
         .access(TOUCHES)
@@ -231,7 +231,7 @@ fn place(edit: &mut Edit<'_>, to: u8, key: &[u8], taken: &Taken<'_>, replaces: b
 
 fn dbsize(view: &View<'_>, _: &Args<'_>) -> CommandResult {
     view.data()?;
-    Ok(Reply::Integer(i64::try_from(view.state()?.own_keys(view.database)).unwrap_or(i64::MAX)))
+    Ok(Reply::Integer(i64::try_from(view.state()?.keys_in(view.database)).unwrap_or(i64::MAX)))
 }
 
 /// Returns the serial number of the last write command, and the version of each key (0 = missing). The server

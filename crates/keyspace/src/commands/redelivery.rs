@@ -2,6 +2,8 @@
 //! CLAIM` delivers entries that are released or have been idle for long enough.
 //!
 //! A released entry stays pending in its group, but belongs to no consumer.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::consumer_groups::{
     admit_delivery, announce, assign, find_group, idle, no_group, release, seen, times_max,
@@ -9,14 +11,15 @@ use super::consumer_groups::{
 use super::references::counted_ids;
 use super::streams::{Room, entries, write};
 use super::{integer, is_word};
-use crate::collection::{Collection, Group, Id, Kind, Pending};
-use crate::costs::SORTED_KEY_NS;
-use crate::edit::{Edit, ITEM_WORK};
-use crate::error::{CommandError, ErrorText, shown};
-use crate::levels::LEVEL_OF_EXTENSIONS;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Spec, WRITES};
-use crate::view::Context;
+use crate::basics::costs::SORTED_KEY_NS;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_EXTENSIONS;
+use crate::commands::shown;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::spec::{Args, CommandResult, Spec, WRITES};
+use crate::execution::view::Context;
+use crate::values::collection::{Collection, Group, Id, Kind, Pending};
+use crate::values::reply::Reply;
 
 /// `CLAIM` stops its search after this many pending entries that are not idle.
 const BUSY_ENTRIES_MAX: usize = 100_000;

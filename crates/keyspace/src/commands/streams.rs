@@ -1,27 +1,31 @@
 //! Streams: entries with fields in the order of their ids.
 //!
 //! A *place* is the index of an entry in its stream.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::ops::Range;
 
 use quorate_resp::parse_integer;
 
+use super::feeds::read_feeds;
 use super::trimming::{TrimOptions, trim};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Id, Kind, Portion};
-use crate::database::Hasher;
-use crate::edit::{Edit, ITEM_WORK};
-use crate::encoded_list::{ListKind, ListWriter};
-use crate::error::{CommandError, ErrorText};
-use crate::feed::{Feed, read_feeds};
-use crate::flags::Flags;
-use crate::keyspace::Keyspace;
-use crate::levels::LEVEL_OF_RELEASE;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::tree::put_length;
-use crate::view::{Context, View};
+use crate::basics::error::{CommandError, ErrorText};
+use crate::basics::hashing::Hasher;
+use crate::cluster::levels::LEVEL_OF_RELEASE;
+use crate::databases::keyspace::Keyspace;
+use crate::execution::edit::{Edit, ITEM_WORK};
+use crate::execution::feed::Feed;
+use crate::execution::flags::Flags;
+use crate::execution::list_writer::ListWriter;
+use crate::execution::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::{Context, View};
+use crate::structures::tree::put_length;
+use crate::values::collection::{Collection, Id, Kind, Portion};
+use crate::values::encoded_list::ListKind;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;

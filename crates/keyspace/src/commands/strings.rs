@@ -1,16 +1,18 @@
 //! Strings: reading, setting and changing them.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use super::comparisons::Comparison;
 use super::expiry::{Ttl, Unit, deadline, persist};
 use super::{integer, is_word, range, syntax};
-use crate::edit::{Deadline, Edit};
-use crate::error::{CommandError, ErrorText};
-use crate::flags::Flags;
-use crate::levels::LEVEL_OF_DATA_BUDGETS;
-use crate::record::Record;
-use crate::reply::Reply;
-use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::View;
+use crate::basics::error::{CommandError, ErrorText};
+use crate::cluster::levels::LEVEL_OF_DATA_BUDGETS;
+use crate::execution::edit::{Deadline, Edit};
+use crate::execution::flags::Flags;
+use crate::execution::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
+use crate::execution::view::View;
+use crate::values::record::Record;
+use crate::values::reply::Reply;
 
 // The numbers of commands whose errors contain their name.
 const SET: u16 = 2;
@@ -52,14 +54,14 @@ pub(super) static COMMANDS: &[Spec] = &[
         .access(TOUCHES)
         .about("key", "Returns the length of a value."),
     Spec::read(5, "mget", -2, Keys::ALL, mget)
-        .with(Flags::SPLITS)
+        .with(Flags::DIVISIBLE)
         .fast()
         .group("string")
         .about("key [key ...]", "Returns the values of keys."),
     Spec::write(6, "mset", -3, PAIRS, mset)
         .with(Flags::SETS_STRINGS)
         .grows()
-        .with(Flags::SHORT.and(Flags::SPLITS))
+        .with(Flags::SHORT.and(Flags::DIVISIBLE))
         .since("1.0.1")
         .group("string")
         .access(WRITES)

@@ -74,7 +74,7 @@ impl Machine {
         let is_here = self.keyspace.placement().has_database(database);
         let reasons = [
             (settings != DatabaseLimits::default() && settings != limits, "it has a limit or a policy"),
-            (self.keyspace.own_keys(database) > 0, "it has keys"),
+            (self.keyspace.keys_in(database) > 0, "it has keys"),
             (is_here && self.keyspace.index_definitions(database).next().is_some(), "it has a search index"),
             (is_here && self.keyspace.imported().contains(database), "an import writes to it"),
         ];

@@ -34,7 +34,7 @@
 //! | 1 | sum of: 1 = the archive is inherited, 2 = the limits of the databases follow, 4 = the search indexes follow, 8 = the version of the limits follows, 16 = the records of backups follow; missing below level 12 |
 //! | 144 | the limits of the databases ([`quorate_keyspace::LimitTable::to_bytes`]); missing if none has any |
 //! | n | the version of the limits; missing while it is 0, as it is below level 14 |
-//! | n length, bytes | the search indexes (`keyspace/src/indexes/encoding.rs`); missing if there are none |
+//! | n length, bytes | the search indexes (`keyspace/src/databases/indexes/encoding.rs`); missing if there are none |
 //! | 4 times n | the time and the maximum age of each of the [`BackupRecords`]; missing while all are 0, as they are below level 14 |
 //! | n | number of parts of the last changes; missing below level 9 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
@@ -63,7 +63,7 @@ mod key_walk;
 mod load_worker;
 mod loader;
 mod open_value;
-mod splitter;
+mod parser;
 #[cfg(test)]
 mod tests;
 
@@ -78,7 +78,7 @@ use quorate_storage::ClusterId;
 pub use blocks::Blocks;
 pub use load_worker::LoadWorker;
 pub use loader::{LoadError, Loader};
-pub use splitter::{Keys, Splitter};
+pub use parser::{Keys, SnapshotParser};
 
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
@@ -88,7 +88,7 @@ use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::migrations::Migrations;
 use crate::machine::session::GatewaySession;
-use crate::machine::splits::LineageRecord;
+use crate::machine::splits::SplitRecord;
 use crate::machine::users::Users;
 use quorate_keyspace::levels::LEVEL_OF_EXTENDED_SESSIONS;
 
@@ -140,7 +140,7 @@ pub struct MachineSnapshot {
     pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
     pub(crate) backup_records: BackupRecords,
-    pub(crate) lineage: Option<LineageRecord>,
+    pub(crate) split_record: Option<SplitRecord>,
     pub(crate) gateways: BTreeMap<SessionKey, GatewaySession>,
     pub(crate) clients: Clients,
     pub(crate) keyspace: KeyspaceSnapshot,

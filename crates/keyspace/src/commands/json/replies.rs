@@ -1,12 +1,14 @@
 //! Converts JSON values to replies.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use quorate_json::{JsonType, Node, Number};
 
 use super::{Failure, JsonResult, REPLY_METER};
-use crate::commands::is_word;
-use crate::costs::{ITEM_NS, charged};
-use crate::data_budget::{charge_bytes, charge_ns};
-use crate::reply::Reply;
+use crate::basics::arguments::is_word;
+use crate::basics::costs::{ITEM_NS, charged};
+use crate::basics::data_budget::{charge_bytes, charge_ns};
+use crate::values::reply::Reply;
 
 /// The memory of an item in a list that grows.
 const ITEM_BYTES: usize = 64;

@@ -1,5 +1,7 @@
 //! The commands that change documents. Each computes its new texts and its reply before it stores anything,
 //! so that a command that fails has changed nothing.
+//!
+//! **The charges in this file are part of the log format.** Change them only for a new format level.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,15 +13,16 @@ use quorate_json::{
 
 use super::replies::{Format, array, type_name};
 use super::{Failure, JsonResult, NO_KEY, charge_copy, document, key_and_path, meter, no_match_text, whole};
-use crate::collection::Kind;
-use crate::commands::{integer, is_word, syntax};
-use crate::costs::{charge_for, charged};
-use crate::data_budget::charge_bytes;
-use crate::edit::Edit;
-use crate::reply::Reply;
-use crate::spec::Args;
-use crate::value::large::CHUNK_BYTES;
-use crate::view::Context;
+use crate::basics::arguments::is_word;
+use crate::basics::costs::{charge_for, charged};
+use crate::basics::data_budget::charge_bytes;
+use crate::commands::{integer, syntax};
+use crate::execution::edit::Edit;
+use crate::execution::spec::Args;
+use crate::execution::view::Context;
+use crate::values::collection::Kind;
+use crate::values::reply::Reply;
+use crate::values::value::large::CHUNK_BYTES;
 
 /// The work and the memory for each value of `JSON.MSET`, `JSON.ARRAPPEND` and `JSON.ARRINSERT`.
 const VALUE_NS: u64 = 100;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use quorate_backup::archive::family::Archives;
 use quorate_backup::archive::replay::PointInTime;
+use quorate_backup::archive::splits::Archives;
 use quorate_backup::archive::{time_of, ttls};
 use quorate_backup::groups;
 use quorate_backup::history::{LatestWrite, first_write};
@@ -172,7 +172,8 @@ impl<'a> Recovery<'a> {
             None => {}
         }
         let machine = replay.into_state()?;
-        let mut text = format!("{place} at {reached}: {}\n", plural(machine.keyspace().keys(), "key"));
+        let mut text =
+            format!("{place} at {reached}: {}\n", plural(machine.keyspace().keys_with_foreign(), "key"));
         if let Some(write) = latest.describe() {
             text.push_str(&format!("last command: {write}\n"));
         }

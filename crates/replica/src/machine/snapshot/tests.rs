@@ -189,14 +189,14 @@ fn load_at<'a>(position: Position, blocks: impl IntoIterator<Item = &'a [u8]>) -
 }
 
 fn load_in_parallel(position: Position, blocks: &[&[u8]], workers: usize) -> Result<Machine, LoadError> {
-    let mut splitter = Splitter::new(cluster(), position);
+    let mut parser = SnapshotParser::new(cluster(), position);
     let mut workers: Vec<_> = (0..workers).map(|_| LoadWorker::default()).collect();
     let count = workers.len();
     for (number, block) in blocks.iter().enumerate() {
-        let keys = splitter.block(block)?;
+        let keys = parser.block(block)?;
         workers[number % count].load(&keys, block);
     }
-    splitter.finish(workers)
+    parser.finish(workers)
 }
 
 fn load(machine: &Machine, blocks: &[Bytes]) -> Result<Machine, LoadError> {
@@ -211,11 +211,11 @@ fn check_equal(one: &Machine, other: &Machine) {
     let counts = |machine: &Machine| {
         let (sessions, keyspace) = (machine.sessions(), machine.keyspace());
         let deadlines = (sessions.next_deadline_ms(), keyspace.next_deadline_ms());
-        (sessions.clients(), deadlines, keyspace.keys(), machine.memory())
+        (sessions.clients(), deadlines, keyspace.keys_with_foreign(), machine.memory())
     };
     assert_eq!(counts(one), counts(other));
     for database in 0..DATABASES_USED {
-        for (key, value) in one.keyspace().iter(database) {
+        for (key, value) in one.keyspace().iter_with_foreign(database) {
             let content = |machine: &Machine| {
                 let found = machine.keyspace().get(database, key)?;
                 Some((found.meta(), dump(found, machine.keyspace().seed())))
@@ -537,18 +537,18 @@ fn long_values_are_written_and_loaded_in_pieces() {
     let item = entry::bundle(head, [entry::encode_write_of(&Caller::default(), &write)].iter());
     history.apply(Payload::Data(entry::batch(NOW_MS, 0, &[item])));
     let machine = history.machine;
-    assert_eq!(machine.keyspace().keys(), 62);
+    assert_eq!(machine.keyspace().keys_with_foreign(), 62);
     for block_bytes in [7, 1_000, 30_000] {
         let blocks = encode(&machine, block_bytes);
         check_equal(&machine, &load(&machine, &blocks).unwrap());
         // A server without room for the state still checks the digest.
         let mut worker = LoadWorker::without_keys();
-        let mut splitter = Splitter::new(cluster(), machine.applied_position()).for_worker(&worker);
+        let mut parser = SnapshotParser::new(cluster(), machine.applied_position()).for_worker(&worker);
         for block in &blocks {
-            worker.load(&splitter.block(block).unwrap(), block);
-            assert!(splitter.carried() < 150_000, "a value of 300 kB is copied");
+            worker.load(&parser.block(block).unwrap(), block);
+            assert!(parser.carried() < 150_000, "a value of 300 kB is copied");
         }
-        assert_eq!(splitter.finish(vec![worker]).unwrap().digest(), machine.digest());
+        assert_eq!(parser.finish(vec![worker]).unwrap().digest(), machine.digest());
     }
 }
 

@@ -5,6 +5,7 @@ use quorate_raft::{Entry, NodeId, Payload, Term};
 
 use super::*;
 use crate::command::{Seq, SessionId, SessionKey};
+use crate::machine::ClockAndSeed;
 use crate::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
 use crate::machine::snapshot::Loader;
 use crate::machine::users::Caller;
@@ -134,7 +135,7 @@ impl Group {
     }
 
     fn read(&self, line: &str) -> Data {
-        let reply = self.machine.answer(&Caller::owner(), &command(line), (0, 0), u64::MAX);
+        let reply = self.machine.answer(&Caller::owner(), &command(line), ClockAndSeed::default(), u64::MAX);
         let Some(Reply::Data(data)) = reply else { panic!("{reply:?}") };
         data.expanded()
     }
@@ -182,7 +183,10 @@ fn each_group_sees_only_its_own_keys_at_every_stage() {
     });
     parent.has_keys(kept);
     parent.restart();
-    assert_eq!(parent.machine.keyspace.keys(), (kept + moved) as u64, "the child may not have taken over");
+    let keyspace = &parent.machine.keyspace;
+    assert_eq!((keyspace.keys(), keyspace.iter(0).count()), (kept as u64, kept));
+    let stored = (keyspace.keys_with_foreign(), keyspace.iter_with_foreign(0).count());
+    assert_eq!(stored, ((kept + moved) as u64, kept + moved), "the child may not have taken over");
     assert_eq!(parent.step(SplitStep::Release { attempt }), Reply::OK);
     for (group, count) in [(&mut parent, kept), (&mut child, moved)] {
         while group.machine.is_splitting() {
@@ -191,7 +195,7 @@ fn each_group_sees_only_its_own_keys_at_every_stage() {
             group.write(&LoggedWrite::KeepAlive);
         }
         group.has_keys(count);
-        assert_eq!(group.machine.keyspace.keys(), count as u64);
+        assert_eq!(group.machine.keyspace.keys_with_foreign(), count as u64);
     }
 }
 
@@ -304,7 +308,7 @@ fn a_restored_group_takes_no_part_in_the_split_of_its_backup() {
         let mut restored = Group { machine, log: Vec::new() };
         restored.finish_slices();
         assert!(!restored.machine.is_splitting());
-        restored.machine.keyspace.keys() as usize
+        restored.machine.keyspace.keys_with_foreign() as usize
     };
     let (_, parent, _) = split(|parent| assert_eq!(restored(parent), KEYS));
     assert_eq!(restored(&parent), keys().filter(|(_, moves)| !moves).count());
@@ -323,11 +327,11 @@ fn a_lower_level_records_no_splits() {
 fn a_group_that_cannot_be_split_says_why() {
     let mut group = Group::founded();
     let why = |reply: Reply| if let Reply::Error(error) = reply { error.to_string() } else { String::new() };
-    let digest = group.machine.lineage_record();
+    let digest = group.machine.split_record();
     assert!(why(group.step(preparing(4))).contains("does not create group 4"));
     group.machine.level = LEVEL_OF_GROUP_SPLITS - 1;
     assert!(why(group.step(preparing(3))).contains("upgrade finish"));
-    assert_eq!((digest, group.machine.lineage_record()), (None, None));
+    assert_eq!((digest, group.machine.split_record()), (None, None));
     let (attempt, mut parent, _) = split(|_| {});
     parent.step(SplitStep::Release { attempt });
     assert!(why(parent.step(preparing(5))).contains("has not ended"));
@@ -385,7 +389,8 @@ fn the_child_continues_the_build_of_an_index() {
     child.restart();
     let (restored, search) =
         (child.machine.into_new_cluster(cluster(9)), in_database("ft.search i @n<=10 limit 0 0"));
-    let found = restored.answer(&Caller::owner(), search.command().unwrap(), (0, 0), u64::MAX);
+    let found =
+        restored.answer(&Caller::owner(), search.command().unwrap(), ClockAndSeed::default(), u64::MAX);
     assert!(
         matches!(&found, Some(Reply::Data(quorate_keyspace::Reply::Hits(hits))) if hits.total == 7),
         "{found:?}"
