@@ -24,11 +24,13 @@ use crate::cli::{Failed, print};
 
 const ADVICE: &str = "The machines continue a split that has begun. Run the command again, or give up with \
                       `quorate machines split --cancel`";
+const NO_MERGING: &str = " already, and groups cannot be merged. For fewer groups, create a second cluster, and \
+                          migrate with `quorate import SOURCE`";
 
 /// The arguments of `quorate machines split`.
 #[derive(Args, Debug)]
 pub(super) struct SplitArgs {
-    /// The number of groups afterwards
+    /// The number of groups afterwards. A cluster that has this number or more stays as it is
     #[arg(long, value_name = "N", value_parser = groups::parser(), required_unless_present_any = ["cancel", "trial"])]
     to: Option<u8>,
     /// For the first split of a cluster with one group: whether database 0 stays in group 1, or is spread
@@ -61,16 +63,14 @@ pub(super) async fn split(cluster: &mut Cluster, args: &MachinesArgs, own: &Spli
     patience.advise(ADVICE.to_owned());
     let (_, named) = cluster.wait_for(&own.hosts, &mut patience).await?;
     let view = wait_for_end(cluster, None, &mut patience).await?;
-    if view.groups > to {
-        return Err(Failed::not_executed(format!(
-            "the cluster has {} groups, and groups cannot be merged. For fewer groups, create a second cluster, and \
-             migrate with `quorate import SOURCE`",
-            view.groups
-        )));
-    }
-    if view.groups == to {
+    // More groups are no failure, because the job of the Helm chart repeats this command at each upgrade.
+    if view.groups >= to {
         database_0::check_final(&view, own.database_0)?;
-        return Ok(print(format!("done: the cluster has {}\n", plural(to.into(), "group")))?);
+        let remark = if view.groups > to { NO_MERGING } else { "" };
+        return Ok(print(format!(
+            "done: the cluster has {}{remark}\n",
+            plural(view.groups.into(), "group")
+        ))?);
     }
     let (view, present) = plan::wait_until_fit(cluster, &mut patience).await?;
     let sharding = database_0::decide(&view, present, own.database_0)?;

@@ -76,7 +76,8 @@ fn one_group_gets_proxies_and_is_split_while_a_shop_pays() {
     has_all_keys(&fleet, "early");
     assert_says(&fleet.says(1, "status", "Healthy: all 3 groups."), &["2, 6, 10, 14"]);
     assert_eq!(fleet.succeeds(2, "machines split --to 3"), "done: the cluster has 3 groups\n");
-    refuses(&fleet, "machines split --to 2", &["cannot be merged"]);
+    assert_says(&fleet.succeeds(2, "machines split --to 2"), &["has 3 groups already", "cannot be merged"]);
+    refuses(&fleet, "machines split --to 2 --database-0 whole", &["database 0 is spread, and that is final"]);
     refuses(&fleet, "machines split --to 4 --database-0 whole", &["database 0 is spread, and that is final"]);
 
     // Database 1 has moved to group 2 with its settings. The command through the proxy reaches all groups.
