@@ -12,7 +12,8 @@ use tokio::sync::oneshot;
 
 /// The most threads of a proxy.
 pub const THREADS_MAX: usize = 64;
-/// The proxy of a machine gets one thread for this number of cores. The servers need the other cores.
+/// By default, the proxy of a machine gets one thread for this number of cores. The servers need the other
+/// cores. The Helm chart applies the same rule to the cores that a pod requests.
 const CORES_PER_THREAD: usize = 3;
 
 /// The number of threads for a proxy that shares its machine with servers.

@@ -20,6 +20,8 @@ use quorate_raft::NodeId;
 use quorate_replica::EvictionPolicy;
 use quorate_replica::config::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
 
+use self::machine::MachineSettings;
+
 mod advice;
 mod distance;
 mod groups;
@@ -220,6 +222,15 @@ pub struct ServeConfig {
     /// 4 cores, otherwise half of the cores minus one, at most 8
     #[arg(long, value_name = "N", env = "QUORATE_SOCKET_THREADS", value_parser = threads::parse, default_value = "0")]
     pub(crate) socket_threads: usize,
+    /// In a sharded cluster: number of threads with which the proxy of the machine serves clients, from 1 to
+    /// 64 [default: one for every three cores, and at least one]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "QUORATE_PROXY_THREADS",
+        value_parser = RangedU64ValueParser::<usize>::new().range(1..=MachineSettings::PROXY_THREADS_MAX as u64)
+    )]
+    proxy_threads: Option<usize>,
     /// Maximum memory for keys, values and sessions, such as 8GiB. At this limit, --memory-policy decides
     /// what happens. 0: no limit [default: half of this machine's memory, divided by the number of groups on
     /// the machine, or by --groups if --group is set]

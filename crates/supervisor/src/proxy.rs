@@ -180,6 +180,8 @@ fn secrets(tls: &MachineTls) -> Secrets {
     }
 }
 
+const _: () = assert!(MachineSettings::PROXY_THREADS_MAX == quorate_proxy::THREADS_MAX);
+
 fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
     let MachineSettings { groups, machines, peers, join, .. } = &own.settings;
     // These machines are only where the search begins. The map says where the groups are.
@@ -214,7 +216,7 @@ fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
         avoids_loopback: false,
         wait: WAIT,
         clients_max: ClientLimit::up_to(own.settings.max_connections, *groups),
-        threads: quorate_proxy::threads_beside_servers(),
+        threads: own.settings.proxy_threads.unwrap_or_else(quorate_proxy::threads_beside_servers),
         client_memory_max: own
             .settings
             .client_memory_max

@@ -84,6 +84,7 @@ pub struct MachineSettings {
     /// The machine is in the zone of `--leader-zone`.
     pub is_preferred_leader: bool,
     pub parallel_groups: bool,
+    pub proxy_threads: Option<usize>,
     pub stop_delay: Duration,
     pub max_connections: usize,
     pub client_memory_max: Option<u64>,
@@ -93,6 +94,11 @@ pub struct MachineSettings {
     pub memory_bytes: u64,
     /// The part of that memory which is for data.
     pub room: Room,
+}
+
+impl MachineSettings {
+    /// The highest value of `--proxy-threads`.
+    pub const PROXY_THREADS_MAX: usize = 64;
 }
 
 impl ServeConfig {
@@ -143,6 +149,7 @@ impl ServeConfig {
             zone: self.zone.clone().unwrap_or_default(),
             is_preferred_leader: self.is_preferred_leader(),
             parallel_groups: self.parallel_groups,
+            proxy_threads: self.proxy_threads,
             stop_delay: self.stop_delay,
             max_connections: self.max_connections,
             client_memory_max: self.client_memory_max,

@@ -73,6 +73,8 @@ fn lost_settings(variables: &str, settings: &MachineSettings) -> Vec<String> {
             "QUORATE_PROXY_CLUSTER_LISTEN" => unless("cluster-listen", settings.cluster_listen.as_ref()),
             "QUORATE_PROXY_PARALLEL_GROUPS" => (value != settings.parallel_groups.to_string())
                 .then(|| format!("write parallel-groups = {value}")),
+            "QUORATE_PROXY_THREADS" => (value.parse().ok() != settings.proxy_threads)
+                .then(|| format!("write proxy-threads = {value}")),
             "QUORATE_ZONE" => (value != settings.zone).then(|| format!("write zone = \"{value}\"")),
             "QUORATE_PROXY_TLS_CERTS" => Some(
                 "the proxy issues its own certificate. Put further names into tls-names, or set client-certs"

@@ -196,6 +196,22 @@ fn separate_units(fleet: &Fleet, number: usize) -> Vec<Server> {
 }
 
 #[test]
+fn a_setting_decides_the_number_of_threads_of_the_proxy() {
+    let mut fleet = Fleet::plan(2);
+    "proxy-threads = 5\n".clone_into(&mut fleet.settings);
+    let fleet = fleet.founded();
+    assert_eq!(text(&fleet.client(1).call(&["PING"])), "PONG");
+    let tasks = std::fs::read_dir(format!("/proc/{}/task", fleet.children(1)[&0].as_raw_nonzero())).unwrap();
+    let names = tasks.filter_map(|task| std::fs::read_to_string(task.unwrap().path().join("comm")).ok());
+    // The main thread serves clients too.
+    assert_eq!(names.filter(|name| name == "clients\n").count(), 4);
+    for wrong in [0, 65] {
+        let (code, said) = fleet.run(1, &format!("serve --check --proxy-threads {wrong}"));
+        assert!(code == 2 && said.contains("1..=64"), "{said}");
+    }
+}
+
+#[test]
 fn an_installation_changes_to_the_service_and_back_one_machine_at_a_time() {
     let mut fleet = Fleet::plan(2);
     let peers: Vec<String> = (1..=3).map(|id| format!("{id}={}:{}", host(id), fleet.ports[1])).collect();
@@ -212,11 +228,12 @@ fn an_installation_changes_to_the_service_and_back_one_machine_at_a_time() {
         text(&shop.proxy.client().call(&["GROUP", "MAP"])).matches("127.0.1.3").nth(3).map(drop)
     });
 
-    std::fs::write(fleet.path("etc/proxy.env"), "QUORATE_SERVERS=127.0.1.1,host4\nQUORATE_PROXY_WAIT=1s\n")
-        .unwrap();
+    let variables = "QUORATE_SERVERS=127.0.1.1,host4\nQUORATE_PROXY_WAIT=1s\nQUORATE_PROXY_THREADS=4\n";
+    std::fs::write(fleet.path("etc/proxy.env"), variables).unwrap();
     let (_, said) = fleet.run(1, "serve --check");
     assert!(
         said.contains("write machines = \"127.0.1.1, host4\"")
+            && said.contains("write proxy-threads = 4")
             && said.contains("QUORATE_PROXY_WAIT is not read"),
         "{said}"
     );
