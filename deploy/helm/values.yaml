@@ -13,13 +13,16 @@ machines: 3
 # The number of groups (shards) with which the cluster is created, from 1 to 16. It cannot be changed later.
 groups: 1
 # Raise this value to split the running cluster into that number of groups. Groups cannot be merged again.
+# A rollback does not undo a split, and harms the cluster, so do not use --atomic or --rollback-on-failure for it.
 splitTo: 0
 # With groups: 1, a split needs this choice, which it makes final: whole or spread. Setting it gives each pod a proxy.
 database0: ""
 # With several groups: the number of machines that hold each group. 3, 5 or 7.
-copies: 3
+# auto: a new cluster gets 3, and a running cluster keeps its number, also at its first split.
+copies: auto
 
-# For each machine. The data may use half of the memory.
+# For each machine. The data may use half of the memory. A proxy gets one thread for every three cores of `cpu`, unless
+# settings.proxy-threads is set.
 memory: 4Gi
 cpu: 500m
 # For each machine. Plan three times the data. The guide says how to change the size later.
@@ -68,6 +71,14 @@ tls:
     # The issuer must write ca.crt into the secret, as the CA issuer does. Empty: cert-manager is not used.
     issuer: ""
     kind: Issuer
+  # The certificates of clients.
+  clients:
+    # A secret with ca.crt. Each client then needs a certificate from an authority in that file. Empty: no client does.
+    existingSecret: ""
+    # true: clients without a certificate are accepted too, and log in with a password.
+    optional: false
+    # cn or uri: a client is logged in as the user that this field of its certificate names. Empty: it needs a password.
+    user: ""
 
 # Records every write, for point-in-time recovery.
 archive:
@@ -111,6 +122,8 @@ monitoring:
   enabled: false
   # A secret with username and password of a user that may run INFO.
   existingSecret: ""
+  # If clients need a certificate: a secret with tls.crt and tls.key, which Prometheus shows.
+  existingCertificate: ""
   # The labels by which your Prometheus selects both objects.
   labels: {}
 

@@ -18,16 +18,34 @@
 {{- toJson $names -}}
 {{- end -}}
 
-{{/* The highest number of groups that this release has asked for. A lowered splitTo must not close their ports. */}}
-{{- define "quorate.groups" -}}
-{{- $before := lookup "v1" "ConfigMap" .Release.Namespace (include "quorate.name" .) | dig "metadata" "annotations" "quorate/groups" "1" -}}
-{{- $isSharded := or .Values.database0 (gt (int .Values.groups) 1) -}}
-{{- max .Values.groups (int .Values.splitTo) (empty $isSharded | ternary 1 (int $before)) -}}
+{{/* The highest number of groups that an earlier command has asked for; 0 if Helm sees no cluster. Charts before 0.5
+have that number in an annotation of the settings. */}}
+{{- define "quorate.groupsBefore" -}}
+{{- $name := include "quorate.name" . -}}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-identity" $name) -}}
+{{- $recorded := lookup "v1" "ConfigMap" $.Release.Namespace (printf "%s-groups" $name) | dig "data" "groups" "1" -}}
+{{- $annotated := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "metadata" "annotations" "quorate/groups" "1" -}}
+{{- max (int .data.groups) (int $recorded) (int $annotated) -}}
+{{- else -}}0
+{{- end -}}
 {{- end -}}
 
-{{/* With one group, a machine without a copy could not serve clients, so each machine has a copy. */}}
+{{/* The highest number of groups that this release has asked for. A lowered splitTo must not close their ports. */}}
+{{- define "quorate.groups" -}}
+{{- max .Values.groups (int .Values.splitTo) (include "quorate.groupsBefore" . | int) -}}
+{{- end -}}
+
+{{/* Not empty if each machine has a proxy. */}}
+{{- define "quorate.isSharded" -}}
+{{- if or .Values.database0 (gt (int .Values.groups) 1) -}}yes{{- end -}}
+{{- end -}}
+
+{{/* The value of --copies. With one group, a machine without a copy could not serve clients, so each machine has a copy.
+Empty: the commands keep the number that the cluster has, which a template cannot know. */}}
 {{- define "quorate.copies" -}}
-{{- eq (include "quorate.groups" .) "1" | ternary .Values.machines .Values.copies -}}
+{{- if eq (include "quorate.groups" .) "1" -}}{{ .Values.machines }}
+{{- else if ne (toString .Values.copies) "auto" -}}{{ .Values.copies }}
+{{- end -}}
 {{- end -}}
 
 {{/* The number of pods before this command; 0 if Helm cannot see them. While the disks grow, they have no StatefulSet. */}}
@@ -50,6 +68,12 @@
 {{- else if .Values.existingSecret -}}existingSecret
 {{- else -}}chart
 {{- end -}}
+{{- end -}}
+
+{{/* Not empty if the machines refuse clients without a certificate. After `helm upgrade --reuse-values` from an older
+chart, tls.clients is missing. */}}
+{{- define "quorate.demandsCertificates" -}}
+{{- if and (.Values.tls.clients).existingSecret (not (.Values.tls.clients).optional) -}}yes{{- end -}}
 {{- end -}}
 
 {{- define "quorate.passwordSecret" -}}

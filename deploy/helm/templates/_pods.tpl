@@ -83,7 +83,10 @@ resources:
 {{/* A container that runs `quorate machines`. Takes (list $ ARGUMENTS). */}}
 {{- define "quorate.machinesContainer" -}}
 {{- $root := index . 0 -}}
-{{- $options := list "--copies" (include "quorate.copies" $root) "--yes" "--timeout" "30m" -}}
+{{- $options := list "--yes" "--timeout" "30m" -}}
+{{- with include "quorate.copies" $root -}}
+{{- $options = concat (list "--copies" .) $options -}}
+{{- end -}}
 name: {{ index . 1 | first }}
 args: {{ concat (list "machines") (index . 1) $options | toJson }}
 {{ include "quorate.container" (list $root "128Mi" "50m") }}
@@ -93,8 +96,12 @@ volumeMounts:
   - { name: files, mountPath: /etc/quorate, readOnly: true }
 {{- end -}}
 
-{{/* The volume for /etc/quorate of a client. It lacks the key with which a process can join the cluster. */}}
+{{/* The volume for /etc/quorate of a client. It lacks the key with which a process can join the cluster, unless the
+client needs a certificate: the chart cannot issue one from a foreign authority, but that of a machine always passes. */}}
 {{- define "quorate.clientFiles" -}}
+{{- if include "quorate.demandsCertificates" . -}}
+{{ include "quorate.machineFiles" . }}
+{{- else -}}
 - name: files
   projected:
     defaultMode: 0440
@@ -106,15 +113,21 @@ volumeMounts:
           name: {{ include "quorate.certificateSecret" . | quote }}
           items: [{ key: ca.crt, path: ca.crt }]
 {{- end -}}
+{{- end -}}
 
-{{/* The variables of a tool. It needs the names of machines, because the service lacks the ports of the groups. */}}
+{{/* The variables of a tool. It needs the names of machines, because the service lacks the ports of the groups. A tool
+shows the certificate of a machine only if it takes these names from the settings, and not from QUORATE_SERVERS. */}}
 {{- define "quorate.clientVariables" -}}
+{{- if include "quorate.demandsCertificates" . -}}
+{{ include "quorate.machinesVariables" . }}
+{{- else -}}
 {{ include "quorate.groupsVariable" . }}
 - name: QUORATE_SERVERS
   value: {{ include "quorate.machines" (list . 1 3) | fromJsonArray | join ":6379," }}:6379
 - { name: QUORATE_CA, value: /etc/quorate/ca.crt }
 - { name: QUORATE_USER, value: admin }
 - { name: QUORATE_PASSWORD_FILE, value: /etc/quorate/admin-password }
+{{- end -}}
 {{- end -}}
 
 {{/* The last entries of `env`, and `envFrom`, of a container that uses a bucket. */}}
@@ -131,6 +144,14 @@ envFrom: [{ secretRef: { name: {{ quote . }} } }]
 {{- define "quorate.bucketFiles" -}}
 - name: bucket
   secret: { secretName: {{ quote .Values.archive.existingFiles }}, defaultMode: 0440 }
+{{- end -}}
+
+{{/* The default of the server, one thread for every three cores, but for the cores of `cpu`. A pod has no limit of
+processor time, so the server itself would count all cores of the node. */}}
+{{- define "quorate.proxyThreads" -}}
+{{- $cpu := toString .Values.cpu -}}
+{{- $cores := hasSuffix "m" $cpu | ternary (div (trimSuffix "m" $cpu | atoi) 1000) (float64 $cpu | int64) -}}
+{{- div $cores 3 | max 1 | min 64 -}}
 {{- end -}}
 
 {{/* A size as a number. Kubernetes turns 1024Mi into 1Gi, so the texts cannot be compared. */}}

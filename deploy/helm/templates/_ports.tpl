@@ -19,7 +19,7 @@
 {{- if eq (int $values.groups) 1 -}}
 {{- $_ := set $servers "servers" 7379 -}}
 {{- end -}}
-{{- if or $values.database0 (gt (int $values.groups) 1) -}}
+{{- if include "quorate.isSharded" (first .) -}}
 {{- range $group := untilStep 1 (include "quorate.groups" (first .) | add1 | int) 1 -}}
 {{- $_ := set $servers (printf "servers-%d" $group) (mul 10 $group | add 7379) -}}
 {{- range $name, $port := pick $service "redis" "cluster" -}}

@@ -8,6 +8,9 @@ metadata:
     {{- include "quorate.labels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
+    {{- if get .Values.settings "whole-database-0" }}
+    quorate/whole-database-0: "true"
+    {{- end }}
 immutable: true
 data:
   groups: {{ quote .Values.groups }}

@@ -1,4 +1,5 @@
 {{- $name := include "quorate.name" . -}}
+{{- $clients := .Values.tls.clients | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -57,6 +58,20 @@ spec:
             # Empty, and so without effect, unless Kubernetes copies this label from the node to the pod.
             - name: QUORATE_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- /* An earlier image ignores this variable, but would refuse the key in its file. */}}
+            {{- if and (include "quorate.isSharded" .) (not (hasKey .Values.settings "proxy-threads")) }}
+            - { name: QUORATE_PROXY_THREADS, value: {{ include "quorate.proxyThreads" . | quote }} }
+            {{- end }}
+            {{- /* The file of settings also changes in the old pods, which lack the volume with the authority. */}}
+            {{- if $clients.existingSecret }}
+            - { name: QUORATE_CLIENT_CA, value: /etc/clients/ca.crt }
+            {{- end }}
+            {{- if $clients.optional }}
+            - { name: QUORATE_CLIENT_CERT_OPTIONAL, value: "true" }
+            {{- end }}
+            {{- with $clients.user }}
+            - { name: QUORATE_CLIENT_CERT_USER, value: {{ . }} }
+            {{- end }}
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: http, containerPort: 8080 }
@@ -79,8 +94,15 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: files, mountPath: /etc/quorate, readOnly: true }
+            {{- if $clients.existingSecret }}
+            - { name: clients, mountPath: /etc/clients, readOnly: true }
+            {{- end }}
       volumes:
         {{- include "quorate.machineFiles" . | nindent 8 }}
+        {{- with $clients.existingSecret }}
+        - name: clients
+          secret: { secretName: {{ quote . }}, defaultMode: 0440, items: [{ key: ca.crt, path: ca.crt }] }
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

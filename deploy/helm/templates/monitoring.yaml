@@ -19,6 +19,11 @@ spec:
         serverName: {{ $name }}.{{ .Release.Namespace }}.svc
         ca:
           secret: { name: {{ include "quorate.certificateSecret" . | quote }}, key: ca.crt }
+        {{- with .Values.monitoring.existingCertificate }}
+        cert:
+          secret: { name: {{ quote . }}, key: tls.crt }
+        keySecret: { name: {{ quote . }}, key: tls.key }
+        {{- end }}
       basicAuth:
         username: { name: {{ quote .Values.monitoring.existingSecret }}, key: username }
         password: { name: {{ quote .Values.monitoring.existingSecret }}, key: password }

@@ -1,6 +1,8 @@
 {{- /* The rules that values.schema.json cannot state, or could not explain. This file creates no object. */ -}}
 {{- $name := include "quorate.name" . -}}
 {{- $machines := int .Values.machines -}}
+{{- $groupsBefore := include "quorate.groupsBefore" . | int -}}
+{{- $clients := .Values.tls.clients | default dict -}}
 
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" $name) -}}
 {{- fail (printf "The name %s does not fit into the host names of the pods. Choose a release name of at most 32 letters, digits and hyphens that begins with a letter." $name) -}}
@@ -11,16 +13,42 @@
 {{- if and (gt (int .Values.groups) 1) .Values.database0 -}}
 {{- fail "database0 is only for a cluster that begins with one group. With more groups, settings.whole-database-0 decides." -}}
 {{- end -}}
+{{- if and (eq (int .Values.groups) 1) (hasKey .Values.settings "whole-database-0") -}}
+{{- fail "settings.whole-database-0 is only for a cluster that begins with several groups. With one group, database0 decides." -}}
+{{- end -}}
 {{- if and (eq (include "quorate.groups" .) "1") (gt $machines 7) -}}
 {{- fail (printf "machines is %d, but one group has at most 7 machines. More machines need a cluster with several groups." $machines) -}}
 {{- end -}}
 {{- if gt (include "quorate.copies" . | int) $machines -}}
 {{- fail (printf "copies is %v, but there are only %d machines. Lower copies, or raise machines." .Values.copies $machines) -}}
 {{- end -}}
-{{- $owned := "id data listen advertise peer-listen peer-advertise peers join machines machine-name zone groups group sharded cluster-key peer-certs peer-name client-certs client-ca tls-names admin-password-file http-listen stop-delay" -}}
-{{- range splitList " " $owned -}}
-{{- if hasKey $.Values.settings . -}}
+{{- if and (eq $groupsBefore 1) (gt (int .Values.splitTo) 1) -}}
+{{- $copiesBefore := include "quorate.machinesBefore" . | int -}}
+{{- if and (has $copiesBefore (list 4 6)) (not (include "quorate.copies" .)) -}}
+{{- fail (printf "The only group has %d copies, which tolerate no more failures than %d. Choose the number for the groups after the split: set copies to 3, 5 or 7." $copiesBefore (sub $copiesBefore 1)) -}}
+{{- end -}}
+{{- /* Only the values of a chart before 0.5 lack tls.clients, and they have the default `copies: 3`. */ -}}
+{{- if and (gt $copiesBefore 3) (eq (include "quorate.copies" .) "3") (not $clients) -}}
+{{- fail (printf "The split would lower the copies from %d to 3, which may only be the default of an earlier chart. Use --reset-then-reuse-values instead of --reuse-values." $copiesBefore) -}}
+{{- end -}}
+{{- end -}}
+
+{{- $values := dict "groups" "groups" "sharded" "database0" "machines" "machines" "tls-names" "tls.names" "cluster-key" "existingSecret" "admin-password-file" "existingSecret" "client-ca" "tls.clients.existingSecret" "client-cert-optional" "tls.clients.optional" "client-cert-user" "tls.clients.user" -}}
+{{- $owned := "id data listen advertise peer-listen peer-advertise peers join machine-name zone group peer-certs peer-name client-certs http-listen stop-delay config" -}}
+{{- range keys .Values.settings | sortAlpha -}}
+{{- if hasKey $values . -}}
+{{- fail (printf "settings.%s would conflict with the settings that the chart writes. Use the value %s instead." . (get $values .)) -}}
+{{- else if has . (splitList " " $owned) -}}
 {{- fail (printf "settings.%s would conflict with the settings that the chart writes. Remove it." .) -}}
+{{- else if has . (list "check" "strict") -}}
+{{- fail (printf "settings.%s is a flag that tests the settings, and cannot stand in their file. Remove it." .) -}}
+{{- end -}}
+{{- end -}}
+{{- if get .Values.settings "leader-zone" -}}
+{{- $label := "topology.kubernetes.io/zone" -}}
+{{- $pod := lookup "v1" "Pod" .Release.Namespace (printf "%s-1" $name) -}}
+{{- if and (dig "spec" "nodeName" "" $pod) (not (dig "metadata" "labels" $label "" $pod)) (not (get .Values.podLabels $label)) -}}
+{{- fail (printf "settings.leader-zone needs the zone of each machine, but the pod %s-1 lacks the label %s, so no machine would start. Remove the setting until Kubernetes copies that label to the pods (docs/guides/kubernetes.md, Zones)." $name $label) -}}
 {{- end -}}
 {{- end -}}
 {{- range list "cluster-listen" "sentinel-listen" "metrics-listen" -}}
@@ -30,6 +58,14 @@
 {{- end -}}
 {{- if and .Values.monitoring.enabled (not .Values.monitoring.existingSecret) -}}
 {{- fail "monitoring.existingSecret is empty, but Prometheus must log in. Name a secret with the keys username and password." -}}
+{{- end -}}
+{{- range list "optional" "user" -}}
+{{- if and (get $clients .) (not $clients.existingSecret) -}}
+{{- fail (printf "tls.clients.%s is set, but tls.clients.existingSecret is empty. Name a secret whose ca.crt has the authority of the clients' certificates." .) -}}
+{{- end -}}
+{{- end -}}
+{{- if and .Values.monitoring.enabled (include "quorate.demandsCertificates" .) (not .Values.monitoring.existingCertificate) -}}
+{{- fail "monitoring.existingCertificate is empty, but with tls.clients.existingSecret, Prometheus needs a certificate too. Name a secret with tls.crt and tls.key, or set tls.clients.optional=true." -}}
 {{- end -}}
 
 {{- $mustRestore := include "quorate.mustRestore" . -}}
@@ -43,9 +79,17 @@
 {{- end -}}
 {{- end -}}
 
-{{- with (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-identity" $name)).data -}}
+{{- $identity := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-identity" $name) -}}
+{{- with $identity.data -}}
 {{- if ne (int .groups) (int $.Values.groups) -}}
 {{- fail (printf "groups is %v, but this cluster was created with %s, and that value cannot change. Set groups=%s. For more groups, raise splitTo (docs/guides/kubernetes.md, More groups)." $.Values.groups .groups .groups) -}}
+{{- end -}}
+{{- $isWhole := dig "metadata" "annotations" "quorate/whole-database-0" "false" $identity -}}
+{{- if ne $isWhole (get $.Values.settings "whole-database-0" | default false | toString) -}}
+{{- fail (printf "This cluster was created with settings.whole-database-0=%s, and that setting cannot change. Set it as before." $isWhole) -}}
+{{- end -}}
+{{- if and (gt $groupsBefore 1) (not (include "quorate.isSharded" $)) -}}
+{{- fail (printf "database0 is empty, but this release has asked for a split into %d groups, after which no machine starts without that value. Set database0 as before. Only if `quorate status` shows one group, and no split is under way, you can delete the ConfigMap %s-groups instead." $groupsBefore $name) -}}
 {{- end -}}
 {{- if ne .certificates (include "quorate.certificates" $) -}}
 {{- fail (printf "The certificates of this cluster come from %s. With certificates from %s, a restarted machine could not reach the other machines. Keep existingSecret and tls.certManager as they were." .certificates (include "quorate.certificates" $)) -}}

@@ -67,7 +67,9 @@ spec:
             - machines
             - restore
             - --from=/scratch/backup.snap
-            - --copies={{ include "quorate.copies" . }}
+            {{- with include "quorate.copies" . }}
+            - --copies={{ . }}
+            {{- end }}
             - --yes
             {{- if .Values.restore.oldMachinesAreOff }}
             - --old-machines-are-off

@@ -27,8 +27,6 @@ metadata:
   name: {{ include "quorate.name" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
-  annotations:
-    quorate/groups: {{ include "quorate.groups" . | quote }}
 data:
   quorate.toml: |
     {{- include "quorate.settings" . | nindent 4 }}

@@ -23,10 +23,19 @@ spec:
         - { name: files, mountPath: /etc/quorate, readOnly: true }
   containers:
     - name: write
-      args: [del, "quorate:helm-test", "--servers={{ $name }}:6379"]
       {{- include "quorate.container" (list . "128Mi" "50m") | nindent 6 }}
+      {{- if include "quorate.demandsCertificates" . }}
+      args: [del, "quorate:helm-test"]
+      # With --servers, the tool would show no certificate. So the service takes the place of the machines in the settings.
+      env:
+        {{- include "quorate.groupsVariable" . | nindent 8 }}
+        - { name: QUORATE_MACHINES, value: {{ $name }} }
+        - { name: QUORATE_MACHINE_NAME, value: {{ $name }} }
+      {{- else }}
+      args: [del, "quorate:helm-test", "--servers={{ $name }}:6379"]
       env:
         {{- include "quorate.clientVariables" . | nindent 8 }}
+      {{- end }}
       volumeMounts:
         - { name: files, mountPath: /etc/quorate, readOnly: true }
   volumes:
