@@ -2,7 +2,7 @@
 
 | module | task |
 |---|---|
-| `chart`, `life`, `bucket`, `platforms`, `rollout`, `plain_file` | the parts of the test |
+| `chart`, `settings`, `certificates`, `life`, `splits`, `bucket`, `platforms`, `rollout`, `plain_file` | the parts of the test |
 | `cluster` | all pieces together, and the commands of an operator |
 | `clients` | clients that write during the test, and check afterwards |
 | `node` | runs the pods in the place of a kubelet |

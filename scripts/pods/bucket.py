@@ -39,9 +39,7 @@ def check_accounts(cluster: Cluster) -> None:
 def use_bucket(cluster: Cluster, scope: Scope) -> None:
     with cluster.step("install two groups with an existing secret and a bucket, and helm test"):
         cluster.create_secret("bucket", access := start_s3(scope, IPV4.host))
-        files = cluster.folder / "files"
-        run(cluster.image.files / "usr/bin/quorate", "init", "unused", "--out", files)
-        cluster.create_secret("keys", {name: (files / name).read_text() for name in ("cluster.key", "ca.crt", "admin-password")})
+        cluster.create_keys()
         cluster.follow_guide(INSTALL, "--set=groups=2,existingSecret=keys,archive.to=s3://backups/first,archive.existingSecret=bucket", YEARLY)
         cluster.use_secret("keys")
         check_placement(cluster, 3, 2)

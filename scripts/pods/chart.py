@@ -7,13 +7,14 @@ import json
 import re
 import shlex
 import socket
+from pathlib import Path
 
 from harness.script import ROOT
 from harness.steps import require, run, wait_until
 
 from pods.clients import encrypt
 from pods.cluster import INSTALL, UPGRADE, Cluster
-from pods.steps import refused
+from pods.steps import Json, refused
 
 # Values, and a part of the message that refuses them.
 WRONG_VALUES = {
@@ -29,6 +30,10 @@ WRONG_VALUES = {
     "placement.nodes=never": "nodes",
     "settings.listen=0.0.0.0:1": "settings.listen would conflict",
     "settings.cluster-listen=7000": "settings.cluster-listen has no port",
+    "settings.client-cert-user=cn": "Use the value tls.clients.user",
+    "settings.whole-database-0=true": "database0 decides",
+    "tls.clients.user=cn": "tls.clients.existingSecret is empty",
+    "tls.clients.existingSecret=a,monitoring.enabled=true,monitoring.existingSecret=b": "monitoring.existingCertificate is empty",
     "user=0": "user",
     "archive.to=/archive": "archive",
     "archive.to=s3://bucket/folder": "archive.existingSecret is empty",
@@ -70,11 +75,19 @@ def check_restore_values() -> None:
         require(f"name: quorate-restored-{record}" in objects, "a cluster would repeat its restore")
 
 
-def check_monitoring(cluster: Cluster) -> None:
+def certificate_of_prometheus(cluster: Cluster, tls: Json) -> Path | None:
+    if "cert" not in tls:
+        return None
+    for name, reference in (("tls.crt", tls["cert"]["secret"]), ("tls.key", tls["keySecret"])):
+        (cluster.folder / name).write_text(cluster.nodes.data("secrets", reference["name"])[reference["key"]])
+    return cluster.folder
+
+
+def check_monitoring(cluster: Cluster, *more: str) -> None:
     """Reads the metrics as the ServiceMonitor says, and lets Prometheus check the alerts."""
     cluster.connect().ask("ACL SETUSER prometheus on >secret +info")
     cluster.create_secret("prometheus", {"username": "prometheus", "password": "secret"})
-    cluster.follow_guide(UPGRADE, "--set=monitoring.enabled=true,monitoring.existingSecret=prometheus")
+    cluster.follow_guide(UPGRADE, "--set=monitoring.enabled=true,monitoring.existingSecret=prometheus", *more)
     monitor = cluster.get("servicemonitor/quorate")["spec"]
     (endpoint,) = monitor["endpoints"]
     selector = ",".join(f"{label}={value}" for label, value in monitor["selector"]["matchLabels"].items())
@@ -83,12 +96,13 @@ def check_monitoring(cluster: Cluster) -> None:
     references = [endpoint["tlsConfig"]["ca"]["secret"], *(endpoint["basicAuth"][key] for key in ("username", "password"))]
     authority, user, password = (cluster.nodes.data("secrets", it["name"])[it["key"]] for it in references)
     login = {"Authorization": "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()}
+    certificate = certificate_of_prometheus(cluster, endpoint["tlsConfig"])
     targets = cluster.services.endpoints(service["metadata"]["name"])
     require(len(targets) == 3, f"Prometheus would read {len(targets)} machines")
     for target in targets:
         connection = http.client.HTTPConnection(target["addresses"][0], port)
         stream = socket.create_connection((connection.host, port), timeout=10)
-        connection.sock = encrypt(stream, authority, endpoint["tlsConfig"]["serverName"])
+        connection.sock = encrypt(stream, authority, endpoint["tlsConfig"]["serverName"], certificate)
         connection.request("GET", endpoint["path"], headers=login)
         require(b"quorate_leader" in connection.getresponse().read(), f"{target['hostname']} gives no metrics")
     alerts = cluster.get("prometheusrule/quorate")["spec"]

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 
 from harness.client import Client
 from harness.steps import require, wait_until
@@ -20,10 +21,12 @@ WRITE_EVERY = 0.02
 CLONE_NEWNET = 0x40000000
 
 
-def encrypt(stream: socket.socket, authority: str, name: str) -> ssl.SSLSocket:
-    """Verifies the server as strictly as Python does from version 3.13 on."""
+def encrypt(stream: socket.socket, authority: str, name: str, certificate: Path | None = None) -> ssl.SSLSocket:
+    """Verifies the server as strictly as Python does from version 3.13 on. `certificate` has tls.crt and tls.key."""
     context = ssl.create_default_context(cadata=authority)
     context.verify_flags |= ssl.VERIFY_X509_STRICT
+    if certificate:
+        context.load_cert_chain(certificate / "tls.crt", certificate / "tls.key")
     return context.wrap_socket(stream, server_hostname=name)
 
 

@@ -41,6 +41,8 @@ class Cluster:
         self.writers: list[Writer] = []
         self.longest_pauses: dict[str, float] = {}
         self.authority = self.password = ""
+        # The directory with the certificate that the clients of the test show.
+        self.certificate: Path | None = None
 
     @contextlib.contextmanager
     def step(self, what: str) -> Iterator[None]:
@@ -120,6 +122,12 @@ class Cluster:
     def create_secret(self, name: str, data: dict[str, str]) -> None:
         self.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data})
 
+    def create_keys(self) -> None:
+        """Creates the secret `keys`, for the value `existingSecret`."""
+        files = self.folder / "files"
+        run(self.image.files / "usr/bin/quorate", "init", "unused", "--out", files)
+        self.create_secret("keys", {name: (files / name).read_text() for name in ("cluster.key", "ca.crt", "admin-password")})
+
     def use_secret(self, name: str, password: str = "admin-password") -> None:
         """Takes the authority and the password of `admin` from this secret."""
         data = self.nodes.data("secrets", name)
@@ -130,7 +138,7 @@ class Cluster:
         address = address or self.services.address_of(f"quorate.{DOMAIN}")
         if address is None:
             raise OSError("the service has no address")
-        client = Client(encrypt(socket.create_connection((address, 6379), timeout=10), self.authority, name))
+        client = Client(encrypt(socket.create_connection((address, 6379), timeout=10), self.authority, name, self.certificate))
         client.ask(f"AUTH admin {self.password}")
         return client
 

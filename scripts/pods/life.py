@@ -43,7 +43,7 @@ def check_placement(cluster: Cluster, count: int, groups: int) -> None:
 def check_security(cluster: Cluster) -> None:
     """A client without TLS is refused, and so is a client without a password."""
     plain, other = (socket.create_connection((cluster.pod("quorate-1").network.address, 6379), timeout=10) for _ in range(2))
-    encrypted = encrypt(other, cluster.authority, SERVICE_NAME)
+    encrypted = encrypt(other, cluster.authority, SERVICE_NAME, cluster.certificate)
     for stream, command, reason in ((plain, f"AUTH admin {cluster.password}", "TLS"), (encrypted, "GET key", "NOAUTH")):
         with stream:
             stream.sendall(f"{command}\r\n".encode())
@@ -51,12 +51,12 @@ def check_security(cluster: Cluster) -> None:
         require(reply.startswith("-") and reason in reply, f"a client must be refused with {reason}, but gets {reply!r}")
 
 
-def install_with_archive(cluster: Cluster, groups: int, *more: str) -> None:
+def install_with_archive(cluster: Cluster, groups: int, *more: str, secret: str = "quorate") -> None:
     """Installs three machines with these further arguments, and an archive on a volume."""
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     cluster.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "archives"}, "spec": claim})
     cluster.follow_guide(INSTALL, f"--set=groups={groups},archive.existingClaim=archives,archive.to=first", *more)
-    cluster.use_secret("quorate")
+    cluster.use_secret(secret)
     check_placement(cluster, 3, groups)
     check_security(cluster)
     cluster.follow_guide("helm test quorate")
