@@ -10,6 +10,7 @@ use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::users::UserChange;
 
 use super::PATIENCE;
+use crate::checks::effects::Effects;
 use crate::invariants::{Violation, violation};
 use crate::world::prng::Prng;
 use crate::world::schedule::Micros;
@@ -125,7 +126,7 @@ impl Administrators {
     }
 
     fn check(&self, world: &World) -> Result<(), Violation> {
-        let Some(machine) = world.effects().map(|effects| effects.machine()) else { return Ok(()) };
+        let Some(machine) = world.effects().map(Effects::machine) else { return Ok(()) };
         let users = machine.users();
         let owners = users.iter().filter(|(_, user)| user.named_databases().contains(DATABASE)).count();
         if owners > 1 {

@@ -138,7 +138,7 @@ fn make_plan(
                 "the user {name} exists, and has other databases. Choose another name, or delete it with ACL DELUSER"
             )));
         };
-        let hashes = Vec::from_iter(user.passwords().iter().map(|hash| hash.to_string()));
+        let hashes = Vec::from_iter(user.passwords().iter().map(ToString::to_string));
         return Ok(Plan { database, hashes, is_repeated: true });
     }
     if lists.iter().any(|users| users.get(name).is_some()) {

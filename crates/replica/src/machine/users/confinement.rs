@@ -3,6 +3,7 @@
 use quorate_keyspace::{DatabaseSet, commands};
 
 use super::rules::RuleError;
+use super::selector::Selector;
 use super::{Action, USER_BYTES_MAX, User};
 
 impl User {
@@ -22,7 +23,7 @@ impl User {
 
     /// The databases that a rule `db=` of this user names.
     pub fn named_databases(&self) -> DatabaseSet {
-        let allowed = std::iter::once(&self.root).chain(&self.selectors).map(|it| it.databases());
+        let allowed = std::iter::once(&self.root).chain(&self.selectors).map(Selector::databases);
         allowed.filter(|databases| *databases != DatabaseSet::ALL).fold(DatabaseSet::NONE, DatabaseSet::and)
     }
 
