@@ -123,7 +123,7 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
     vec![
         gauge(
             "problem",
-            "1 while this server has the problem, otherwise 0. docs/guides/repair.md explains each kind",
+            "1 while this server has the problem, otherwise 0. docs/reference/problems.md explains each kind",
             Kind::ALL.iter().map(problem).collect(),
         ),
         one("leader", "1 if this server is the leader, otherwise 0", u64::from(status.role == Role::Leader)),
