@@ -8,7 +8,7 @@
 # From other machines, Prometheus also needs `scheme: https`, `tls_config: { ca_file: ca.crt }` and
 # `basic_auth: { username: prometheus, password_file: password }`.
 #
-# docs/guides/repair.md explains the problems.
+# docs/reference/problems.md explains the problems.
 groups:
   - name: quorate
     rules:

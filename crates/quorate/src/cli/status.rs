@@ -299,7 +299,7 @@ impl GroupStatus {
             Ok(Err(Failed { text, .. })) => Condition::Degraded
                 .because(format!("the cluster serves, but its leader does not answer: {text}")),
             Err(failed) if failed.text.starts_with("NOPERM") => Condition::Unknown.because(format!(
-                "{}. `quorate status` needs a user with +info, +dbsize and +members",
+                "{}. `quorate status` needs a user with +info, +dbsize and +members|list",
                 failed.text.trim_end_matches('.')
             )),
             Err(_) if let Some(refusal) = refusal_of_client(infos) => Condition::Unknown.because(refusal),

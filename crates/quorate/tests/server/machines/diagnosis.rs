@@ -147,7 +147,7 @@ fn one_group_has_the_same_diagnosis_and_its_servers_speak_of_machines() {
     keeps_its_interface(&fleet, 1, 0);
 
     // The permissions of version 0.3 are enough.
-    let user = ["ACL", "SETUSER", "watcher", "on", "nopass", "+info", "+dbsize", "+members"];
+    let user = ["ACL", "SETUSER", "watcher", "on", "nopass", "+info", "+dbsize", "+members|list"];
     assert_eq!(fleet.client(1).call(&user), ok());
     fleet.wipe(3);
     fleet.start([3]);
