@@ -13,7 +13,7 @@ macro_rules! kinds {
     ($($kind:ident = $name:literal, $endangers:literal;)*) => {
         /// The kinds of problems, the most important first.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[allow(missing_docs, reason = "docs/guides/repair.md explains them by their names")]
+        #[allow(missing_docs, reason = "docs/reference/problems.md explains them by their names")]
         pub enum Kind {
             $($kind,)*
         }

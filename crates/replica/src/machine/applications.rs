@@ -86,3 +86,21 @@ impl Machine {
         self.users.changes() == version
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_keyspace::EvictionPolicy;
+
+    use super::*;
+    use crate::machine::entry::{LoggedWrite, encode_write};
+
+    #[test]
+    fn the_encoding_in_the_log_never_changes() {
+        let limits = DatabaseLimits { bytes_max: 6, policy: Some(EvictionPolicy::NoEviction) };
+        let application =
+            Application { name: "a".into(), rules: vec!["on".into()], database: 5, limits, users_version: 7 };
+        let bytes = encode_write(&LoggedWrite::AddApplication(Box::new(application)));
+        let hexadecimal = String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
+        assert_eq!(hexadecimal, "2f050106000000000000000700000000000000010000006101000000020000006f6e");
+    }
+}

@@ -21,7 +21,7 @@ macro_rules! kinds {
     ($($kind:ident = $name:literal,)*) => {
         /// The kinds of problems that only the supervisors see.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[allow(missing_docs, reason = "docs/guides/repair.md explains them by their names")]
+        #[allow(missing_docs, reason = "docs/reference/problems.md explains them by their names")]
         pub enum MachineProblem {
             $($kind,)*
         }
