@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use quorate_client::blocking;
-use quorate_harness::Cluster;
+use quorate_harness::{Cluster, Dialogue};
 use redis::Commands as _;
 use rustix::process::Signal;
 
@@ -51,7 +51,7 @@ fn the_libraries_leave_a_frozen_server_behind_a_load_balancer() {
     assert_eq!(db.incr("rust", 1), Ok(2));
     let mut impatient = blocking::Redis::connect([&addresses[1]]).unwrap().retry_for(Duration::ZERO);
     assert_eq!(impatient.blpop("jobs", 33.0), Ok(redis::Value::Nil));
-    let [python, javascript] = programs.each_mut().map(|program| program.line());
+    let [python, javascript] = programs.each_mut().map(Dialogue::line);
     assert_eq!(python, "[2, 2, None, 'subscribe', None, None, None]");
     assert_eq!(javascript, r#"[2,null,"ready",null]"#);
     frozen.signal(Signal::CONT);
