@@ -111,8 +111,9 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         Err(Denied::Channel(channel)) => (Reason::Channel, channel),
     };
     let mut text = refusal(reason, &object, call.client.identity.name(), spec);
-    // A client whose URL names no database stays in database 0.
-    if reason == Reason::Database && object == b"0" && database_of(call.server, id) == 0 {
+    // A client selects the database of its URL, or else stays in database 0.
+    let is_of_url = || spec.name == "select" || object == b"0" && database_of(call.server, id) == 0;
+    if reason == Reason::Database && is_of_url() {
         text += ". Name the user's database at the end of the URL, or with SELECT";
     }
     call.note_denial(reason, object, call.client.identity.name());

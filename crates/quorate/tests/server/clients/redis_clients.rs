@@ -50,8 +50,7 @@ pub(crate) fn cluster_for_applications() -> Cluster {
     let mut client = cluster.server(0).client();
     client.call_all(&[
         "ACL SETUSER admin on >secret ~* &* +@all",
-        &application_user("default", "-@all resetkeys resetchannels"),
-        "ACL SETUSER default -function -script|flush",
+        &(application_user("default", "-@all resetkeys resetchannels") + " -function -script|flush"),
     ]);
     cluster
 }
