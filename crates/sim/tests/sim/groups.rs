@@ -54,6 +54,12 @@ fn a_read_of_all_groups_is_not_taken_for_an_overtaken_retry() {
     run(1_407_000_142, Setup::Splits).unwrap();
 }
 
+/// The model of the proxy dropped `SESSION CLOSE`, because it had to open a session of its own first.
+#[test]
+fn a_proxy_sends_the_last_command_of_a_client_that_has_left() {
+    run(1_500_310_100, Setup::Default).unwrap();
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {
