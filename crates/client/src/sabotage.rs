@@ -2,6 +2,8 @@
 
 use quorate_raft::sabotage::is_on;
 
+use crate::relay::Relay;
+
 /// The relay overlooks the subscriptions to sharded channels, so it takes a subscriber for an ordinary
 /// client.
 pub(crate) fn sharded_channels() -> Option<i64> {
@@ -42,6 +44,11 @@ pub(crate) fn server_failed() -> Option<()> {
 /// A client stays on a silent connection for as long as its address passes the health checks.
 pub(crate) fn note_silence() -> Option<bool> {
     is_on("balancer-hides-frozen-server").then_some(false)
+}
+
+/// A proxy keeps the socket of a worker that has left, because commands wait behind its blocking command.
+pub(crate) fn may_hang_up(relay: &Relay) -> Option<bool> {
+    is_on("leaving-waits-for-room").then(|| relay.has_sent_all())
 }
 
 /// With parallel groups, the relay retries in a new session although later commands have run in other groups.

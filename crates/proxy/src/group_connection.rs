@@ -384,10 +384,10 @@ impl GroupConnection {
         }
         match link.write(&mut self.out.server, context) {
             Ok(()) if must_tell => {
-                link.say_farewell(
-                    is_last && self.relay.has_sent_all() && self.out.server.is_empty(),
-                    context,
-                );
+                // On a virtual connection, the server has already heard that the client has left.
+                let is_done =
+                    if link.is_virtual() { self.relay.has_sent_all() } else { self.relay.may_hang_up() };
+                link.say_farewell(is_last && is_done && self.out.server.is_empty(), context);
             }
             Err(ending) if !has_more => self.lose(ending),
             Ok(()) | Err(_) => {}

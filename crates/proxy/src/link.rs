@@ -125,6 +125,10 @@ impl Link {
         Ok(())
     }
 
+    pub(crate) fn is_virtual(&self) -> bool {
+        matches!(self.transport, Transport::Virtual(_))
+    }
+
     /// Tells the server that the client has left, as early as the transport can. `has_sent_all` means that no
     /// further command follows.
     pub(crate) fn say_farewell(&mut self, has_sent_all: bool, context: &mut Context<'_>) {

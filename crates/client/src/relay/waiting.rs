@@ -24,6 +24,14 @@ impl Relay {
         }
     }
 
+    /// Whether the caller may close the sending side of a socket whose client has left. The commands behind a
+    /// blocking command may wait for room, and the server must not take an element for that client meanwhile.
+    #[must_use]
+    pub fn may_hang_up(&self) -> bool {
+        sabotage!(may_hang_up(self));
+        self.has_sent_all() || self.awaited().is_some_and(Request::waits)
+    }
+
     /// Whether the relay expects a reply or a message. That may take long, but the caller must check the
     /// health of a silent server.
     #[must_use]

@@ -60,6 +60,12 @@ fn a_proxy_sends_the_last_command_of_a_client_that_has_left() {
     run(1_500_310_100, Setup::Default).unwrap();
 }
 
+/// Its server shares no connections, and the proxy had no room for the commands behind `BLPOP`.
+#[test]
+fn a_worker_that_has_left_takes_no_job_from_an_older_server() {
+    run(1_500_310_008, Setup::Default).unwrap();
+}
+
 fn passes(setup: Setup, count: u64) {
     let seeds = holds(numbered(1..=count), |seed| run(seed, setup));
     for scenario in 0..seeds[0].len() {

@@ -47,12 +47,12 @@ impl GroupConnection {
 
     /// Tells the server that the client has left. Returns whether the group connection stays until the server
     /// has closed it, because commands in a virtual connection are not sent, or have no answer. Like the real
-    /// proxy, a connection with a socket of its own stays until it has sent all commands.
+    /// proxy, a connection with a socket of its own stays until the relay may hang up.
     pub(super) fn leave(&self, network: &mut Network) -> bool {
         let is_done = self.uplink.relay.is_idle() && self.uplink.out.server.is_empty();
         let link = self.uplink.virtual_link().filter(|_| !is_done);
         link.map(|(at, id)| network.sharing.multiplexer(at).leave(id)).is_some()
-            || !is_done && self.uplink.peer().is_some() && !self.uplink.relay.has_sent_all()
+            || !is_done && self.uplink.peer().is_some() && !self.uplink.relay.may_hang_up()
     }
 
     /// Reads, connects and sends as far as possible. Returns the replies for the client.

@@ -45,6 +45,8 @@ bugs! {
     "loss-blamed-on-command": Groups(outages::run_shared), seed 14;
     /// a worker that has left takes a job, because that news waits behind its commands
     "leaving-waits-for-credit": Groups(outages::run_shared), seed 2;
+    /// with a server that shares no connections, a worker that has left takes a job
+    "leaving-waits-for-room": Groups(outages::run_shared), seed 1_500_310_008;
     /// a worker that has left takes a job, because the server has not read all its commands
     "present-while-unread": Groups(outages::run_shared), seed 1;
     /// a virtual connection hangs after some time
