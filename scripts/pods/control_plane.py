@@ -37,7 +37,8 @@ class ControlPlane:
         settings = self.write_settings()
         common = [f"--kubeconfig={settings}", "--leader-elect=false", "--secure-port=0"]
         self.start("kube-controller-manager", *common, f"--controllers={CONTROLLERS}", "--pvclaimbinder-sync-period=2s")
-        self.start("kube-scheduler", *common)
+        # The scheduler can miss that a pod's volume was bound. By default, it then looks again only after five minutes.
+        self.start("kube-scheduler", *common, "--pod-max-in-unschedulable-pods-duration=10s")
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         self.ask("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
         annotations = {"storageclass.kubernetes.io/is-default-class": "true"}
