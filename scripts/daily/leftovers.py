@@ -68,7 +68,9 @@ def take_census(installation: Installation) -> Census:
         "archiver": [installation.backups.archiver.child.pid],
     }
     links = connections_at(installation.fleet.first.port + SUPERVISOR_OFFSET)
-    files = Counter(LINKS if name in links else f"open files of the {kind}" for kind, own in pids.items() for name in open_files(own))
+    # The static binary opens /dev/urandom when it first needs a random number, and keeps it open.
+    opened = [(kind, name) for kind, own in pids.items() for name in open_files(own) if name != "/dev/urandom"]
+    files = Counter(LINKS if name in links else f"open files of the {kind}" for kind, name in opened)
     infos = [server.info("default") for server in installation.servers()]
     return {"servers": len(infos)} | {name: sum(int(info[field]) for info in infos) for name, field in FIELDS.items()} | {LINKS: 0} | files
 
