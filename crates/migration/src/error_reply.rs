@@ -7,6 +7,8 @@ use quorate_client::pipeline::Unanswered;
 pub(crate) enum ErrorClass {
     /// The cluster has closed the session.
     SessionExpired,
+    /// The cluster belongs to another import ([`Overtaken`]).
+    Overtaken,
     /// The cluster has forgotten changes that a reader of its feed has not seen.
     ChangesLost,
     /// The user lacks a permission.
@@ -33,6 +35,8 @@ impl ErrorClass {
     pub(crate) fn of(error: &anyhow::Error) -> Option<Self> {
         if let Some(refusal) = error.downcast_ref::<ErrorReply>() {
             return refusal.class;
+        } else if error.is::<Overtaken>() {
+            return Some(Self::Overtaken);
         }
         match error.downcast_ref()? {
             Unanswered::Refused(reply) => Self::of_reply(&String::from_utf8_lossy(reply)),
@@ -47,6 +51,16 @@ impl ErrorClass {
         let found = MARKS.iter().filter_map(|(mark, class)| Some((reply.find(mark)?, *class)));
         found.min_by_key(|(place, _)| *place).map(|(_, class)| class)
     }
+}
+
+/// The error when another import has superseded this import, or has ended it.
+#[derive(Debug, thiserror::Error)]
+#[error("another import has taken over")]
+pub(crate) struct Overtaken;
+
+/// Appends a text to an error, which keeps its class.
+pub(crate) fn followed_by(error: &anyhow::Error, text: &str) -> anyhow::Error {
+    ErrorReply { class: ErrorClass::of(error), message: format!("{error:#}{text}") }.into()
 }
 
 /// An error reply of the cluster or of the source.
@@ -105,5 +119,13 @@ mod tests {
         assert_eq!(ErrorClass::of(&anyhow::anyhow!("the key CROSSSLOT is too large")), None);
         let refusal = ErrorReply::new("NOPERM:6379", "GET", b"ERR no").with_advice(". Try again");
         assert_eq!((refusal.class, &*refusal.message), (None, "NOPERM:6379 refuses GET: ERR no. Try again"));
+    }
+
+    #[test]
+    fn an_import_is_overtaken_only_by_the_error_and_not_by_its_text() {
+        let error = followed_by(&anyhow::Error::new(Overtaken).context("group 2"), ". Try again");
+        assert_eq!(error.to_string(), "group 2: another import has taken over. Try again");
+        assert_eq!(ErrorClass::of(&error), Some(ErrorClass::Overtaken));
+        assert_eq!(class(&format!("ERR no key '{Overtaken}'")), None);
     }
 }

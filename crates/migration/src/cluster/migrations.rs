@@ -13,11 +13,9 @@ use quorate_resp::Frame;
 
 use super::connection::Cluster;
 use crate::Target;
+use crate::error_reply::Overtaken;
 use crate::keys::error_in;
 use crate::source::server::text;
-
-/// The error when another import has superseded this import, or has ended it.
-pub(crate) const OVERTAKEN: &str = "another import has taken over";
 
 /// The arguments of `IMPORT MOVE` that let a session write for a run of a live migration.
 pub(crate) type Membership = [String; 6];
@@ -144,7 +142,7 @@ pub(super) async fn join_run(
         bail!("{text}");
     }
     if import.is_some_and(|[.., run, _, _]| !has_run(&answers[1], run)) {
-        bail!("{OVERTAKEN}");
+        bail!(Overtaken);
     }
     Ok(cluster)
 }

@@ -13,11 +13,11 @@ use quorate_resp::{Frame, encode_command};
 use tokio::runtime::{Builder, Runtime};
 
 use super::connection::Cluster;
-use super::migrations::{Membership, OVERTAKEN, join_run};
+use super::migrations::{Membership, join_run};
 use super::record::{RECORD, Record, RecordPlace};
 use super::route::{Route, group_of};
 use crate::Target;
-use crate::error_reply::{ErrorClass, ErrorReply};
+use crate::error_reply::{ErrorClass, ErrorReply, Overtaken, followed_by};
 use crate::keys::{Name, Pieces, Scan, Words, encoded, error_in, select};
 use crate::source::server::text;
 use crate::source::share::Share;
@@ -112,7 +112,10 @@ impl Writer {
         let result = result.map_err(|error| {
             let has_ended = self.is_enrolled() && ErrorClass::of(&error) == Some(ErrorClass::SessionExpired);
             if has_ended {
-                anyhow!("{OVERTAKEN}, or this import was idle for longer than the TTL of its session")
+                followed_by(
+                    &Overtaken.into(),
+                    ", or this import was idle for longer than the TTL of its session",
+                )
             } else {
                 error
             }

@@ -5,14 +5,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use quorate_basis::progress::Progress;
 use quorate_cutover::{Act, Answer, Command, Phase, Run};
 
 use super::executor::{Executor, used_databases};
 use crate::cluster::groups::Runner;
 use crate::cluster::keepalive::Keepalive;
-use crate::cluster::migrations::{Known, OVERTAKEN, Trouble, change, join};
+use crate::cluster::migrations::{Known, Trouble, change, join};
+use crate::error_reply::Overtaken;
 use crate::source::control::PAUSE;
 use crate::source::server::Questions;
 use crate::{complain, pause};
@@ -95,7 +96,7 @@ impl Executor<'_> {
         let found = self.step(&["LOOK"])?;
         let found = self.note(found)?;
         if self.continues.is_some_and(|run| found.as_ref().is_none_or(|known| known.it.run != run)) {
-            return Err(anyhow!("{OVERTAKEN}").into());
+            return Err(Overtaken.into());
         }
         if self.command == (Command::Switch { source_is_lost: true }) {
             self.check_all_lost()?;

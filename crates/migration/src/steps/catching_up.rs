@@ -13,8 +13,8 @@ use super::follower::Follower;
 use super::scan::copy_libraries;
 use super::users::update_users;
 use crate::cluster::keepalive::Keepalive;
-use crate::cluster::migrations::OVERTAKEN;
 use crate::complain;
+use crate::error_reply::Overtaken;
 use crate::source::control::PAUSE;
 use crate::source::server::Questions;
 
@@ -100,7 +100,7 @@ impl Executor<'_> {
         loop {
             step_all(&mut self.followers)?;
             if self.keepalive.as_ref().is_some_and(Keepalive::is_superseded) {
-                bail!("{OVERTAKEN}");
+                bail!(Overtaken);
             }
             // No stream shows that an empty slot has moved, or that a silent master was replaced.
             if checked.elapsed() >= CHECK_EVERY {

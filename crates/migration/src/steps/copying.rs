@@ -25,6 +25,7 @@ use super::users::{SourceUsers, copy_users, level_of};
 use crate::cluster::load::{self, Items};
 use crate::cluster::record::{PART, Record, RecordPlace};
 use crate::databases::{bit, databases_in};
+use crate::error_reply::followed_by;
 use crate::keys::Name;
 use crate::source::at_once::try_at_once;
 use crate::source::events::Events;
@@ -176,9 +177,10 @@ impl<'a> Executor<'a> {
             copy_indexes(&wanted, self.writer, self.databases())
         });
         match copied {
-            Err(why) if are_required => bail!(
-                "{why:#}. Run the same command again when that is solved. To take over without all search indexes, add --accept-differences"
-            ),
+            Err(why) if are_required => bail!(followed_by(
+                &why,
+                ". Run the same command again when that is solved. To take over without all search indexes, add --accept-differences"
+            )),
             Err(why) => complain(&format!("not all search indexes are copied: {why:#}")),
             Ok(()) => {}
         }

@@ -9,9 +9,9 @@ use anyhow::bail;
 use quorate_resp::Frame;
 
 use super::changed::Changed;
-use crate::cluster::migrations::OVERTAKEN;
 use crate::cluster::record::{Record, RecordPlace};
 use crate::cluster::writer::Writer;
+use crate::error_reply::Overtaken;
 use crate::keys::Name;
 use crate::source::events::Events;
 use crate::source::replication_spool::ReplicationSpool;
@@ -69,7 +69,7 @@ impl Stored {
 
     pub(super) fn check(&self, found: Option<&Frame>) -> anyhow::Result<()> {
         let is_ours = found.and_then(Frame::as_text).is_some_and(|text| **text == *self.text.as_bytes());
-        if is_ours { Ok(()) } else { bail!("{OVERTAKEN}") }
+        if is_ours { Ok(()) } else { bail!(Overtaken) }
     }
 }
 

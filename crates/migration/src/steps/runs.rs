@@ -3,6 +3,8 @@
 //!
 //! A *run* is one execution of `quorate import` or `quorate export`.
 
+use std::collections::HashMap;
+
 use anyhow::{Context as _, bail};
 use quorate_basis::wording::utc;
 use quorate_cutover::{Command, Ending, Migration, Phase, Run};
@@ -11,9 +13,10 @@ use super::executor::Executor;
 use super::live_migration::{Exporter, LiveMigration, servers_in};
 use super::receiving::Spooled;
 use crate::cluster::groups::Runner;
-use crate::cluster::migrations::{OVERTAKEN, Trouble};
+use crate::cluster::migrations::Trouble;
 use crate::cluster::writer::Writer;
 use crate::databases::{bit, databases_in, named, sizes};
+use crate::error_reply::ErrorClass;
 use crate::source::at_once::at_once;
 use crate::source::control::{Closing, SourceControl};
 use crate::source::sentinels::{NotWatched, Sentinels};
@@ -83,19 +86,12 @@ impl LiveMigration<'_> {
             }
         }
         let mut run = Run::new(command, getrandom::u64().context("no random numbers")? >> 1);
-        let ending = loop {
-            match run.next_act() {
-                Err(ending) => break ending,
-                Ok(act) => match sides.perform(&run, act) {
-                    Ok(answer) => run.answered(answer),
-                    Err(Trouble { why, is_open }) => run.failed(format!("{why:#}"), is_open),
-                },
-            }
-        };
+        let (ending, class) = perform_all(&mut run, &mut sides);
+        let is_overtaken = class == Some(ErrorClass::Overtaken);
         let has_joined = sides.keepalive.is_some() || continues.is_some();
         if command == Command::Import && has_joined && !matches!(ending, Ending::TakenOver { .. }) {
             // The streams would be spooled for as long as the cutover takes.
-            if is_overtaken(&ending) {
+            if is_overtaken {
                 (sides.followers, sides.streams, sides.spooled) = Default::default();
             }
             sides.keepalive = None;
@@ -104,8 +100,7 @@ impl LiveMigration<'_> {
                 return Ok((result, None));
             }
         }
-        let result = self.say(command, &ending, run.state(), &mut sides);
-        let is_overtaken = is_overtaken(&ending);
+        let result = self.say(command, (&ending, class), run.state(), &mut sides);
         let (Command::Import, Ending::Failed(why), Some(nodes)) = (command, ending, sides.nodes.take())
         else {
             return Ok((result, None));
@@ -122,7 +117,7 @@ impl LiveMigration<'_> {
     fn say(
         &self,
         command: Command,
-        ending: &Ending,
+        (ending, class): (&Ending, Option<ErrorClass>),
         now: Option<&Migration>,
         sides: &mut Executor<'_>,
     ) -> Result<(), Failed> {
@@ -184,12 +179,14 @@ impl LiveMigration<'_> {
             Ending::NotReplaced => no(format!("the cluster has not taken the place of {source}")),
             Ending::Overtaken => no("another command has taken the place of this one".to_owned()),
             // This run no longer knows the phase.
-            Ending::Failed(why) if is_overtaken(ending) => {
+            Ending::Failed(why) if class == Some(ErrorClass::Overtaken) => {
                 no(format!("{why}. The import with `--status` shows which side accepts writes"))
             }
             Ending::Failed(why) => {
-                let copy = now.filter(|_| !matches!(command, Command::Abort { .. }));
-                no(format!("{why}. {source} continues as before{}", self.left_closed(why, copy, sides.run)))
+                // Another run may have closed the session of this run, which then no longer knows the phase.
+                let knows_phase = class != Some(ErrorClass::SessionExpired);
+                let copy = now.filter(|_| knows_phase && !matches!(command, Command::Abort { .. }));
+                no(format!("{why}. {source} continues as before{}", self.left_closed(copy, sides.run)))
             }
             Ending::Closed(why) => Err(Failed::unknown(format!(
                 "{why}. Perhaps neither side accepts writes now: run the same command again"
@@ -220,10 +217,8 @@ impl LiveMigration<'_> {
 
     /// The text that tells the user which databases still refuse writes after a failed import, and how to
     /// open them. Empty if there are no such databases.
-    fn left_closed(&self, why: &str, now: Option<&Migration>, run: u64) -> String {
-        // Another run may have closed the session of this run, which then no longer knows the phase.
-        let is_overtaken = why.contains("SESSIONEXPIRED");
-        let is_left = |now: &&Migration| now.run == run && now.phase < Phase::TakenOver && !is_overtaken;
+    fn left_closed(&self, now: Option<&Migration>, run: u64) -> String {
+        let is_left = |now: &&Migration| now.run == run && now.phase < Phase::TakenOver;
         let Some(now) = now.filter(is_left) else { return String::new() };
         let scan = if self.scans && !self.is_quorate { " --scan" } else { "" };
         format!(
@@ -249,9 +244,27 @@ impl LiveMigration<'_> {
     }
 }
 
-/// Whether the run has failed because the cluster has refused it as superseded.
-fn is_overtaken(ending: &Ending) -> bool {
-    matches!(ending, Ending::Failed(why) if why.contains(OVERTAKEN))
+/// Performs the acts of a run until it ends. If the run fails, also returns the class of that error.
+fn perform_all(run: &mut Run, sides: &mut Executor<'_>) -> (Ending, Option<ErrorClass>) {
+    // A run can overcome an error, or end with an earlier one. It names the error by its message.
+    let mut classes = HashMap::new();
+    loop {
+        match run.next_act() {
+            Err(Ending::Failed(why)) => {
+                let class = classes.remove(&why).flatten();
+                return (Ending::Failed(why), class);
+            }
+            Err(ending) => return (ending, None),
+            Ok(act) => match sides.perform(run, act) {
+                Ok(answer) => run.answered(answer),
+                Err(Trouble { why, is_open }) => {
+                    let message = format!("{why:#}");
+                    classes.insert(message.clone(), ErrorClass::of(&why));
+                    run.failed(message, is_open);
+                }
+            },
+        }
+    }
 }
 
 /// `export --switch`: migrates back, so that the source takes over from the cluster. `exporter` serves the

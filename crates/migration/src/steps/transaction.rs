@@ -8,9 +8,9 @@ use bytes::Bytes;
 use quorate_resp::Frame;
 
 use super::follower::{Follower, Stored};
-use crate::cluster::migrations::OVERTAKEN;
 use crate::cluster::record::{RECORD, Record};
 use crate::cluster::route::Route;
+use crate::error_reply::Overtaken;
 use crate::keys::{Words, encoded};
 
 /// A script that runs a command in another database.
@@ -164,7 +164,7 @@ impl Follower<'_> {
             let is_refused =
                 |answer: &Frame| matches!(answer, Frame::Error(text) if text.starts_with(b"READONLY"));
             if done.iter().any(is_refused) {
-                bail!("{OVERTAKEN}");
+                bail!(Overtaken);
             }
             self.stored[group] = Stored::new(next);
             self.stored[group].check(Some(record))?;

@@ -15,8 +15,8 @@ use quorate_replica::machine::users::{RuleError, Users, joined, level_of_rules};
 use quorate_resp::Frame;
 
 use super::live_migration::LiveMigration;
-use crate::cluster::migrations::OVERTAKEN;
 use crate::cluster::writer::Writer;
+use crate::error_reply::Overtaken;
 use crate::server_connection::Info;
 use crate::source::server::{Questions, Source, text};
 use crate::{LOGIN, complain, print};
@@ -185,7 +185,7 @@ fn copied_users(writer: &Writer) -> anyhow::Result<Vec<UserVersions>> {
     let of_group = |group| {
         let moves = writer.step(group, &["LOOK"]).map_err(|trouble| trouble.why)?;
         let own = moves.into_iter().find(|known| known.it.number == now.number && known.it.run == run);
-        Ok(own.context(OVERTAKEN)?.users)
+        Ok(own.ok_or(Overtaken)?.users)
     };
     (0..writer.count()).map(of_group).collect()
 }
@@ -237,7 +237,7 @@ fn send_user(
     if let Frame::Error(why) = &answer {
         return Ok(Err(String::from_utf8_lossy(why).into_owned()));
     }
-    if answer == Frame::Null { bail!("{OVERTAKEN}") } else { Ok(Ok(())) }
+    if answer == Frame::Null { bail!(Overtaken) } else { Ok(Ok(())) }
 }
 
 /// Writes the users with `ACL SETUSER`, for a cluster whose format level cannot fence such writes.
