@@ -415,12 +415,14 @@ class Connection extends Duplex {
     const { relay, limit } = this;
     // After `MONITOR`, the relay can neither send a command of its own nor continue elsewhere.
     if (relay.passesEverything || !limit.noteSilence(isBlocked(relay))) return false;
-    // A subscriber would lose messages with its connection, so the connection is tested first.
-    if (relay.ping()) {
+    // Messages and a cache would be lost with the connection, so the connection is tested first.
+    if ((relay.isSubscribed || relay.caches) && relay.ping()) {
       limit.restart();
       this.step();
       return false;
     }
+    // Without that test, a subscriber cannot tell a quiet channel from a frozen server.
+    if (relay.isSubscribed && isBlocked(relay)) return false;
     // This is no failure, because the command may just take long.
     this.close();
     relay.lost(false);

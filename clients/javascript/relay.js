@@ -247,12 +247,13 @@ class Relay {
   }
 
   /**
-   * Sends a subscriber's `PING`, whose reply the client does not get. Returns `false` if that would disturb the
-   * client's commands.
+   * Sends a `PING` whose reply the client does not get. Returns `false` if that would disturb the client's
+   * commands.
    */
   ping() {
     const { replyMode } = this;
-    if (!this.isSubscribed || !this.isIdle || this.isSaved || this.clientTransaction !== ClientTransaction.NONE) return false;
+    if (!this.isIdle || this.isSaved || this.cachesNext || this.clientTransaction !== ClientTransaction.NONE) return false;
+    this.wasIdle();
     this.replyMode = ReplyMode.OFF;
     this.command(encode(["PING"]));
     this.replyMode = replyMode;

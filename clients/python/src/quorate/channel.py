@@ -192,7 +192,7 @@ class Channel:
     @property
     def is_clean(self) -> bool:
         """Whether no answer is missing, and none is left over."""
-        return not self._is_closed and self.relay.is_idle and not self._inbox
+        return not (self._is_closed or self.relay.owes_answer or self._inbox)
 
     def continue_session(self, state: str) -> None:
         """Calls `Relay.continue_session`, and waits until the server accepts or refuses the
@@ -229,7 +229,7 @@ class Channel:
         deadline = None if self._timeout is None else time.monotonic() + self._timeout
         while True:
             with self._lock:
-                is_owed = not self.relay.is_idle
+                is_owed = self.relay.owes_answer
                 is_left = is_owed or self._inbox and not self._has_message
                 if self._timeout == 0 and is_left and not self._is_subscriber:
                     # A reply was left unread, because a command was interrupted.

@@ -75,15 +75,16 @@ class Relay(RelayState):
             self._accept(data, count, effect)
 
     def ping(self) -> bool:
-        """Sends a subscriber's `PING`, whose reply the client does not get. Returns `False` if that
-        would disturb the client's commands.
+        """Sends a `PING` whose reply the client does not get. Returns `False` if that would disturb
+        the client's commands.
         """
-        is_free = self.is_idle and not self.is_saved and self.client_transaction is ClientTransaction.NONE
-        if not (self.is_subscribed and is_free):
+        is_free = self.is_idle and not (self.is_saved or self.caches_next or self.has_missed_messages)
+        if not is_free or self.client_transaction is not ClientTransaction.NONE:
             return False
+        self.was_idle()
         mode, self.reply_mode = self.reply_mode, ReplyMode.OFF
         self.command(b"*1\r\n$4\r\nPING\r\n")
-        self.reply_mode = mode
+        self.reply_mode, self.own_ping = mode, self.commands[-1]
         return True
 
     def _accept(self, data: bytes, count: int, effect: Effect) -> None:

@@ -21,7 +21,6 @@ from .frames import NotRedis
 from .health import Condition, is_blocked
 from .relay import Relay
 from .reply import Answer, NoReply
-from .state import ConnectionState
 from .time_limit import TimeLimit
 
 # A command may take any time. But after this many seconds of silence, the client runs a health
@@ -320,14 +319,14 @@ class Attempts:
 
     def _is_stalled(self, relay: Relay) -> bool:
         # After `MONITOR`, the relay can neither send a command of its own nor continue elsewhere.
-        is_monitor = relay.state is ConnectionState.AWAITING_MESSAGES and relay.has_first_reply
-        if is_monitor or not self.limit.note_silence(is_blocked(relay)):
+        if relay.passes_everything or not self.limit.note_silence(is_blocked(relay)):
             return False
-        # A subscriber would lose messages with its connection, so the connection is tested first.
-        if relay.ping():
+        # Messages and a cache would be lost with the connection, so the connection is tested first.
+        if (relay.is_subscribed or relay.caches) and relay.ping():
             self.limit.restart()
             return False
-        return True
+        # Without that test, a subscriber cannot tell a quiet channel from a frozen server.
+        return not (relay.is_subscribed and is_blocked(relay))
 
     def _explain(self, reason: object) -> None:
         self.reason = str(reason) or type(reason).__name__

@@ -193,6 +193,8 @@ class RelayState:
         self.client_transaction = ClientTransaction.NONE
         self.reply_mode = ReplyMode.ON
         self.is_over = False
+        # The latest `PING` with which the relay has tested its connection.
+        self.own_ping: Command | None = None
         # The remaining fields belong to `read_order`.
         self.storing = Storing.UNKNOWN
         # The last `SESSION USE` had `STORED`.
@@ -234,6 +236,11 @@ class RelayState:
     def is_idle(self) -> bool:
         """Whether every command has its answer."""
         return not self.commands or all(command.is_answered for command in self.commands)
+
+    @property
+    def owes_answer(self) -> bool:
+        """Whether a command of the client lacks its answer."""
+        return not self.is_idle and self.commands[-1] is not self.own_ping
 
     @property
     def is_listening(self) -> bool:

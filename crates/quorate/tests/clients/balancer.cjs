@@ -14,7 +14,11 @@ async function main() {
   const [subscriber, impatient] = [new Redis(healthy), new Redis(healthy, { retryFor: 0 })];
   assert.deepStrictEqual([await db.incr("node"), await worker.incr("node-worker")], [1, 1]);
   await Promise.all([frozen.subscribe("news"), subscriber.subscribe("news")]);
-  subscriber.on("close", () => assert.fail("the subscriber of a healthy server has lost its connection"));
+  const [saved, cache] = [impatient.continued(""), new Redis(healthy)];
+  await saved.state();
+  await Promise.all([saved.subscribe("news"), cache.client("tracking", "on")]);
+  for (const it of [subscriber, saved]) it.on("close", () => assert.fail("a subscriber of a healthy server has lost its connection"));
+  cache.stream.on("data", () => assert.fail("a client of a healthy server has lost its cache"));
   console.log("now");
   await once(process.stdin, "data");
   const replaced = once(frozen, "ready").then(() => "ready");

@@ -52,7 +52,7 @@ fn the_libraries_leave_a_frozen_server_behind_a_load_balancer() {
     let mut impatient = blocking::Redis::connect([&addresses[1]]).unwrap().retry_for(Duration::ZERO);
     assert_eq!(impatient.blpop("jobs", 33.0), Ok(redis::Value::Nil));
     let [python, javascript] = programs.each_mut().map(Dialogue::line);
-    assert_eq!(python, "[2, 2, None, 'subscribe', None, None, None]");
+    assert_eq!(python, "[2, 2, None, 'subscribe', None, None, None, None, None, None]");
     assert_eq!(javascript, r#"[2,null,"ready",null]"#);
     frozen.signal(Signal::CONT);
 }
