@@ -45,7 +45,7 @@ programs_of_part() {
         comparison) echo cargo-nextest make redis-server redis-server-8.8 valkey-server-9.1 ;;
         packaging) echo "${programs_of_tests[@]}" git python3-venv prometheus haproxy debootstrap ;;
         kubernetes) echo python3 python3-pip npm make git haproxy ip openssl pgrep prometheus kubernetes ;;
-        frameworks) echo "${programs_of_tests[@]}" ruby-sidekiq ;;
+        frameworks) echo "${programs_of_tests[@]}" ruby-sidekiq laravel symfony-messenger ;;
         scripts) echo python3 make git ;;
         day) echo python3 python3-pip make npm php php-redis ruby-sidekiq redis-py ioredis ;;
         faults) echo cargo-nextest make ip ;;

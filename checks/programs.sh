@@ -19,6 +19,10 @@ ioredis=$tools/ioredis-$ioredis_version
 # The flag --install sets this too.
 may_install=${CI:-false}
 
+has_php_library() {
+    php -r "exit((int) !stream_resolve_include_path('$1/autoload.php'));"
+}
+
 is_present() {
     case $1 in
         cargo-*) cargo "${1#cargo-}" --version ;;
@@ -26,7 +30,8 @@ is_present() {
         eslint) [ -x "$javascript_linter/node_modules/.bin/eslint" ] ;;
         ioredis) [ -d "$ioredis/node_modules/ioredis" ] ;;
         kubernetes) [ -x "$tools/kubernetes/bin/helm" ] ;;
-        php-predis) php -r 'exit((int) !stream_resolve_include_path("Predis/autoload.php"));' ;;
+        laravel) has_php_library Illuminate/Queue && has_php_library Illuminate/Redis ;;
+        php-predis) has_php_library Predis ;;
         php-redis) php -r 'exit((int) !extension_loaded("redis"));' ;;
         pip-and-npm-packages) [ -d "$target/tmp/clients" ] ;;
         python3-pip) python3 -m pip --version ;;
@@ -34,6 +39,7 @@ is_present() {
         redis-py) [ -d "$redis_py/redis" ] ;;
         ruby-*) ruby -e "require '${1#ruby-}'" ;;
         ruff-and-mypy) [ -x "$python_linters/bin/ruff" ] ;;
+        symfony-messenger) has_php_library Symfony/Component/Messenger/Bridge/Redis ;;
         *) command -v "$1" ;;
     esac >/dev/null 2>&1
 }
@@ -56,10 +62,12 @@ origin() {
         # Debian's redis-server is a link to a program of redis-tools.
         redis-server) echo debian_archive redis-server redis-tools ;;
         ip) echo debian iproute2 ;;
+        laravel) echo debian php-illuminate-queue php-illuminate-redis ;;
         mkfs.ext4) echo debian e2fsprogs ;;
         pgrep) echo debian procps ;;
         php) echo debian php-cli ;;
         redis-cli) echo debian redis-tools ;;
+        symfony-messenger) echo debian php-symfony-messenger php-symfony-redis-messenger ;;
         *) echo debian "$1" ;;
     esac
 }

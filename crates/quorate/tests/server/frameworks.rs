@@ -33,3 +33,10 @@ fn sidekiq() -> Command {
     sidekiq.arg(script("sidekiq.rb"));
     sidekiq
 }
+
+/// Laravel's queue and Symfony Messenger.
+fn php_queues() -> Command {
+    let mut php = Command::new("php");
+    php.arg(script("php_queues.php"));
+    php
+}

@@ -4,7 +4,9 @@ use std::process::Command;
 
 use quorate_harness::Server;
 
-use super::{NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, sidekiq};
+use super::{
+    NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, php_queues, sidekiq,
+};
 use crate::clients::redis_clients::cluster_for_applications;
 use crate::support::programs::{node, python, run_application};
 
@@ -46,6 +48,11 @@ fn rq_runs_unchanged() {
 #[test]
 fn bullmq_runs_unchanged() {
     run_unchanged(node(&NODE_STREAMS, "streamed.cjs"));
+}
+
+#[test]
+fn laravel_and_symfony_run_each_job_once() {
+    run_unchanged(php_queues());
 }
 
 #[test]

@@ -4,7 +4,9 @@ use std::process::Command;
 
 use quorate_harness::Machines;
 
-use super::{NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, sidekiq};
+use super::{
+    NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, php_queues, sidekiq,
+};
 use crate::sharding::cluster_ports::{lone_proxy, one_group, with_proxies};
 use crate::support::programs::{IOREDIS, NODE_REDIS, node, python, run, run_application};
 
@@ -53,6 +55,11 @@ fn bull_and_redlock_run_in_a_whole_database() {
 #[test]
 fn bullmq_runs_in_a_whole_database() {
     run_unchanged(node(&NODE_STREAMS, "streamed.cjs"));
+}
+
+#[test]
+fn laravel_and_symfony_run_in_a_whole_database() {
+    run_unchanged(php_queues());
 }
 
 #[test]
