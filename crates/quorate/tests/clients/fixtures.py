@@ -105,6 +105,19 @@ def test_the_url_survives_a_killed_and_a_frozen_leader(quorate_cluster):
     assert redis.from_url(f"redis://{quorate_cluster.addresses[frozen - 1]}").get("a") == b"3"
 
 
+def test_restarted_servers_answer_administrative_commands_at_once(quorate_cluster):
+    for _ in range(30):
+        leader = quorate_cluster.leader()
+        db = redis.from_url(f"redis://{quorate_cluster.addresses[leader - 1]}")
+        db.set("a", 1)
+        db.client_pause(600_000, all=False)
+        frozen = quorate_cluster.freeze(leader % 3 + 1)
+        quorate_cluster.kill(frozen % 3 + 1)
+        quorate_cluster.reset()
+        for address in quorate_cluster.addresses:
+            assert redis.from_url(f"redis://{address}").config_get("slowlog-max-len")
+
+
 def test_a_client_without_a_timeout_leaves_a_frozen_leader(quorate_cluster):
     db = client(quorate_cluster, 1, socket_timeout=None)
     db.set("a", 1)

@@ -35,7 +35,7 @@ pub(crate) fn node(packages: &[&str], file: &Path) -> String {
 
 #[test]
 fn the_fixtures_for_pytest_fail_and_reset_their_servers() {
-    assert_says(&pytest(&[], &script("fixtures.py")), &[" 13 passed"]);
+    assert_says(&pytest(&[], &script("fixtures.py")), &[" 14 passed"]);
 }
 
 #[test]
