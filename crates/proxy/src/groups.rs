@@ -350,7 +350,8 @@ impl Groups {
         let grace_end = Instant::now() + grace;
         let mut are_closed = true;
         self.all().iter().for_each(|group| sessions::close_spares(group, Duration::ZERO));
-        for group in self.all() {
+        // A closer can hear of a further group.
+        for group in (0..).map_while(|at| self.all().get(at)) {
             let outage = async {
                 sleep_until(grace_end).await;
                 // The sender is part of `group`.

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use quorate_keyspace::Sharding;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// Shared by all groups of a proxy.
 #[derive(Debug)]
@@ -14,12 +14,13 @@ pub(crate) struct KnownSharding {
     heard: watch::Sender<Option<Sharding>>,
     /// The number of groups that the proxy checks, and has told its clients about. It follows `heard`.
     in_use: AtomicU8,
+    has_grown: Notify,
 }
 
 impl KnownSharding {
     /// `groups` is the number of groups in the settings.
     pub(crate) fn new(groups: u8) -> Self {
-        Self { heard: watch::Sender::default(), in_use: AtomicU8::new(groups) }
+        Self { heard: watch::Sender::default(), in_use: AtomicU8::new(groups), has_grown: Notify::new() }
     }
 
     pub(crate) fn heard(&self) -> Option<Sharding> {
@@ -64,5 +65,18 @@ impl KnownSharding {
 
     pub(crate) fn use_groups(&self, groups: u8) {
         self.in_use.fetch_max(groups, Ordering::Release);
+        self.has_grown.notify_waiters();
+    }
+
+    /// Returns when the proxy uses all groups of which it has heard by now.
+    pub(crate) async fn await_use_of_all(&self) {
+        let heard = self.heard().map_or(0, Sharding::groups);
+        loop {
+            let grown = self.has_grown.notified();
+            if self.groups_in_use() >= heard {
+                return;
+            }
+            grown.await;
+        }
     }
 }

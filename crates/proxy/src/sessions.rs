@@ -4,8 +4,8 @@
 //! Only its owner can close a session. So a *closer* is a task that logs in as that user, on a connection of
 //! its own, and closes the user's sessions one after the other. Like a client, a closer follows a failover.
 //!
-//! The child of a split begins with copies of its parent's sessions. They are closed together with the
-//! originals.
+//! The child of a split begins with copies of its parent's sessions. They are closed after the originals,
+//! because the proxy may hear of the split only while it closes an original.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::relay::{ReleasedSession, SESSION_TTL_MS};
+use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -57,10 +58,24 @@ struct Spare {
     since: Instant,
 }
 
+/// A session that must be closed.
+#[derive(Clone)]
+struct Unused {
+    id: Bytes,
+    /// When the session was requested.
+    since_ms: u64,
+}
+
+impl From<ReleasedSession> for Unused {
+    fn from(session: ReleasedSession) -> Self {
+        Self { id: session.id, since_ms: session.since_ms }
+    }
+}
+
 /// The sessions of one owner that must be closed.
 #[derive(Default)]
 struct Backlog {
-    ids: VecDeque<Bytes>,
+    sessions: VecDeque<Unused>,
     closers: usize,
 }
 
@@ -100,10 +115,10 @@ impl Sessions {
     }
 
     /// The next session for a closer of this owner. With `None`, the closer must end.
-    fn next_to_close(&self, owner: &Owner) -> Option<Bytes> {
+    fn next_to_close(&self, owner: &Owner) -> Option<Unused> {
         let backlogs = &mut self.lock().backlogs;
         let backlog = backlogs.get_mut(owner)?;
-        let next = backlog.ids.pop_front();
+        let next = backlog.sessions.pop_front();
         backlog.closers -= usize::from(next.is_none());
         if backlog.closers == 0 {
             backlogs.remove(owner);
@@ -114,13 +129,14 @@ impl Sessions {
     /// Counts another closer of this owner, if more sessions wait than the closers can take at once.
     fn add_closer(&self, owner: &Owner) -> bool {
         let backlogs = &mut self.lock().backlogs;
-        let is_behind = |it: &&mut Backlog| it.closers < CLOSERS_MAX && it.ids.len() > it.closers;
+        let is_behind = |it: &&mut Backlog| it.closers < CLOSERS_MAX && it.sessions.len() > it.closers;
         backlogs.get_mut(owner).filter(is_behind).map(|backlog| backlog.closers += 1).is_some()
     }
 
     /// Leaves the waiting sessions of this owner to their TTL.
     fn drop_backlog(&self, owner: &Owner) {
-        let count = self.lock().backlogs.get_mut(owner).map_or(0, |it| std::mem::take(&mut it.ids).len());
+        let count =
+            self.lock().backlogs.get_mut(owner).map_or(0, |it| std::mem::take(&mut it.sessions).len());
         self.closing.send_modify(|closing| *closing -= count);
     }
 }
@@ -138,13 +154,13 @@ pub(crate) fn release(group: &Arc<Group>, certified: &CertifiedUser, session: Re
     let owner = Owner { certified: certified.clone(), login: session.login.clone() };
     let state = &mut *group.sessions.lock();
     if !session.is_reusable {
-        return close(group, state, owner, &session);
+        return close(group, state, owner, session.into());
     }
     state.spares.push_back(Spare { owner, session, since: Instant::now() });
     if state.spares.len() > SPARE_MAX
         && let Some(oldest) = state.spares.pop_front()
     {
-        close(group, state, oldest.owner, &oldest.session);
+        close(group, state, oldest.owner, oldest.session.into());
     }
 }
 
@@ -152,7 +168,7 @@ pub(crate) fn release(group: &Arc<Group>, certified: &CertifiedUser, session: Re
 pub(crate) fn close_spares(group: &Arc<Group>, age: Duration) {
     let state = &mut *group.sessions.lock();
     while let Some(spare) = state.spares.pop_front_if(|spare| spare.since.elapsed() >= age) {
-        close(group, state, spare.owner, &spare.session);
+        close(group, state, spare.owner, spare.session.into());
     }
 }
 
@@ -165,16 +181,13 @@ pub(crate) async fn watch(group: Arc<Group>) {
     }
 }
 
-fn close(group: &Arc<Group>, state: &mut State, owner: Owner, session: &ReleasedSession) {
-    for (child, _) in state.children.iter().filter(|(_, heard_ms)| session.since_ms <= *heard_ms) {
-        close(child, &mut child.sessions.lock(), owner.clone(), session);
-    }
+fn close(group: &Arc<Group>, state: &mut State, owner: Owner, session: Unused) {
     if *group.sessions.closing.borrow() >= CLOSING_MAX {
         return;
     }
     group.sessions.closing.send_modify(|closing| *closing += 1);
     let backlog = state.backlogs.entry(owner.clone()).or_default();
-    backlog.ids.push_back(session.id.clone());
+    backlog.sessions.push_back(session);
     if backlog.closers == 0 {
         backlog.closers = 1;
         Closer::start(group.clone(), owner);
@@ -203,8 +216,9 @@ impl Closer {
 
     async fn run(mut self) {
         let group = self.group.clone();
-        while let Some(id) = group.sessions.next_to_close(&self.owner) {
-            let is_closed = timeout(Duration::from_millis(SESSION_TTL_MS), self.close(&id)).await;
+        while let Some(session) = group.sessions.next_to_close(&self.owner) {
+            let is_closed = timeout(Duration::from_millis(SESSION_TTL_MS), self.close(&session.id)).await;
+            self.close_copies(&session).await;
             if is_closed != Ok(true) {
                 // Each further session would cost the server another failed login.
                 group.sessions.drop_backlog(&self.owner);
@@ -216,6 +230,18 @@ impl Closer {
         }
     }
 
+    /// Hands the session to the closers of the children that may have a copy. A group refuses to close a
+    /// session for a connection that does not know its splits, so the proxy has heard of all these children.
+    async fn close_copies(&mut self, session: &Unused) {
+        let Some(known) = self.group.health.group() else { return };
+        // Without the children, the copies expire.
+        let _ = timeout(ANSWER_WAIT, known.sharding.await_use_of_all()).await;
+        let children = self.group.sessions.lock().children.clone();
+        for (child, _) in children.iter().filter(|(_, heard_ms)| session.since_ms <= *heard_ms) {
+            close(child, &mut child.sessions.lock(), self.owner.clone(), session.clone());
+        }
+    }
+
     /// Retries until the session is closed. Returns false if that is impossible.
     async fn close(&mut self, id: &Bytes) -> bool {
         let mut failures: u32 = 0;
@@ -223,7 +249,11 @@ impl Closer {
             match self.try_to_close(id, failures).await {
                 Ok(()) => return true,
                 Err(Failure::Final) => return false,
-                Err(Failure::Temporary) => failures = failures.saturating_add(1),
+                Err(Failure::Temporary) => {
+                    // The cause may be a split.
+                    self.group.health.hurry();
+                    failures = failures.saturating_add(1);
+                }
             }
         }
     }
@@ -242,6 +272,10 @@ impl Closer {
         let origin = ClientOrigin { user: self.owner.certified.clone(), address: None };
         let attempt = attempt::begin(self.group.clone(), origin, failures, false);
         let Outcome::Connected { mut transport, .. } = attempt.await else { return Err(Failure::Temporary) };
+        let heard = self.group.health.group().and_then(|known| known.sharding.heard());
+        if let Some(splits @ 1..) = heard.map(Sharding::splits) {
+            call(&mut transport, &["GROUP".into(), "EXPECT".into(), splits.to_string().into()]).await?;
+        }
         if !self.owner.login.is_empty() {
             call(&mut transport, &self.owner.login).await?;
         }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 
-use quorate_harness::{Client, Fleet, assert_says, eventually, free_port, host, ok, pause, wait_closely};
+use quorate_harness::{
+    Client, Fleet, Server, assert_says, eventually, free_port, host, ok, pause, wait_closely,
+};
 use quorate_resp::Frame;
 use rustix::process::Signal;
 
@@ -209,25 +211,46 @@ fn a_full_group_is_split_as_advised_and_its_archive_has_every_instant() {
     assert_says(&fleet.succeeds(1, "export --from after.snap --out after.rdb"), &["200 keys"]);
 }
 
-#[test]
-fn a_proxy_closes_the_copies_of_its_sessions_in_the_child_of_a_split() {
+/// Splits a group in which a proxy has a session, and waits until no group has a session.
+fn leaves_no_session(split_and_stop: impl FnOnce(&Fleet, Server, Client)) {
     let mut fleet = Fleet::plan_for_splits(2, 3);
     fleet.apart = vec![1];
     fleet.start([1]);
     fleet.succeeds(1, "machines bootstrap");
-    let sessions_of = |group: u16| {
-        let mut server = Client::of(TcpStream::connect((host(1), fleet.ports[0] + 10 * group)).unwrap());
-        server.number("quorate_sessions")
-    };
     let proxy = fleet.proxy(1, &[]);
     let mut client = proxy.client();
     fill(&mut client, "before");
-    fleet.succeeds(1, "machines split --to 3 --yes");
-    assert_ne!(sessions_of(3), 0);
-    fill(&mut client, "after");
-    drop(client);
-    assert!(proxy.stop().success());
-    eventually("the end of the sessions", || (1..=3).all(|group| sessions_of(group) == 0));
+    split_and_stop(&fleet, proxy, client);
+    eventually("the end of the sessions", || (1..=3).all(|group| sessions_of(&fleet, group) == 0));
+}
+
+fn sessions_of(fleet: &Fleet, group: u16) -> u64 {
+    Client::of(TcpStream::connect((host(1), fleet.ports[0] + 10 * group)).unwrap()).number("quorate_sessions")
+}
+
+#[test]
+fn a_proxy_closes_the_copies_of_its_sessions_in_the_child_of_a_split() {
+    leaves_no_session(|fleet, proxy, mut client| {
+        fleet.succeeds(1, "machines split --to 3 --yes");
+        assert_ne!(sessions_of(fleet, 3), 0);
+        fill(&mut client, "after");
+        drop(client);
+        assert!(proxy.stop().success());
+    });
+}
+
+/// Regression: a session that was closed before the proxy had heard of the split stayed in the child.
+#[test]
+fn a_proxy_closes_the_copies_of_its_sessions_in_a_child_that_it_does_not_know_yet() {
+    leaves_no_session(|fleet, proxy, client| {
+        drop(client);
+        proxy.signal(Signal::STOP);
+        fleet.succeeds(1, "machines split --to 3 --yes");
+        assert_ne!(sessions_of(fleet, 3), 0);
+        proxy.signal(Signal::TERM);
+        proxy.signal(Signal::CONT);
+        assert_eq!(proxy.ended().0, Some(0));
+    });
 }
 
 #[test]
