@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use quorate_raft::{Index, NodeId, ProgressState};
 
 use super::Group;
+use super::replay::CAUGHT_UP_MS;
 use crate::event::{PeerReport, TICK_MS};
 use crate::status::Pace;
 
@@ -18,7 +19,7 @@ use crate::status::Pace;
 const TAKEN_PERCENT: u64 = 80;
 /// Writers keep this fraction (1/n) of the speed that they had before.
 const KEPT_PART: u64 = 3;
-/// Writers that need longer than this many seconds for a usual backlog are too slow to be the cause.
+/// Writers that need longer than this many seconds for a usual backlog are too slow to cause a larger one.
 const USUAL_BACKLOG_S: u64 = 32;
 /// The shortest time between two reports from which speeds are computed.
 const MEASURED_MS_MIN: u64 = 800;
@@ -48,8 +49,23 @@ struct Race {
     written: u64,
     taken: u64,
     behind_bytes: u64,
+    behind_entries: u64,
     /// The server is receiving a snapshot, and the log that is kept for it may outgrow its room.
     is_transferring: bool,
+}
+
+impl Race {
+    /// Whether the server applies the log, but gains little or no ground on the writers.
+    fn is_close(&self) -> bool {
+        self.taken > 0 && self.written * 100 > self.taken * TAKEN_PERCENT
+    }
+
+    /// Whether the server is too far behind to count as caught up. The backlog is measured in the time of
+    /// the writers, because a few kilobytes of slow scripts can be many seconds of work.
+    fn is_late(&self) -> bool {
+        sabotage!(is_late());
+        self.behind_bytes > self.written * CAUGHT_UP_MS / 1_000
+    }
 }
 
 #[derive(Debug)]
@@ -58,6 +74,7 @@ struct Paced {
     bytes_per_second_min: u64,
     since_ms: u64,
     least_behind_bytes: u64,
+    least_behind_entries: u64,
     gained_ms: u64,
     heard_ms: u64,
 }
@@ -110,6 +127,7 @@ impl Pacing {
                 bytes_per_second_min: written.div_ceil(KEPT_PART),
                 since_ms: now_ms,
                 least_behind_bytes: u64::MAX,
+                least_behind_entries: u64::MAX,
                 gained_ms: now_ms,
                 heard_ms: now_ms,
             });
@@ -122,8 +140,12 @@ impl Pacing {
         paced.pace.bytes_per_second = (race.taken * TAKEN_PERCENT / 100).max(paced.bytes_per_second_min);
         if race.is_transferring && now_ms - paced.since_ms < TRANSFER_MS_MAX {
             paced.gained_ms = now_ms;
-        } else if race.behind_bytes < paced.least_behind_bytes {
-            paced.least_behind_bytes = race.behind_bytes;
+        } else if race.behind_bytes < paced.least_behind_bytes
+            || race.behind_entries < paced.least_behind_entries
+        {
+            // Bytes alone would mislead, because the leader cannot count the entries that it has deleted.
+            paced.least_behind_bytes = paced.least_behind_bytes.min(race.behind_bytes);
+            paced.least_behind_entries = paced.least_behind_entries.min(race.behind_entries);
             paced.gained_ms = now_ms;
         }
     }
@@ -154,14 +176,14 @@ impl Group {
         let usual_bytes = self.usual_backlog_bytes();
         let is_joining = self.node.membership().joining().contains_key(&server);
         let is_voter = self.node.membership().is_voter(server);
-        let is_behind = race.behind_bytes > usual_bytes;
-        let loses = race.is_transferring || race.taken > 0 && race.written * 100 > race.taken * TAKEN_PERCENT;
-        if self.pacing.is_for(server) && !is_joining && !(is_voter && is_behind) {
+        let is_far_behind = race.behind_bytes > usual_bytes;
+        let is_late = report.is_starting && race.is_late();
+        let is_outrun = is_far_behind
+            && (race.is_transferring || race.is_close())
+            && race.written > usual_bytes / USUAL_BACKLOG_S;
+        if self.pacing.is_for(server) && !is_joining && !(is_voter && (is_far_behind || is_late)) {
             self.pacing.paced = None;
-        } else if (is_joining || is_voter && report.is_starting)
-            && is_behind
-            && loses
-            && race.written > usual_bytes / USUAL_BACKLOG_S
+        } else if (is_joining || is_voter && report.is_starting) && (is_outrun || is_late && race.is_close())
         {
             self.pacing.begin(server, race.written, self.uptime_ms);
         }
@@ -178,10 +200,21 @@ impl Group {
         let behind_bytes = outline.bytes_after(now.applied);
         let kept_bytes =
             self.catch_ups.transfer_to(report.node).map_or(0, |index| outline.bytes_after(index));
+        let written_bytes = outline.bytes_after(before.last);
+        let taken_bytes = if before.applied < self.node.start().index {
+            // The server applies entries that this leader has deleted. They count like the latest entries.
+            // The cap keeps an installed snapshot from overflowing the product.
+            let written_entries = now.last.distance_from(before.last);
+            let taken_entries = now.applied.distance_from(before.applied).min(2 * written_entries);
+            taken_entries * written_bytes / written_entries.max(1)
+        } else {
+            outline.bytes_after(before.applied).saturating_sub(behind_bytes)
+        };
         Some(Race {
-            written: outline.bytes_after(before.last) * 1_000 / elapsed_ms,
-            taken: outline.bytes_after(before.applied).saturating_sub(behind_bytes) * 1_000 / elapsed_ms,
+            written: written_bytes * 1_000 / elapsed_ms,
+            taken: taken_bytes * 1_000 / elapsed_ms,
             behind_bytes,
+            behind_entries: now.last.distance_from(now.applied),
             is_transferring: progress.state() == ProgressState::Snapshot
                 && kept_bytes > self.log_room_bytes() / 2,
         })
@@ -197,7 +230,13 @@ mod tests {
     fn written_beside(taken: u64, seconds: u64, silent_from_s: u64) -> Vec<u64> {
         let server = NodeId::new(4).unwrap();
         let mut pacing = Pacing::new(true);
-        let mut race = Race { written: 90_000, taken, behind_bytes: 10_000_000, is_transferring: false };
+        let mut race = Race {
+            written: 90_000,
+            taken,
+            behind_bytes: 10_000_000,
+            behind_entries: 0,
+            is_transferring: false,
+        };
         let second = |number: u64| {
             if number < silent_from_s {
                 pacing.begin(server, race.written, number * 1_000);
@@ -222,6 +261,26 @@ mod tests {
         let written = written_beside(50_000, 110, 100);
         assert!(written[1..100].iter().all(|bytes| bytes.abs_diff(40_000) <= 900), "{written:?}");
         assert_eq!(written[102..], [90_000; 8]);
+    }
+
+    /// After a snapshot of the leader, the bytes begin again at 0, although the server is far behind.
+    #[test]
+    fn a_server_that_gains_only_in_entries_is_not_given_up() {
+        let server = NodeId::new(4).unwrap();
+        let mut pacing = Pacing::new(true);
+        pacing.begin(server, 900, 0);
+        for second in 0..100 {
+            let race = Race {
+                written: 300,
+                taken: 900,
+                behind_bytes: 300 * second,
+                behind_entries: 1_000 - second,
+                is_transferring: false,
+            };
+            pacing.adjust(server, race, second * 1_000);
+            pacing.tick(true, second * 1_000);
+            assert!(pacing.is_for(server), "given up after {second} s");
+        }
     }
 
     #[test]

@@ -252,6 +252,7 @@ impl Group {
             }
             let items = [items_of(plan.as_deref()), &self.admitted(items, shortage)].concat();
             let payload = entry::batch(stamp_ms, self.limit_for_scripts(shortage), &items);
+            let entry_bytes = payload.len() + ENTRY_OVERHEAD_BYTES;
             match self.step(Input::Propose { payload }, out) {
                 Some(Ok(position)) => self.note_evictions(position.index, plan),
                 // The next step tries again.
@@ -263,7 +264,7 @@ impl Group {
             if self.proposals.has_slow_write {
                 self.apply_slice.slow_until = self.node.last().index;
             }
-            self.pacing.spend(batch_bytes + ENTRY_OVERHEAD_BYTES, self.uptime_ms);
+            self.pacing.spend(entry_bytes, self.uptime_ms);
             self.proposals.staged.drain(..count);
             self.proposals.staged_bytes -= batch_bytes;
             self.proposals.latest_ms = self.uptime_ms;

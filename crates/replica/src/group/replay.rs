@@ -12,7 +12,7 @@ use crate::event::TICK_MS;
 const REPLAY_WAIT_MS: u64 = 500;
 /// The most milliseconds by which the latest applied entry may be older than the latest received entry, for a
 /// server to count as caught up. Under steady load, some entries are always left.
-const CAUGHT_UP_MS: u64 = REPLAY_WAIT_MS;
+pub(super) const CAUGHT_UP_MS: u64 = REPLAY_WAIT_MS;
 
 /// The replay of the log.
 #[derive(Debug)]

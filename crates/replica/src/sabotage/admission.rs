@@ -27,6 +27,11 @@ pub(crate) fn pace(latest: Option<Pace>) -> Option<Option<Pace>> {
     is_on("paced-for-the-silent").then_some(latest)
 }
 
+/// Only a backlog of many bytes counts for pacing, however long its entries take.
+pub(crate) fn is_late() -> Option<bool> {
+    is_on("slow-backlog-not-paced").then_some(false)
+}
+
 /// The leader proposes no check while it paces writers.
 pub(crate) fn propose_check(group: &Group) -> Option<()> {
     (is_on("checks-paced") && group.pace().is_some()).then_some(())

@@ -22,6 +22,9 @@ const READY_WITHIN: Micros = 120 * SECOND;
 /// The time that each entry of the log adds to [`READY_WITHIN`]. Clients write during the replay, so an entry
 /// costs more than one step.
 const READY_WITHIN_PER_ENTRY: Micros = 2 * SLOW_STEP;
+/// The steps that each entry of the log adds instead, if all entries are slow. An entry then takes two steps,
+/// so the clients can keep the servers busy. Paced writers leave a server only a fifth of its speed.
+const STEPS_PER_SLOW_ENTRY: u64 = 2 * 5;
 
 impl World {
     pub(crate) fn restart_in_turn(&mut self, voters: &[HostIndex]) -> Result<(), Violation> {
@@ -30,12 +33,15 @@ impl World {
         let host = &mut self.options.host;
         let steps = (host.wake_min, host.wake_max);
         (host.wake_min, host.wake_max) = (step / 2, step);
-        // A server that has fallen behind catches up only if the load is below the cluster's capacity.
+        // A server that has fallen behind catches up only if the load is below the cluster's capacity, or
+        // if the leader paces the writers.
         self.workload.calm_down(QUIET_PAUSE);
         self.probe(|probe| probe.ask_at(voters));
         self.run_until(self.now() + READY_WITHIN, |world| world.unserved(0).is_none())?;
+        let are_slow = self.options.host.script_lasts > 0;
+        let per_entry = if are_slow { STEPS_PER_SLOW_ENTRY * step } else { READY_WITHIN_PER_ENTRY };
         for host in voters {
-            let limit = READY_WITHIN + self.log_length(*host) * READY_WITHIN_PER_ENTRY;
+            let limit = READY_WITHIN + self.log_length(*host) * per_entry;
             self.crash_for_a_while(*host, false);
             self.serve_until("is ready", limit, |world| world.is_ready(*host) || world.hosts[*host].is_gone)?;
             if self.hosts[*host].is_gone {

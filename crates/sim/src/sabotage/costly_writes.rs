@@ -1,6 +1,6 @@
 //! The conditions for bugs with writes that crash servers or take long.
 
-use super::conditions::{light, plain_clients};
+use super::conditions::{light, long_replay, plain_clients};
 use crate::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
 use crate::world::poison::Poison;
 use crate::world::prng::Prng;
@@ -133,4 +133,17 @@ pub(super) fn slow_starters(options: &mut Options, prng: &mut Prng) {
     options.host.log_bytes_max = NO_SNAPSHOTS;
     options.host.log_memory_bytes = 2_000;
     options.host.script_lasts = MS;
+}
+
+/// A rolling restart, while so many clients write that each server applies small entries without a pause.
+pub(super) fn restarts_at_full_load(options: &mut Options, prng: &mut Prng) {
+    long_replay(options, prng);
+    options.faults_last = 2 * SECOND;
+    options.host.script_lasts = MS;
+    options.host.log_memory_bytes = NO_SNAPSHOTS;
+    options.workload.neighbours = true;
+    options.workload.clerks = 3;
+    options.workload.pipelined_clients = 0;
+    options.workload.transactions = 16;
+    options.workload.think_max = 300 * MS;
 }

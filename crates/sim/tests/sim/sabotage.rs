@@ -77,6 +77,12 @@ fn a_leader_whose_ticks_are_late_stays_leader() {
     pass_under_the_conditions_of("heartbeat-behind-late-ticks", 1..=5);
 }
 
+/// In this seed, the leader also deletes entries that the restarted server has not applied yet.
+#[test]
+fn a_restarted_server_gets_ready_at_full_load() {
+    pass_under_the_conditions_of("slow-backlog-not-paced", [1]);
+}
+
 #[test]
 fn retries_of_relays_keep_their_promises() {
     pass_under_the_conditions_of("once-overtakes-retry", [1, 2, 3, 50]);

@@ -523,6 +523,16 @@ fn writes_that_are_proposed_with_a_change_of_members_have_the_current_time() {
     passes_with([1_500_060_006, 1_500_060_154], with_neighbours);
 }
 
+/// A restarted server applied small entries exactly as fast as clients wrote them, and so never got ready.
+#[test]
+fn writers_are_slowed_down_for_a_backlog_of_few_bytes() {
+    passes_with([1_500_344_019], |options| {
+        with_neighbours(options);
+        options.workload.transactions = 6;
+        options.host.script_lasts = MS;
+    });
+}
+
 /// A disk has space again, and its server hears of that before it has retried the waiting write.
 #[test]
 fn a_server_learns_that_its_waiting_write_has_found_space() {

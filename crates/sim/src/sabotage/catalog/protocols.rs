@@ -289,6 +289,8 @@ bugs! {
     "commit-announced-early": Clusters(costly_writes::slow_scripts), seed 1;
     /// the leader slows down writers for a server that has gone silent
     "paced-for-the-silent": Clusters(costly_writes::slow_starters), seed 3;
+    /// writers are not slowed down for a restarted server whose backlog is small, but slow to apply
+    "slow-backlog-not-paced": Clusters(costly_writes::restarts_at_full_load), seed 1;
     /// pacing also holds back the leader's own entries
     "checks-paced": Clusters(costly_writes::slow_starters), seed 3;
     /// a resent transaction ignores its WATCH
