@@ -28,7 +28,7 @@ def run(options: argparse.Namespace) -> None:
 
         def sample() -> None:
             counts.append((time.monotonic(), load.calls([leader])))
-            paced.append("writes-paced" in leader.call("LATENCY", "DOCTOR"))
+            paced.append("clients may write only" in leader.call("LATENCY", "DOCTOR"))
 
         with load.running(leader, [leader]), repeating(sample, SAMPLE_SECONDS):
             wait_until("the speed is known", lambda: len(counts) > 2)
