@@ -17,9 +17,9 @@ use tokio_rustls::client::TlsStream;
 
 /// The most bytes that may wait for one server. Above this limit, new messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The most bytes of bulk frames that are written together, unless a single frame is larger. An urgent
-/// message waits for at most one such batch.
-const WRITING_BYTES_MAX: usize = 256 << 10;
+/// A batch of bulk frames ends with the frame that reaches this size. An urgent message waits for at most one
+/// batch.
+const BATCH_BYTES: usize = 256 << 10;
 /// The most bytes written in one poll, so that other tasks can run.
 const WRITE_BYTES_PER_TURN: usize = 1 << 20;
 
@@ -49,9 +49,12 @@ struct Queue {
     is_open: bool,
     /// Frames that are sent before those in `bulk`.
     urgent: BytesMut,
-    /// Frames that carry commands, and the length of each.
+    /// Full batches of frames that carry commands, and their total size. A single buffer would double while a
+    /// server catches up, and keep that size.
+    batches: VecDeque<BytesMut>,
+    batches_bytes: usize,
+    /// The batch that is being filled, which follows `batches`.
     bulk: BytesMut,
-    bulk_frames: VecDeque<usize>,
     /// Bytes of the frames that are being written.
     taken_bytes: usize,
     /// The task of [`SendQueue::carry`].
@@ -96,7 +99,7 @@ impl SendQueue {
     /// Whether frames wait that no thread has begun to write.
     pub(super) fn has_queued(&self) -> bool {
         let queue = lock(&self.0.queue);
-        !queue.urgent.is_empty() || !queue.bulk.is_empty()
+        !queue.urgent.is_empty() || !queue.batches.is_empty() || !queue.bulk.is_empty()
     }
 
     /// Sends a message at once, if the connection is open and takes it.
@@ -196,15 +199,14 @@ fn is_bulk(message: &PeerMessage) -> bool {
 
 impl Queue {
     fn bytes(&self) -> usize {
-        self.taken_bytes + self.urgent.len() + self.bulk.len()
+        self.taken_bytes + self.urgent.len() + self.batches_bytes + self.bulk.len()
     }
 
     fn push(&mut self, envelope: &PeerEnvelope) -> Result<bool, usize> {
         if !self.is_open || self.bytes() >= QUEUE_BYTES_MAX {
             return Ok(false);
         }
-        let is_bulk = is_bulk(&envelope.message);
-        let queue = if is_bulk { &mut self.bulk } else { &mut self.urgent };
+        let queue = if is_bulk(&envelope.message) { self.open_batch() } else { &mut self.urgent };
         let head = queue.len();
         queue.put_u32_le(0);
         wire::encode(envelope, queue);
@@ -212,9 +214,6 @@ impl Queue {
         match u32::try_from(length) {
             Ok(prefix) if length <= PEER_FRAME_BYTES_MAX => {
                 queue[head..head + size_of::<u32>()].copy_from_slice(&prefix.to_le_bytes());
-                if is_bulk {
-                    self.bulk_frames.push_back(length + size_of::<u32>());
-                }
                 Ok(true)
             }
             Ok(_) | Err(_) => {
@@ -224,32 +223,27 @@ impl Queue {
         }
     }
 
+    /// The batch for the next bulk frame.
+    fn open_batch(&mut self) -> &mut BytesMut {
+        if self.bulk.len() >= BATCH_BYTES {
+            self.batches_bytes += self.bulk.len();
+            self.batches.push_back(std::mem::take(&mut self.bulk));
+        }
+        &mut self.bulk
+    }
+
     /// Moves the next frames into an empty buffer. Returns false if there are none.
     fn take(&mut self, writing: &mut BytesMut) -> bool {
-        if self.urgent.is_empty() {
-            self.take_bulk(writing);
-        } else {
+        if !self.urgent.is_empty() {
             std::mem::swap(writing, &mut self.urgent);
+        } else if let Some(batch) = self.batches.pop_front() {
+            self.batches_bytes -= batch.len();
+            *writing = batch;
+        } else {
+            std::mem::swap(writing, &mut self.bulk);
         }
         self.taken_bytes = writing.len();
         !writing.is_empty()
-    }
-
-    fn take_bulk(&mut self, writing: &mut BytesMut) {
-        let mut bytes = 0;
-        while let Some(frame) = self.bulk_frames.front() {
-            if bytes > 0 && bytes + frame > WRITING_BYTES_MAX {
-                break;
-            }
-            bytes += frame;
-            self.bulk_frames.pop_front();
-        }
-        if self.bulk_frames.is_empty() {
-            assert!(bytes == self.bulk.len(), "the lengths of the frames do not add up");
-            std::mem::swap(writing, &mut self.bulk);
-        } else {
-            *writing = self.bulk.split_to(bytes);
-        }
     }
 }
 
@@ -258,15 +252,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urgent_messages_go_first_but_never_split_a_frame() {
-        let large = vec![b'l'; WRITING_BYTES_MAX];
-        let bulk: [&[u8]; 3] = [b"abc", &large, b"d"];
-        let mut queue = Queue {
-            urgent: "u".into(),
-            bulk: bulk.concat().as_slice().into(),
-            bulk_frames: bulk.iter().map(|frame| frame.len()).collect(),
-            ..Queue::default()
-        };
+    fn urgent_messages_go_first_but_never_split_a_batch() {
+        let large = vec![b'l'; BATCH_BYTES];
+        let mut queue = Queue { urgent: "u".into(), ..Queue::default() };
+        for frame in [&b"abc"[..], &large, &large, b"d"] {
+            queue.open_batch().put_slice(frame);
+        }
         let (mut writing, mut sent) = (BytesMut::new(), Vec::new());
         while queue.take(&mut writing) {
             sent.push(writing.len());
@@ -276,7 +267,19 @@ mod tests {
             }
             writing.clear();
         }
-        assert_eq!(sent, [1, 3, 2, WRITING_BYTES_MAX, 1]);
+        assert_eq!(sent, [1, 3 + BATCH_BYTES, 2, BATCH_BYTES, 1]);
         assert_eq!(queue.bytes(), 0);
+    }
+
+    #[test]
+    fn the_memory_of_a_backlog_is_freed_when_it_is_sent() {
+        let frame = vec![b'f'; BATCH_BYTES];
+        let (mut queue, mut writing) = (Queue::default(), BytesMut::new());
+        (0..40).for_each(|_| queue.open_batch().put_slice(&frame));
+        assert_eq!(queue.bytes(), 40 * BATCH_BYTES);
+        while queue.take(&mut writing) {
+            writing.clear();
+        }
+        assert!(queue.bulk.capacity() + writing.capacity() <= 4 * BATCH_BYTES);
     }
 }
