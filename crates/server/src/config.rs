@@ -490,6 +490,11 @@ impl ServeConfig {
         self.client_memory_max.unwrap_or(self.defaults().clients)
     }
 
+    /// Bytes of the latest entries of the log that stay in memory.
+    pub(crate) fn log_in_memory(&self) -> u64 {
+        self.defaults().log_in_memory
+    }
+
     /// Bytes of the log at which a snapshot replaces it.
     pub(crate) fn log_max(&self) -> u64 {
         // If the default for this machine is not above `--log-tail`, use the largest default. Otherwise, the

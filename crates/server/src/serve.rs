@@ -298,6 +298,7 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     replica.request_timeout_ms = milliseconds(config.request_timeout);
     replica.log_bytes_max = config.log_max();
     replica.log_tail_bytes = config.log_tail();
+    replica.log_memory_bytes = config.log_in_memory();
     (replica.log_grows, replica.log_tail_grows) = (config.log_grows(), config.log_tail_grows());
     replica.history_bytes_max = (config.log_max() / HISTORY_PART).min(HISTORY_BYTES_MAX) as usize;
     replica.memory_bytes_max = config.memory_max();

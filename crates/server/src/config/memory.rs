@@ -10,7 +10,7 @@
 
 use std::sync::LazyLock;
 
-use quorate_replica::config::LOG_BYTES_MAX;
+use quorate_replica::config::{LOG_BYTES_MAX, LOG_MEMORY_BYTES};
 
 use crate::system_memory::SystemMemory;
 
@@ -26,6 +26,7 @@ pub(super) struct Defaults {
     pub(super) data: u64,
     pub(super) clients: u64,
     pub(super) log: u64,
+    pub(super) log_in_memory: u64,
 }
 
 impl Defaults {
@@ -33,7 +34,12 @@ impl Defaults {
         let known = if available == 0 { u64::MAX } else { available };
         // The limits are rounded down to whole MiB, so that they are easy to read.
         let part = |part: u64, most: u64| ((known / part) >> 20 << 20).clamp(1 << 20, most);
-        Self { data: available / 2, clients: part(8, CLIENT_BYTES_MAX), log: part(16, LOG_BYTES_MAX) }
+        Self {
+            data: available / 2,
+            clients: part(8, CLIENT_BYTES_MAX),
+            log: part(16, LOG_BYTES_MAX),
+            log_in_memory: part(32, LOG_MEMORY_BYTES),
+        }
     }
 }
 
@@ -48,8 +54,13 @@ mod tests {
 
     #[test]
     fn the_default_limits_follow_a_small_machine() {
-        assert_eq!(Defaults::of(2 << 30), Defaults { data: 1 << 30, clients: 256 << 20, log: 128 << 20 });
-        assert_eq!(Defaults::of(64 << 30), Defaults { data: 32 << 30, clients: 1 << 30, log: 1 << 30 });
-        assert_eq!(Defaults::of(0), Defaults { data: 0, clients: 1 << 30, log: 1 << 30 });
+        let mebibytes = |available| {
+            let Defaults { data, clients, log, log_in_memory } = Defaults::of(available);
+            [data, clients, log, log_in_memory].map(|bytes| bytes >> 20)
+        };
+        assert_eq!(mebibytes(256 << 20), [128, 32, 16, 8]);
+        assert_eq!(mebibytes(2 << 30), [1_024, 256, 128, 32]);
+        assert_eq!(mebibytes(64 << 30), [32_768, 1_024, 1_024, 32]);
+        assert_eq!(mebibytes(0), [0, 1_024, 1_024, 32]);
     }
 }

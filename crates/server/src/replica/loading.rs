@@ -9,7 +9,6 @@ use anyhow::Context as _;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::progress::Progress;
 use quorate_replica::Machine;
-use quorate_replica::config::LOG_MEMORY_BYTES;
 use quorate_storage::{
     DataDirectory, DirectoryConfig, Incarnation, Outcome, SEGMENT_BYTES_DEFAULT, SnapshotReader,
 };
@@ -103,7 +102,7 @@ fn read(config: &ServeConfig, at: &LoadProgress) -> anyhow::Result<Box<Loaded>> 
         node: config.id,
         fresh_incarnation: Incarnation(getrandom::u64().context("no random numbers")?),
         segment_bytes: segment_bytes(config.log_max()),
-        memory_bytes: LOG_MEMORY_BYTES,
+        memory_bytes: config.log_in_memory(),
     };
     let mut progress = Progress::new(format!("reading {}", name()), &|line| info!("{line}"));
     let mut machine = None;

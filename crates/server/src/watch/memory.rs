@@ -11,8 +11,11 @@ use super::monitor;
 use crate::server::Server;
 use crate::system_memory::SystemMemory;
 
-/// Time between two checks. In this time, a busy server grows by far less than the memory that it keeps free.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The shortest and the longest time between two checks of a busy server.
+const LOOK_MS_MIN: u64 = 20;
+const LOOK_MS_MAX: u64 = 200;
+/// A busy server grows by less than this in a millisecond.
+const GROWTH_BYTES_PER_MS: u64 = 1 << 20;
 /// Time between two checks while the group is idle. The limit from the last check still holds when writes
 /// begin.
 const RESTING_LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -35,6 +38,13 @@ pub(crate) async fn run(server: Rc<Server>) {
         if left.zip(before).is_some_and(|(left, before)| left < before / 2) {
             monitor::report(&server);
         }
-        sleep(if server.replica.is_resting.get() { RESTING_LOOK_EVERY } else { LOOK_EVERY }).await;
+        sleep(if server.replica.is_resting.get() { RESTING_LOOK_EVERY } else { busy_pause(left) }).await;
     }
+}
+
+/// The next check must come before the server can have used up the memory that is left. A small container
+/// has no reserve for the writes of [`LOOK_MS_MAX`].
+fn busy_pause(left_bytes: Option<u64>) -> Duration {
+    let lasts_ms = left_bytes.map_or(u64::MAX, |left| left / GROWTH_BYTES_PER_MS);
+    Duration::from_millis(lasts_ms.clamp(LOOK_MS_MIN, LOOK_MS_MAX))
 }
