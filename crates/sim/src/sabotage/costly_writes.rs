@@ -135,7 +135,7 @@ pub(super) fn slow_starters(options: &mut Options, prng: &mut Prng) {
     options.host.script_lasts = MS;
 }
 
-/// A rolling restart, while so many clients write that each server applies small entries without a pause.
+/// A rolling restart under full load: each server applies small entries without a pause.
 pub(super) fn restarts_at_full_load(options: &mut Options, prng: &mut Prng) {
     long_replay(options, prng);
     options.faults_last = 2 * SECOND;
