@@ -191,9 +191,10 @@ fn the_status_warns_before_new_clients_fail() {
 fn expired_sessions_do_not_count_for_the_limit() {
     let server = Server::alone(&[]);
     let mut client = server.client();
-    for _ in 0..30 {
-        (0..1_000).for_each(|_| client.send(&["SESSION", "OPEN", "TTL", "1"]));
-        (0..1_000).for_each(|_| assert!(matches!(client.receive(), Some(Frame::Bulk(_)))));
+    // One log entry removes at most 64 expired sessions, and a whole pipeline may share an entry.
+    for _ in 0..600 {
+        (0..50).for_each(|_| client.send(&["SESSION", "OPEN", "TTL", "1"]));
+        (0..50).for_each(|_| assert!(matches!(client.receive(), Some(Frame::Bulk(_)))));
     }
 }
 
