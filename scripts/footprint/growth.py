@@ -151,7 +151,8 @@ class RedisSystem:
 
     def backup(self, path: Path) -> None:
         """`SAVE`, which takes as long as `BGSAVE`."""
-        wait_until("the rewrite ends", lambda: not self.first.number("aof_rewrite_in_progress"), STEP_SECONDS_MAX)
+        forks = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress"]
+        wait_until("Redis has no child process", lambda: not any(map(self.first.number, forks)), STEP_SECONDS_MAX)
         self.first.call("SAVE")
         (self.first.data / "dump.rdb").rename(path)
 
