@@ -16,6 +16,9 @@ use crate::EvictionPolicy;
 /// The fraction of a server's free memory that the data may take until the server's next report. The fraction
 /// is below 1, because data may need more memory than is accounted.
 const LEFT_PART: (u64, u64) = (3, 4);
+/// Between two reports, a ceiling falls with the data, because new values may not fit into the gaps of deleted
+/// ones. This fraction (1/n) of the data may still be replaced. Otherwise, each eviction would cause the next.
+const REPLACED_PART: u64 = 32;
 /// Milliseconds without a report after which a server no longer limits the other servers, because it may be
 /// dead.
 const CEILING_LASTS_MS: u64 = 5_000;
@@ -37,7 +40,8 @@ impl Ceiling {
         // Subtract 1, because a write is refused only above the limit. The result is at least 1, because 0
         // would mean no limit.
         let allowed = used.saturating_add(self.left_bytes / LEFT_PART.1 * LEFT_PART.0).saturating_sub(1);
-        self.fixed_bytes.unwrap_or(allowed.max(1))
+        let with_replaced = allowed.saturating_add(used / REPLACED_PART);
+        self.fixed_bytes.map_or(allowed, |fixed| fixed.min(with_replaced)).max(1)
     }
 }
 

@@ -83,6 +83,21 @@ fn the_data_stops_growing_before_one_server_has_no_memory_left() {
     assert_eq!(cluster.digests().len(), 1);
 }
 
+/// The process keeps the memory of deleted keys, and larger values do not fit into their gaps.
+#[test]
+fn deleted_keys_make_no_room_until_a_server_reports_it() {
+    let mut cluster = founded(3);
+    let (small, leader) = cluster.follower_and_leader();
+    let value = "x".repeat(100);
+    (0..50).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), &value)), Reply::OK));
+    report_memory_left(&mut cluster, small, Some(1_000));
+    (0..50)
+        .for_each(|number| assert_eq!(cluster.call(leader, delete(&number.to_string())), Reply::integer(1)));
+    cluster.run(1);
+    let is_accepted = |number: &u64| cluster.call(leader, put(&number.to_string(), &value)) == Reply::OK;
+    assert_eq!((0..99).take_while(is_accepted).count(), 5);
+}
+
 /// A small deletion makes room for one write of any size. So does an eviction, if the command is shorter than
 /// what it writes.
 #[test]
