@@ -281,11 +281,13 @@ impl Group {
         }
         let Some(clock_ms) = self.time_ms() else { return };
         let keyspace = self.machine.keyspace();
-        let deadlines = [self.machine.sessions().next_deadline_ms(), keyspace.next_deadline_ms()];
+        let session_deadline = self.machine.sessions().next_deadline_ms();
+        let deadlines = [session_deadline, keyspace.next_deadline_ms()];
         let is_due = deadlines.into_iter().flatten().any(|due| due < clock_ms);
         let is_quiet = self.uptime_ms.saturating_sub(self.proposals.latest_ms) >= TIME_ENTRY_MS;
-        // One entry removes only some of the expired keys.
+        // One entry removes only some of the expired keys and sessions.
         let has_expired_keys = keyspace.next_deadline_ms().is_some_and(|due| due <= keyspace.now_ms());
+        let has_expired_sessions = session_deadline.is_some_and(|due| due <= self.machine.now_ms());
         let is_read = self.proposals.has_read && keyspace.next_expiry_ms().is_some_and(|due| due < clock_ms);
         let has_split_slices = keyspace.has_slices_left();
         let is_building = keyspace.has_indexes()
@@ -295,6 +297,7 @@ impl Group {
         let must_evict = is_idle && !items_of(self.plan_evictions(&[]).as_deref()).is_empty();
         if (is_due || self.has_memory_again()) && is_quiet
             || has_expired_keys
+            || has_expired_sessions
             || is_read
             || must_evict
             || has_split_slices

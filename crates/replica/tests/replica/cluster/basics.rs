@@ -104,6 +104,21 @@ fn a_session_expires_by_replicated_time() {
     assert_eq!(sessions(&cluster), 0);
 }
 
+/// One entry removes only a few expired sessions, and the others would keep new clients out.
+#[test]
+fn an_idle_cluster_removes_many_expired_sessions_quickly() {
+    let mut cluster = founded(3);
+    let leader = cluster.leader();
+    for tag in 0..3_000 {
+        cluster.request(leader, 1, tag, Operation::Write(LoggedWrite::OpenSession { ttl_ms: Some(2_000) }));
+    }
+    cluster.settle();
+    cluster.run(10);
+    assert_eq!(cluster.status(leader).sessions, 3_000);
+    cluster.run(400);
+    assert_eq!(cluster.status(leader).sessions, 0);
+}
+
 /// The first timestamp of a new leader must not be that of the last command before a quiet period.
 #[test]
 fn a_short_session_survives_a_leader_change_on_an_idle_cluster() {
