@@ -16,8 +16,8 @@ use crate::EvictionPolicy;
 /// The fraction of a server's free memory that the data may take until the server's next report. The fraction
 /// is below 1, because data may need more memory than is accounted.
 const LEFT_PART: (u64, u64) = (3, 4);
-/// Between two reports, a ceiling falls with the data, because new values may not fit into the gaps of deleted
-/// ones. This fraction (1/n) of the data may still be replaced. Otherwise, each eviction would cause the next.
+/// Between two reports, a ceiling falls with the data, because new values may not fit into the gaps of old
+/// ones. This fraction (1/n) of the data may still be replaced, or each eviction would cause the next one.
 const REPLACED_PART: u64 = 32;
 /// Milliseconds without a report after which a server no longer limits the other servers, because it may be
 /// dead.
