@@ -129,6 +129,7 @@ pub(crate) async fn watch(supervisor: Rc<Supervisor>) {
 
 async fn keep_in_touch(supervisor: Rc<Supervisor>, address: Address) {
     let (mut kept, mut logged) = (None, None);
+    let mut used_at = Instant::now();
     loop {
         let every = if supervisor.state().child.is_some() { FOUNDER_EXCHANGE_EVERY } else { EXCHANGE_EVERY };
         // One exchange serves both machines.
@@ -141,6 +142,10 @@ async fn keep_in_touch(supervisor: Rc<Supervisor>, address: Address) {
                 Some(_) | None => {}
             }
             logged = failure;
+            used_at = Instant::now();
+        } else if used_at.elapsed() >= orders::IDLE_MAX {
+            // The other side has closed the connection by now.
+            kept = None;
         }
         sleep(every).await;
     }

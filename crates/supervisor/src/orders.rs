@@ -30,7 +30,7 @@ use crate::store::{Discard, State};
 use crate::supervisor::Supervisor;
 
 /// A connection without a request for this long is closed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The most connections that have not proved yet that they belong to the cluster. A further connection closes
 /// the oldest one.
 const HANDSHAKES_MAX: usize = 2 * MACHINES_MAX;
