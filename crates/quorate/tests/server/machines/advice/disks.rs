@@ -25,9 +25,10 @@ pub(super) const CAUSED: Caused = Caused {
 };
 pub(super) const BY_FAST_WRITERS: Caused = Caused { repaired: &[], undone: &["writes-paced"] };
 
-/// Values of this size and number exceed the 32 MiB of the log that stay in memory.
+/// Values of this size and number exceed the 32 MiB of the log that stay in memory, even if a crash loses the
+/// 8 MiB that a follower may not have written yet.
 const VALUE_BYTES: usize = 500_000;
-const VALUES: usize = 72;
+const VALUES: usize = 90;
 /// The client then writes twice as fast as a slow disk reads.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 
@@ -126,7 +127,9 @@ fn falls_behind(operator: &mut Operator, write_every: Duration, meanwhile: impl 
     let (mut client, value) = (operator.fleet.client(1), "v".repeat(VALUE_BYTES));
     assert_eq!(client.call(&["SELECT", "2"]), ok());
     (0..VALUES).for_each(|_| assert_eq!(client.call(&["SET", "k", &value]), ok()));
-    let written = operator.server(1, 1).number("raft_commit");
+    // Only the leader is sure to know that all writes are committed.
+    let commits = [1, 2, 3].map(|number| operator.server(number, 1).number("raft_commit"));
+    let written = commits.into_iter().max().unwrap();
     eventually("the log on machine 2", || operator.server(2, 1).number("raft_applied") >= written);
     set_faults(&operator.fleet, &[2], "reads-are-slow");
     crash(&operator.fleet, 2);
