@@ -317,6 +317,12 @@ impl Replica {
         self.group().and_then(crate::sabotage::admission_fault)
     }
 
+    /// Whether this request, or an earlier one of its connection, waits for its turn.
+    #[cfg(feature = "sabotage")]
+    pub fn waits_for_turn(&self, connection: ConnectionId, tag: u64) -> bool {
+        self.group().is_some_and(|group| group.admission.has_earlier((connection, tag + 1)))
+    }
+
     /// [`Status::pace`], without the cost of the whole status.
     #[cfg(feature = "sabotage")]
     pub fn pace(&self) -> Option<crate::Pace> {

@@ -67,6 +67,8 @@ pub struct Accepted {
     pub answered: u64,
     /// The tick in which each unanswered request arrived.
     pub asked_ticks: VecDeque<u64>,
+    /// How many other requests were answered while the first unanswered one has waited for its turn.
+    pub answers_before_turn: u64,
     /// Replies that wait for earlier replies, by the number of their request on this connection.
     pub ready: BTreeMap<u64, Reply>,
 }

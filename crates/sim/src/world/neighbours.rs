@@ -14,7 +14,7 @@ use quorate_replica::machine::users::Caller;
 use quorate_replica::{ConnectionId, Event, Request};
 
 use crate::invariants::{Violation, violation};
-use crate::world::host::{host_of, node_id};
+use crate::world::host::{Process, host_of, node_id};
 use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros};
 use crate::world::{Phase, SimEvent, World};
@@ -37,6 +37,8 @@ const FIRST_CONNECTION: u64 = 1 << 62;
 const SILENT_TICKS: u64 = 300;
 /// The most ticks in which a leader may append paced writes instead of a check that is due.
 const CHECK_OVERTAKEN_MAX: usize = 10;
+/// The most answers to other requests that restart the time limit of a request that waits for its turn.
+const ANSWERS_BEFORE_TURN_MAX: u64 = 2_000;
 
 /// A write beside the busy application.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +69,8 @@ pub(super) struct Neighbours {
     unanswered: u64,
     quiet: Option<QuietWrite>,
     overtaken: u64,
+    /// The answers to any client since the last tick.
+    answers: u64,
     /// The ticks in which the log has grown since a check became due, each with the last index.
     check_overtaken: Vec<(u64, Index)>,
     /// The tick in which the latest report of each other server has arrived.
@@ -80,6 +84,24 @@ fn write(connection: u64, tag: u64, database: u8, bytes: usize) -> Event {
     let operation = Operation::Write(LoggedWrite::Plain(Command::Single(call)));
     let connection = ConnectionId(FIRST_CONNECTION + connection);
     Event::Request(Request { connection, tag, caller: Caller::default(), operation })
+}
+
+impl Process {
+    /// A request that only waits for its turn has no time limit, because the turns of an overloaded server
+    /// can take any time. But the server must keep answering, and must not starve the request.
+    pub(super) fn restart_time_limits_before_turns(&mut self) {
+        let answers = std::mem::take(&mut self.neighbours.answers);
+        for (connection, accepted) in self.accepted.iter_mut().filter(|_| answers > 0) {
+            if let Some(asked_tick) = accepted.asked_ticks.front_mut()
+                && self.replica.waits_for_turn(ConnectionId(*connection), accepted.answered + 1)
+            {
+                accepted.answers_before_turn += answers;
+                if accepted.answers_before_turn <= ANSWERS_BEFORE_TURN_MAX {
+                    *asked_tick = self.ticks;
+                }
+            }
+        }
+    }
 }
 
 impl World {
@@ -113,6 +135,7 @@ impl World {
         reply: &Reply,
     ) -> Result<(), Violation> {
         let Some(own) = self.hosts[host].process.as_mut().map(|it| &mut it.neighbours) else { return Ok(()) };
+        own.answers += 1;
         let Some(connection) = to.0.checked_sub(FIRST_CONNECTION).filter(|it| *it <= own.last_connection)
         else {
             return Ok(());

@@ -199,6 +199,9 @@ impl World {
     pub(crate) fn ticks(&mut self, host: HostIndex) -> Result<(), Violation> {
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         process.ticks += 1;
+        if self.options.workload.neighbours {
+            process.restart_time_limits_before_turns();
+        }
         for (connection, accepted) in &process.accepted {
             answered::check(host, process.ticks, (*connection, accepted), &self.options.faults.flags)?;
         }
@@ -520,6 +523,7 @@ impl World {
             {
                 accepted.answered += 1;
                 accepted.asked_ticks.pop_front();
+                accepted.answers_before_turn = 0;
                 if self.options.workload.neighbours {
                     // A pipeline may wait for its turns for as long as it advances.
                     accepted.asked_ticks.iter_mut().take(1).for_each(|next| *next = process.ticks);
