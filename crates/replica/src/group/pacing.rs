@@ -25,6 +25,9 @@ const USUAL_BACKLOG_S: u64 = 32;
 const MEASURED_MS_MIN: u64 = 800;
 /// A server is silent after this time without a report.
 const SILENT_MS: u64 = 2_500;
+/// Once a server has gained no ground for this time, writers get only the part that they keep. Bytes are only
+/// an estimate of work, so a limit below the server's speed can still be too high.
+const STALLED_MS: u64 = 2_000;
 /// The leader gives up on a server that has gained no ground for this time, and then ignores that server for
 /// `BACKOFF_MS`.
 const PATIENCE_MS: u64 = 30_000;
@@ -32,8 +35,10 @@ const BACKOFF_MS: u64 = 300_000;
 /// For this time, the transfer of a snapshot counts as a gain. A transfer is given the speed to end within
 /// ten minutes.
 const TRANSFER_MS_MAX: u64 = 900_000;
-/// The most time for which unused speed is saved, or for which one large entry delays the next one.
+/// The most time for which unused speed is saved.
 const CREDIT_MS_MAX: u64 = 100;
+/// The most time for which entries delay the next one. It exceeds the time that the slowest script takes.
+const DELAY_MS_MAX: u64 = 1_000;
 
 /// What the leader has seen when a report of a server arrived.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +106,8 @@ impl Pacing {
         self.paced.as_ref().filter(|paced| now_ms - paced.heard_ms < SILENT_MS).map(|paced| paced.pace)
     }
 
-    /// Whether the staged writes must wait. They never wait for more than a second, so none times out.
+    /// Whether the staged writes must wait. None times out: a write waits for at most a second behind other
+    /// staged writes, and for [`DELAY_MS_MAX`] behind earlier entries.
     pub(super) fn holds(&self, staged_bytes: usize, now_ms: u64) -> bool {
         self.pace(now_ms).is_some_and(|pace| {
             self.free_at_us > (now_ms + TICK_MS) * 1_000 && staged_bytes as u64 <= pace.bytes_per_second
@@ -113,7 +119,7 @@ impl Pacing {
         let Some(pace) = self.pace(now_ms) else { return };
         let from_us = self.free_at_us.max(now_ms.saturating_sub(CREDIT_MS_MAX) * 1_000);
         let until_us = from_us + bytes as u64 * 1_000_000 / pace.bytes_per_second;
-        self.free_at_us = until_us.min((now_ms + CREDIT_MS_MAX) * 1_000);
+        self.free_at_us = until_us.min((now_ms + delay_ms_max()) * 1_000);
     }
 
     fn is_for(&self, server: NodeId) -> bool {
@@ -137,7 +143,6 @@ impl Pacing {
     fn adjust(&mut self, server: NodeId, race: Race, now_ms: u64) {
         let Some(paced) = self.paced.as_mut().filter(|paced| paced.pace.server == server) else { return };
         paced.heard_ms = now_ms;
-        paced.pace.bytes_per_second = (race.taken * TAKEN_PERCENT / 100).max(paced.bytes_per_second_min);
         if race.is_transferring && now_ms - paced.since_ms < TRANSFER_MS_MAX {
             paced.gained_ms = now_ms;
         } else if race.behind_bytes < paced.least_behind_bytes
@@ -148,6 +153,8 @@ impl Pacing {
             paced.least_behind_entries = paced.least_behind_entries.min(race.behind_entries);
             paced.gained_ms = now_ms;
         }
+        let allowed = if is_stalled(now_ms - paced.gained_ms) { 0 } else { race.taken * TAKEN_PERCENT / 100 };
+        paced.pace.bytes_per_second = allowed.max(paced.bytes_per_second_min);
     }
 
     pub(super) fn tick(&mut self, is_leader: bool, now_ms: u64) {
@@ -161,6 +168,16 @@ impl Pacing {
         self.ignored_until_ms.retain(|_, until_ms| now_ms < *until_ms);
         self.sightings.retain(|_, seen| now_ms - seen.at_ms < SILENT_MS);
     }
+}
+
+fn is_stalled(without_gain_ms: u64) -> bool {
+    sabotage!(is_stalled());
+    without_gain_ms > STALLED_MS
+}
+
+fn delay_ms_max() -> u64 {
+    sabotage!(delay_ms_max(CREDIT_MS_MAX));
+    DELAY_MS_MAX
 }
 
 impl Group {
@@ -263,6 +280,17 @@ mod tests {
         assert_eq!(written[102..], [90_000; 8]);
     }
 
+    #[test]
+    fn an_entry_delays_the_next_one_by_its_size_but_for_at_most_a_second() {
+        let delays_ms = [50, 600, 60_000].map(|entry_bytes| {
+            let mut pacing = Pacing::new(true);
+            pacing.begin(NodeId::new(4).unwrap(), 1_000, 0);
+            pacing.spend(entry_bytes, 0);
+            (0..).find(|now_ms| !pacing.holds(100, *now_ms)).unwrap() + TICK_MS
+        });
+        assert_eq!(delays_ms, [50, 600, 1_000]);
+    }
+
     /// After a snapshot of the leader, the bytes begin again at 0, although the server is far behind.
     #[test]
     fn a_server_that_gains_only_in_entries_is_not_given_up() {
@@ -281,6 +309,25 @@ mod tests {
             pacing.tick(true, second * 1_000);
             assert!(pacing.is_for(server), "given up after {second} s");
         }
+    }
+
+    #[test]
+    fn writers_keep_only_a_third_while_a_server_gains_nothing() {
+        let server = NodeId::new(4).unwrap();
+        let mut pacing = Pacing::new(true);
+        pacing.begin(server, 900, 0);
+        let paces = [(0, 50), (1, 50), (2, 51), (3, 50), (4, 50), (5, 49)].map(|(second, behind)| {
+            let race = Race {
+                written: 900,
+                taken: 900,
+                behind_bytes: 100 * behind,
+                behind_entries: behind,
+                is_transferring: false,
+            };
+            pacing.adjust(server, race, second * 1_000);
+            pacing.pace(second * 1_000).unwrap().bytes_per_second
+        });
+        assert_eq!(paces, [720, 720, 720, 300, 300, 720]);
     }
 
     #[test]

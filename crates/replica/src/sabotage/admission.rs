@@ -32,6 +32,16 @@ pub(crate) fn is_late() -> Option<bool> {
     is_on("slow-backlog-not-paced").then_some(false)
 }
 
+/// An entry delays the next one only briefly, however long a server needs for it.
+pub(crate) fn delay_ms_max(brief_ms: u64) -> Option<u64> {
+    is_on("slow-entry-outruns-pace").then_some(brief_ms)
+}
+
+/// Writers keep most of a server's speed, even if that server gains no ground.
+pub(crate) fn is_stalled() -> Option<bool> {
+    is_on("stalled-pace-not-lowered").then_some(false)
+}
+
 /// The leader proposes no check while it paces writers.
 pub(crate) fn propose_check(group: &Group) -> Option<()> {
     (is_on("checks-paced") && group.pace().is_some()).then_some(())

@@ -17,6 +17,12 @@ const SLOW_STEP: Micros = 8 * MS;
 const REPLAY_MAX: Micros = 20 * SECOND;
 /// The longest pause of a client before its next operation.
 pub(super) const QUIET_PAUSE: Micros = 300 * MS;
+/// The most clients of transactions beside which pacing must get a server ready. They already ask for more
+/// than the servers can do. Paced writers keep a third of their speed, so with still more clients the leader
+/// may give up, and the operator must reduce the load.
+const PACED_CLIENTS_MAX: u32 = 24;
+/// The longest pause of a client once the operator has reduced the load.
+const RELIEF_PAUSE: Micros = 6 * SECOND;
 /// Time limit for a restarted server to become ready, if its log is empty.
 const READY_WITHIN: Micros = 120 * SECOND;
 /// The time that each entry of the log adds to [`READY_WITHIN`]. Clients write during the replay, so an entry
@@ -35,7 +41,8 @@ impl World {
         (host.wake_min, host.wake_max) = (step / 2, step);
         // A server that has fallen behind catches up only if the load is below the cluster's capacity, or
         // if the leader paces the writers.
-        self.workload.calm_down(QUIET_PAUSE);
+        let is_overloaded = self.options.workload.transactions > PACED_CLIENTS_MAX;
+        self.workload.calm_down(if is_overloaded { RELIEF_PAUSE } else { QUIET_PAUSE });
         self.probe(|probe| probe.ask_at(voters));
         self.run_until(self.now() + READY_WITHIN, |world| world.unserved(0).is_none())?;
         let are_slow = self.options.host.script_lasts > 0;

@@ -84,6 +84,11 @@ fn a_restarted_server_gets_ready_at_full_load() {
 }
 
 #[test]
+fn a_restarted_server_gets_ready_beside_large_batches() {
+    pass_under_the_conditions_of("slow-entry-outruns-pace", [21, 45]);
+}
+
+#[test]
 fn retries_of_relays_keep_their_promises() {
     pass_under_the_conditions_of("once-overtakes-retry", [1, 2, 3, 50]);
 }

@@ -291,6 +291,10 @@ bugs! {
     "paced-for-the-silent": Clusters(costly_writes::slow_starters), seed 3;
     /// writers are not slowed down for a restarted server whose backlog is small, but slow to apply
     "slow-backlog-not-paced": Clusters(costly_writes::restarts_at_full_load), seed 1;
+    /// pacing delays writers for only 100 ms after an entry that takes longer than that
+    "slow-entry-outruns-pace": Clusters(costly_writes::restarts_with_large_batches), seed 45;
+    /// the leader gives up on a restarted server before it has tried the lowest speed for writers
+    "stalled-pace-not-lowered": Clusters(costly_writes::restarts_with_large_batches), seed 21;
     /// pacing also holds back the leader's own entries
     "checks-paced": Clusters(costly_writes::slow_starters), seed 3;
     /// a resent transaction ignores its WATCH
