@@ -205,7 +205,8 @@ pub struct ServeConfig {
     /// How long a request waits for a leader before it fails
     #[arg(long, value_name = "DURATION", env = "QUORATE_ELECTION_HOLD", value_parser = parse_duration, default_value = "3s")]
     pub(crate) election_hold: Duration,
-    /// How long a request may take before it is answered INDOUBT (it may have been executed)
+    /// How long a request may take before it fails: with INDOUBT if it may have been executed, and
+    /// otherwise with TRYAGAIN
     #[arg(long, value_name = "DURATION", env = "QUORATE_REQUEST_TIMEOUT", value_parser = parse_duration, default_value = "4s")]
     pub(crate) request_timeout: Duration,
     /// Maximum number of client connections
@@ -246,7 +247,8 @@ pub struct ServeConfig {
     /// are disconnected. 0: no limit [default: an eighth of this machine's memory, at most 1GiB]
     #[arg(long, value_name = "BYTES", env = "QUORATE_CLIENT_MEMORY_MAX", value_parser = parse_bytes)]
     client_memory_max: Option<u64>,
-    /// Disk space to keep free. If less is free, writes that add data fail with OOM. 0: no reserve
+    /// Disk space to keep free. If a majority of the servers has less, writes that add data fail with OOM.
+    /// 0: no reserve
     #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_RESERVE", value_parser = parse_bytes, default_value = "256MiB")]
     pub(crate) disk_reserve: u64,
     /// Pause between two passes in which the server slowly rereads its snapshot and its log, and repairs
