@@ -35,8 +35,8 @@ const SERVERS_HELP: &str = "Client addresses of servers, or of machines in a sha
 
 /// The help of `--groups`. Unlike a tool, a proxy starts while no server is up, so it cannot ask for
 /// the number.
-const GROUPS_HELP: &str = "In a sharded cluster: the number of groups on the machines of --servers. The proxy \
-     does not detect this number [default: 1]";
+const GROUPS_HELP: &str = "In a sharded cluster: the number of groups with which it was created, also \
+     after a split. The proxy does not detect this number [default: 1]";
 
 /// The arguments of `quorate proxy`.
 #[derive(Args, Debug)]
