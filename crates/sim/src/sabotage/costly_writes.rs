@@ -148,8 +148,8 @@ pub(super) fn restarts_at_full_load(options: &mut Options, prng: &mut Prng) {
     options.workload.think_max = 300 * MS;
 }
 
-/// Like [`restarts_at_full_load`], with more clients. The writes that wait for the pace then add up to entries
-/// that take long.
+/// Like [`restarts_at_full_load`], with more clients. The writes that wait for the pace then add up to
+/// entries that take long.
 pub(super) fn restarts_with_large_batches(options: &mut Options, prng: &mut Prng) {
     restarts_at_full_load(options, prng);
     options.workload.transactions = 24;
