@@ -265,13 +265,17 @@ impl Health {
             }
             match (claim, cluster) {
                 (Some(claim), _) => claim.verify(&mut questions::connect(&upstream, &name).await?).await,
-                (None, Some(cluster)) => match questions::ask_one(&upstream, &name, [1, 1]).await? {
-                    said if said.cluster != cluster => Err(io::Error::other("it belongs to another cluster")),
-                    said if said.sharding.is_alone() => Ok(()),
-                    _ => Err(io::Error::other(
-                        "its cluster is sharded, so only the proxies of the machines have all keys",
-                    )),
-                },
+                (None, Some(cluster)) => {
+                    match questions::description(&mut questions::connect(&upstream, &name).await?).await? {
+                        said if said.cluster != cluster => {
+                            Err(io::Error::other("it belongs to another cluster"))
+                        }
+                        said if said.sharding.is_alone() => Ok(()),
+                        _ => Err(io::Error::other(
+                            "its cluster is sharded, so only the proxies of the machines have all keys",
+                        )),
+                    }
+                }
                 (None, None) => Ok(()),
             }
         }

@@ -166,8 +166,13 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
 /// Sends `GROUP`, and fails unless the server reports this group, and this number of groups before any split.
 /// A proxy is group 0, and reports the number of groups that it knows.
 async fn said_by(socket: &mut dyn Socket, numbers: [u8; 2]) -> io::Result<GroupReply> {
+    checked(description(socket).await?, numbers)
+}
+
+/// Sends `GROUP`, and accepts the answer of any group.
+pub(crate) async fn description(socket: &mut dyn Socket) -> io::Result<GroupReply> {
     let reply = GroupReply::parse(&Frame::Array(ask(socket, &["GROUP"]).await?));
-    checked(reply.ok_or_else(|| io::Error::other("its answer to GROUP is not that of Quorate"))?, numbers)
+    reply.ok_or_else(|| io::Error::other("its answer to GROUP is not that of Quorate"))
 }
 
 fn checked(reply: GroupReply, [group, groups]: [u8; 2]) -> io::Result<GroupReply> {

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use quorate_harness::{Fleet, eventually, host, ok, text, wait_for};
+use quorate_harness::{Fleet, Server, eventually, host, ok, text, wait_for};
 use quorate_keyspace::levels::LEVEL_MAX;
 use rustix::process::Signal;
 
@@ -83,4 +83,18 @@ fn a_stranger_at_a_learned_address_gets_no_password() {
         let _ = stream.read_to_end(&mut heard);
         assert!(!String::from_utf8_lossy(&heard).contains("the-secret"), "{}", heard.escape_ascii());
     }
+}
+
+/// Regression: the proxy blamed its flags for the servers of group 1, which it had found by itself.
+#[test]
+fn a_proxy_in_front_of_the_machines_says_why_it_does_not_use_the_servers_of_a_group() {
+    let mut fleet = Fleet::bootstrap(2);
+    let proxy = Server::proxy(&format!("{}:{}", host(1), fleet.ports[0]), &["--wait", "1s"]);
+    proxy.has_logged("serving on");
+    [2, 3].into_iter().for_each(|number| fleet.kill(number));
+    let of_group_1 = format!("{}:{}: ", host(1), fleet.ports[0] + 10);
+    let error = wait_for("an error that names the server", || {
+        Some(text(&proxy.client().call(&["INCR", "n"]))).filter(|error| error.contains(&of_group_1))
+    });
+    assert!(error.contains(&format!("{of_group_1}its cluster is sharded")), "{error}");
 }
