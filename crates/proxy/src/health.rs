@@ -43,6 +43,15 @@ pub(crate) struct Choice {
     pub(crate) is_well: bool,
 }
 
+/// The result of a health check.
+struct Finding {
+    choice: Choice,
+    /// The chosen server's refusal of the login.
+    refusal: Option<String>,
+    /// Why other servers were not chosen.
+    reason: String,
+}
+
 pub(crate) struct Health {
     servers: Mutex<Addresses>,
     /// The cluster id that a server at a learned address must show. Unused with `claim`.
@@ -70,8 +79,8 @@ pub(crate) struct Health {
     patience: Mutex<Patience>,
     /// The patient checks in progress. Each returns its duration if its server passes.
     patient_checks: Mutex<JoinSet<Option<Duration>>>,
-    /// The server in use was too slow for a check, and no client has received a reply that needed a majority
-    /// since.
+    /// The server in use has failed a check, and no client has received a reply that needed a majority since
+    /// the latest check of all servers began.
     wants_proof: AtomicBool,
 }
 
@@ -116,6 +125,10 @@ impl Health {
 
     fn servers(&self) -> MutexGuard<'_, Addresses> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn down_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.down_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn patience(&self) -> MutexGuard<'_, Patience> {
@@ -247,7 +260,7 @@ impl Health {
 
     /// The time since which no server has answered. Always `None` without sharding.
     pub(crate) fn group_is_down_since(&self) -> Option<Instant> {
-        self.claim.as_ref().and(*self.down_since.lock().unwrap_or_else(PoisonError::into_inner))
+        self.claim.as_ref().and(*self.down_since())
     }
 
     /// Fails unless the server belongs to the known cluster. Sends no password. Without sharding, a given
@@ -374,13 +387,20 @@ impl Health {
 
     /// Repeats the health check for as long as the proxy runs, and logs each change.
     pub(crate) async fn watch(&self, state: &Group, has_clients: impl Fn() -> bool) {
+        let mut began = Instant::now();
         loop {
-            let is_unused = self.claim.is_some() && self.choice.borrow().is_well && !has_clients();
+            let pause = match self.chosen().is_well {
+                // Clients are waiting, and a server may have recovered during a long check.
+                false => ASK_EVERY.saturating_sub(began.elapsed()),
+                true if self.claim.is_some() && !has_clients() => UNUSED_ASK_EVERY,
+                true => ASK_EVERY,
+            };
             tokio::select! {
-                () = sleep(if is_unused { UNUSED_ASK_EVERY } else { ASK_EVERY }) => {}
+                () = sleep(pause) => {}
                 // A client has had trouble, perhaps because the server accepts no more connections.
                 () = self.hurry.notified() => *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = None,
             }
+            began = Instant::now();
             let (before, old_trouble) = (*self.choice.borrow(), self.trouble());
             let reason = self.ask().await;
             let now = *self.choice.borrow();
@@ -407,43 +427,31 @@ impl Health {
     async fn ask(&self) -> String {
         let question = self.begun.fetch_add(1, Ordering::Relaxed) + 1;
         self.hear_patient_checks();
-        let mut reason = String::new();
-        let mut choice = Choice { is_well: true, ..*self.choice.borrow() };
+        let (current, is_down) = (self.chosen().server, self.down_since().is_some());
         let leader = match &self.claim {
             Some(claim) => claim.learn(&self.upstream()).await,
             None => Ok(None),
         };
         let wish = self.wish.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let server = wish.or(leader.as_ref().ok().copied().flatten()).unwrap_or(choice.server);
-        // If the wished server fails the check, the clients stay where they are.
-        let usual = if wish.is_some() { choice.server } else { server };
-        choice.server = server;
-        let began = Instant::now();
-        let checked = match leader {
-            Ok(_) => Ok(self.check_one(server).await),
-            Err(unknown) => Err(unknown),
-        };
-        let refusal = match checked {
-            Ok(Ok(refusal)) => {
-                self.passed(Patience::one_took, began.elapsed());
-                refusal
+        let Finding { choice, refusal, reason } = match leader {
+            Err(reason) => {
+                Finding { choice: Choice { server: current, is_well: false }, refusal: None, reason }
             }
-            Err(unknown) => {
-                (choice.is_well, reason) = (false, unknown);
-                None
-            }
-            Ok(Err(error)) => {
-                reason = self.explain(server, &error);
-                // A server that refuses a check has failed, even if it still serves its present connections.
-                let is_late = error.kind() == io::ErrorKind::TimedOut;
-                self.wants_proof.store(is_late, Ordering::Relaxed);
-                let refusal;
-                (choice, refusal) = self.find_another(usual, &mut reason).await;
-                if is_late && !choice.is_well {
-                    self.check_patiently();
-                    choice.is_well = !self.wants_proof();
+            // Waiting for a server that has already failed would delay the checks of the others.
+            Ok(None) if wish.is_none() && is_down => self.check_all(current, None).await,
+            Ok(leader) => {
+                let (server, began) = (wish.or(leader).unwrap_or(current), Instant::now());
+                match self.check_one(server).await {
+                    Ok(refusal) => {
+                        self.passed(Patience::one_took, began.elapsed());
+                        Finding { choice: Choice { server, is_well: true }, refusal, reason: String::new() }
+                    }
+                    Err(error) => {
+                        // If the wished server fails the check, the clients stay where they are.
+                        let usual = if wish.is_some() { current } else { server };
+                        self.check_all(usual, Some((server, error))).await
+                    }
                 }
-                refusal
             }
         };
         let trouble = match refusal {
@@ -455,7 +463,7 @@ impl Health {
             None => String::new(),
         };
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
-        let mut down_since = self.down_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut down_since = self.down_since();
         *down_since = (!choice.is_well).then(|| down_since.unwrap_or_else(Instant::now));
         drop(down_since);
         self.choice.send_if_modified(|old| std::mem::replace(old, choice) != choice);
@@ -463,12 +471,14 @@ impl Health {
         reason
     }
 
-    /// Checks all servers at once. The second result is the chosen server's refusal of the login, if any.
+    /// Checks all servers at once, and prefers the `usual` one. `failure` is that of an earlier check.
     ///
     /// In a sharded cluster, the group's leader is preferred. That saves a network hop, which matters because
     /// a pipeline waits for an answer whenever its next command goes to another group. But the proxy never
     /// leaves a healthy server for the leader, because subscribers would be disconnected.
-    async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
+    async fn check_all(&self, usual: usize, failure: Option<(usize, io::Error)>) -> Finding {
+        let mut failures = Vec::from_iter(failure);
+        self.wants_proof.store(true, Ordering::Relaxed);
         let mut questions = JoinSet::new();
         let in_use = self.servers().in_use();
         let patience = *self.patience();
@@ -478,7 +488,7 @@ impl Health {
             let (upstream, name) = (self.upstream(), self.server(server));
             questions.spawn(async move {
                 let answer = check.await.map(|refusal| (refusal, began.elapsed()));
-                if server != silent {
+                if server != usual {
                     sleep(patience.lead()).await;
                     if let (Some(claim), Ok(_)) = (claim, &answer)
                         && !claim.leads(&upstream, &name).await
@@ -490,20 +500,30 @@ impl Health {
             });
         }
         while let Some(answer) = questions.join_next().await {
+            let has_failed = |server| failures.iter().any(|(failed, _)| *failed == server);
             match answer {
                 Ok((server, Ok((refusal, time)))) => {
                     self.passed(Patience::fastest_took, time);
-                    return (Choice { server, is_well: true }, refusal);
+                    if server != usual && !has_failed(usual) {
+                        failures.insert(0, (usual, io::Error::other("it has not answered first")));
+                    }
+                    let reason = self.explain(&failures);
+                    return Finding { choice: Choice { server, is_well: true }, refusal, reason };
                 }
-                Ok((server, Err(error))) if server != silent => {
-                    *reason = format!("{reason}; {}", self.explain(server, &error));
-                }
+                Ok((server, Err(error))) if !has_failed(server) => failures.push((server, error)),
                 Ok(_) | Err(_) => {}
             }
         }
         // Long checks would be late to notice the end of an outage.
         *self.patience() = Patience::default();
-        (Choice { server: silent, is_well: false }, None)
+        let is_late = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
+        if failures.iter().any(|(_, error)| is_late(error)) {
+            self.check_patiently();
+        }
+        // A server that refuses a check has failed, even if it still serves its present connections.
+        let is_well =
+            !self.wants_proof() && failures.iter().any(|(server, error)| *server == usual && is_late(error));
+        Finding { choice: Choice { server: usual, is_well }, refusal: None, reason: self.explain(&failures) }
     }
 
     fn patient_checks(&self) -> MutexGuard<'_, JoinSet<Option<Duration>>> {
@@ -536,8 +556,9 @@ impl Health {
         }
     }
 
-    fn explain(&self, server: usize, error: &io::Error) -> String {
-        format!("{}: {error}", self.server(server))
+    fn explain(&self, failures: &[(usize, io::Error)]) -> String {
+        let reasons = failures.iter().map(|(server, error)| format!("{}: {error}", self.server(*server)));
+        reasons.collect::<Vec<_>>().join("; ")
     }
 
     /// Starts a health check at once, waits for its end, and returns whether this server is the one to use.
@@ -558,10 +579,34 @@ fn late(patience: Duration) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read as _, Write as _};
+
     use quorate_layout::map::Place;
 
     use super::*;
     use crate::known_sharding::KnownSharding;
+
+    #[tokio::test]
+    async fn during_an_outage_a_silent_server_does_not_delay_the_check_of_another() {
+        let [silent, other] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let servers = [&silent, &other].map(|server| server.local_addr().unwrap().to_string().into());
+        let health = Health::new(Upstream { servers: servers.into(), tls: None, login: None }, None);
+        health.choice.send_replace(Choice { server: 0, is_well: false });
+        *health.down_since() = Some(Instant::now());
+        // A busy machine must not make the other server late.
+        health.patience().fastest_took(Duration::from_secs(1));
+        std::thread::spawn(move || {
+            let mut socket = other.accept().unwrap().0;
+            socket.read_exact(&mut [0; b"*1\r\n$6\r\nDBSIZE\r\n".len()]).unwrap();
+            socket.write_all(b":0\r\n").unwrap();
+        });
+
+        let reason = health.ask().await;
+        assert_eq!(health.chosen(), Choice { server: 1, is_well: true });
+        assert!(reason.starts_with(&*health.server(0)), "{reason}");
+        silent.set_nonblocking(true).unwrap();
+        assert_eq!(silent.incoming().map_while(Result::ok).count(), 1, "checks of the silent server");
+    }
 
     #[tokio::test]
     async fn a_proxy_that_is_open_to_other_machines_uses_no_learned_loopback_address() {

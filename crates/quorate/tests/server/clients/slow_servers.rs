@@ -78,6 +78,22 @@ fn a_proxy_waits_for_slow_servers() {
     assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(1));
 }
 
+/// Regression: the proxy waited for slow servers only if the server in use was one of them.
+#[test]
+fn a_proxy_waits_for_slow_servers_after_its_own_has_ended() {
+    let (mut cluster, delays) = (Cluster::start(3), Arc::new(Delays::default()));
+    delays.of_all_ms.store(SLOW_MS, SeqCst);
+    let servers = format!("{},{}", cluster.server(0).address(), delays.before(cluster.server(1)));
+    let http_port = free_port();
+    let proxy =
+        Server::proxy(&servers, &["--no-discovery", "--http-listen", &format!("127.0.0.1:{http_port}")]);
+    eventually("the quick server serves", || ask(http_port, "/readyz").0 == 200);
+    cluster.take(0).kill();
+    proxy.has_logged("no server answers:");
+    eventually("a late answer to a health check", || ask(http_port, "/readyz").0 == 200);
+    assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(1));
+}
+
 /// Regression: the proxy gave its sessions up after two seconds, although the server answered.
 #[test]
 fn a_proxy_that_stops_closes_its_sessions_on_a_slow_server() {
