@@ -5,6 +5,7 @@
 //! Slow servers have not failed. If no server answers in time, *patient checks* wait much longer, and a late
 //! answer makes the [`Patience`] grow. Meanwhile, the replies to clients can prove that the group serves.
 
+use std::future::pending;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,6 +18,7 @@ use quorate_keyspace::GroupReply;
 use quorate_layout::addresses::Addresses;
 use quorate_layout::map::GroupMap;
 use quorate_routing::Claim;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::lookup_host;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -125,6 +127,10 @@ impl Health {
 
     fn servers(&self) -> MutexGuard<'_, Addresses> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Option<(usize, Box<dyn Socket>)>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn down_since(&self) -> MutexGuard<'_, Option<Instant>> {
@@ -331,7 +337,7 @@ impl Health {
     /// Only a good answer on the kept connection counts, or silence. Anything else is checked again on a new
     /// connection.
     async fn check_again(&self, server: usize, patience: Duration) -> io::Result<Option<String>> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = self.kept().take();
         if let Some(group) = self.claim.as_ref().filter(|_| self.trouble().is_empty()) {
             let ask = async {
                 let mut socket = match kept.filter(|(kept, _)| *kept == server) {
@@ -341,7 +347,7 @@ impl Health {
                 group.serves(&mut socket).await.then_some(socket)
             };
             if let Some(socket) = timeout(patience, ask).await.map_err(|_| late(patience))? {
-                *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Some((server, socket));
+                *self.kept() = Some((server, socket));
                 return Ok(None);
             }
         }
@@ -351,7 +357,6 @@ impl Health {
     /// Makes future connections use these certificates and this login.
     pub(crate) fn renew(&self, Secrets { tls, login, .. }: Secrets) {
         let upstream = Upstream { servers: self.upstream().servers.clone(), tls, login };
-        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = None;
         *self.upstream.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(upstream);
         self.hurry.notify_one();
     }
@@ -395,11 +400,7 @@ impl Health {
                 true if self.claim.is_some() && !has_clients() => UNUSED_ASK_EVERY,
                 true => ASK_EVERY,
             };
-            tokio::select! {
-                () = sleep(pause) => {}
-                // A client has had trouble, perhaps because the server accepts no more connections.
-                () = self.hurry.notified() => *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = None,
-            }
+            self.rest(pause).await;
             began = Instant::now();
             let (before, old_trouble) = (*self.choice.borrow(), self.trouble());
             let reason = self.ask().await;
@@ -420,6 +421,25 @@ impl Health {
                 }
                 (true, true) | (false, false) => {}
             }
+        }
+    }
+
+    /// Waits until the next health check is due.
+    async fn rest(&self, pause: Duration) {
+        let mut kept = self.kept().take();
+        let has_ended = async {
+            match &mut kept {
+                // A server sends nothing by itself on this connection.
+                Some((_, socket)) => drop(socket.read_u8().await),
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = sleep(pause) => *self.kept() = kept,
+            // A client has had trouble, perhaps because the server accepts no more connections.
+            () = self.hurry.notified() => {}
+            // If the server's machine stops, its clients come here, and must not wait for the next check.
+            () = has_ended => {}
         }
     }
 
@@ -606,6 +626,20 @@ mod tests {
         assert!(reason.starts_with(&*health.server(0)), "{reason}");
         silent.set_nonblocking(true).unwrap();
         assert_eq!(silent.incoming().map_while(Result::ok).count(), 1, "checks of the silent server");
+    }
+
+    #[tokio::test]
+    async fn a_check_is_due_as_soon_as_the_server_closes_the_kept_connection() {
+        let health =
+            Health::new(Upstream { servers: vec!["host1:6389".into()], tls: None, login: None }, None);
+        let (near, far) = tokio::io::duplex(1);
+        *health.kept() = Some((0, Box::new(near)));
+        health.rest(Duration::ZERO).await;
+        assert!(health.kept().is_some(), "an open connection is kept");
+
+        drop(far);
+        timeout(Duration::from_secs(10), health.rest(Duration::from_secs(3_600))).await.unwrap();
+        assert!(health.kept().is_none());
     }
 
     #[tokio::test]
