@@ -171,9 +171,13 @@ fn a_client_that_keeps_values_is_told_when_they_change() {
     assert_eq!(reader.call(&words("GET k")), bulk("2"));
     assert_eq!(reader.call(&words("SET k 3")), ok());
     assert_eq!(reader.call(&words("GET k")), bulk("3"));
-    writer.call(&words("SET k 4 PX 50"));
+    writer.call(&words("SET k 4"));
     assert_eq!(reader.receive(), invalid("k"));
-    assert_eq!(reader.call(&words("GET k")), bulk("4"));
+    // No key expires during a transaction, however slow the machine is.
+    for command in ["MULTI", "PEXPIRE k 50", "GET k"] {
+        reader.call(&words(command));
+    }
+    assert_eq!(reader.call(&["EXEC"]), Frame::Array(vec![Frame::Integer(1), bulk("4")]));
     assert_eq!(reader.receive(), invalid("k"), "it has expired");
     writer.call(&words("SET last x"));
     writer.call(&words("FLUSHALL"));
