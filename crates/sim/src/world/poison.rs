@@ -215,6 +215,13 @@ impl World {
         self.hosts[host].process.as_ref()?.replica.held_write()
     }
 
+    /// Whether this server has stopped at this write without knowing whether an earlier process has run it.
+    fn cannot_promise(&self, host: HostIndex, place: WritePlace) -> bool {
+        self.held_write(host) == Some(place)
+            && QuarantinedWrites::load(&self.hosts[host].disk)
+                .is_ok_and(|writes| writes.promised.get(&place) == Some(&false))
+    }
+
     /// Acts as the operator when the servers cannot agree to skip a poison write, because one of them is
     /// gone, has an older version, or cannot tell whether it has run the write. The operator upgrades the
     /// older server. If no server can run the write, skipping it is safe, so the operator also sends
@@ -229,9 +236,11 @@ impl World {
         let Some(poison) = self.options.faults.flags.poison else { return };
         let Some(place) = self.held_write(host).filter(|_| self.phase != Phase::Faulty) else { return };
         // A server that has promised not to run the write stays stopped for good only if another server is
-        // lost. Otherwise, the servers must agree without the operator.
-        let is_one_lost = self.hosts.iter().any(|host| host.is_lost);
-        let stays_stopped = |other| is_one_lost && self.held_write(other) == Some(place);
+        // lost, or cannot promise. Otherwise, the servers must agree without the operator.
+        let prevents_verdict =
+            |other: HostIndex| self.hosts[other].is_lost || self.cannot_promise(other, place);
+        let stays_stopped =
+            |other| self.held_write(other) == Some(place) && (0..self.hosts.len()).any(prevents_verdict);
         if (0..self.hosts.len()).any(|other| poison.spares(other) && !stays_stopped(other)) {
             return;
         }
