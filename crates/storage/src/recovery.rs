@@ -32,7 +32,7 @@ use crate::record::{
     SegmentHeader,
 };
 use crate::usage::{Older, Usage};
-use crate::wal::WalConfig;
+use crate::wal::{CLOSING_BYTES, WalConfig};
 use entries::ScannedEntries;
 pub(crate) use error::snapshot_lost;
 pub use error::{Damage, LogError};
@@ -404,6 +404,9 @@ impl Scan {
             Body::Write { hard_state, entries } => {
                 self.write(place, hard_state, entries)?;
                 self.usage.add(self.last.index, bytes);
+            }
+            Body::Seal { next_bytes } if next_bytes < HEADER_RECORD_BYTES as u64 + CLOSING_BYTES => {
+                return Err(self.senseless(place, "a seal that announces too short a segment"));
             }
             Body::Seal { next_bytes } => self.next_bytes = next_bytes,
             Body::Marker => {}

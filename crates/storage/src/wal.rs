@@ -36,7 +36,7 @@ pub const SEGMENT_BYTES_DEFAULT: u64 = 64 << 20;
 pub const SEGMENT_BYTES_MIN: u64 = 1 << 10;
 /// Reserved at the end of each segment for two records: a marker, which claims that the last write is synced,
 /// and the seal, which closes the segment.
-const CLOSING_BYTES: u64 = (MARKER_RECORD_BYTES + SEAL_RECORD_BYTES) as u64;
+pub(crate) const CLOSING_BYTES: u64 = (MARKER_RECORD_BYTES + SEAL_RECORD_BYTES) as u64;
 /// Maximum number of zeros that one [`Wal::prepare_step`] writes.
 pub const PREPARE_STEP_BYTES: u64 = 1 << 20;
 /// The size of a segment is a multiple of a disk sector.
