@@ -112,6 +112,12 @@ fn trouble(options: &mut Options, _: &mut Poison, prng: &mut Prng) {
     options.host.log_bytes_max = prng.between(10_000, 200_000);
 }
 
+/// Like [`trouble`], and one server has enough memory to survive the dangerous writes.
+fn trouble_with_one_survivor(options: &mut Options, poison: &mut Poison, prng: &mut Prng) {
+    trouble(options, poison, prng);
+    poison.spares_from = 3;
+}
+
 #[test]
 fn the_servers_agree_in_spite_of_crashes() {
     passes_with(&numbered(101..=130), trouble);
@@ -119,20 +125,14 @@ fn the_servers_agree_in_spite_of_crashes() {
 
 #[test]
 fn the_servers_take_over_data_in_spite_of_crashes() {
-    passes_with(&numbered(201..=230), |options, poison, prng| {
-        trouble(options, poison, prng);
-        poison.spares_from = 3;
-    });
+    passes_with(&numbered(201..=230), trouble_with_one_survivor);
 }
 
 /// The only server that can run the write is behind the start of the others' logs. It cannot promise
 /// anything, because it has lost power.
 #[test]
 fn a_leader_that_has_stopped_at_a_write_sends_its_snapshot() {
-    let (_, _, snapshots) = passes_with(&[1_417_000_006], |options, poison, prng| {
-        trouble(options, poison, prng);
-        poison.spares_from = 3;
-    });
+    let (_, _, snapshots) = passes_with(&[1_417_000_006], trouble_with_one_survivor);
     assert!(snapshots >= 3.0, "{snapshots} snapshots");
 }
 
@@ -140,10 +140,7 @@ fn a_leader_that_has_stopped_at_a_write_sends_its_snapshot() {
 /// the servers never reach a verdict.
 #[test]
 fn the_operator_decides_if_a_server_cannot_tell_whether_it_has_run_the_write() {
-    let (_, skips, _) = passes_with(&[1_500_420_009], |options, poison, prng| {
-        trouble(options, poison, prng);
-        poison.spares_from = 3;
-    });
+    let (_, skips, _) = passes_with(&[1_500_420_009], trouble_with_one_survivor);
     assert!(skips >= 3.0, "{skips} skips");
 }
 
