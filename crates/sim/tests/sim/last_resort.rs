@@ -19,7 +19,7 @@ fn count(trace: &str, text: &str) -> usize {
     trace.lines().filter(|line| line.contains(text)).count()
 }
 
-/// Seeds that each test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first seed, as in
+/// Seeds that a test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first seed, as in
 /// `scripts/seeds`.
 #[expect(clippy::disallowed_methods, reason = "it chooses the seeds, and does not influence a run")]
 fn fresh_seeds() -> std::ops::Range<u64> {
@@ -28,48 +28,57 @@ fn fresh_seeds() -> std::ops::Range<u64> {
         .map_or(0..0, |from| from..from + number("QUORATE_FRESH_SEEDS").unwrap_or(500))
 }
 
-/// Runs seeds in which a few writes are dangerous. Returns, as means for each of `seeds`, how often these
-/// writes have crashed servers, how often a server has learned that a write is skipped, and how many
-/// snapshots were installed.
+/// Runs a seed in which a few writes are dangerous, and returns its trace. Panics at a violation.
+fn passing_trace(seed: u64, change: impl Fn(&mut Options, &mut Poison, &mut Prng)) -> String {
+    let mut prng = Prng::new(seed);
+    let mut options = Options::swarm(&mut prng).without_changes().without_faults();
+    options.nodes = 3;
+    options.faults_last = 30 * SECOND;
+    options.faults = FaultOptions::default();
+    // The other workloads would report an error reply as a bug.
+    let workload = &mut options.workload;
+    (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
+        (0, 0, 0, 0, 0);
+    workload.known_replies = 0;
+    workload.clerks = workload.clerks.max(3);
+    workload.operations_max = None;
+    let from = prng.between(20, 200);
+    let mut poison = Poison {
+        from,
+        to: from + 100,
+        every: 50,
+        blocks: false,
+        spares_from: u64::MAX,
+        old_program_on: None,
+    };
+    change(&mut options, &mut poison, &mut prng);
+    options.faults.flags.poison = Some(poison);
+    let report = run_with(seed, options, &mut prng, Trace::kept());
+    if let Some(violation) = report.violation {
+        let important = ["crashes in", " starts ", " logs:", "‼", "⇩ Held", "✗", "operator"];
+        let lines = report.trace.lines().filter(|line| important.iter().any(|text| line.contains(text)));
+        let lines: String = lines.map(|line| format!("{line}\n")).collect();
+        // The end of the trace shows what is missing.
+        let hidden = lines.chars().count().saturating_sub(TRACE_SHOWN);
+        let shown: String = lines.chars().skip(hidden).collect();
+        panic!("seed {seed}: {violation}\n{shown}");
+    }
+    report.trace
+}
+
+/// Runs `seeds` and the fresh seeds. Returns, as means for each of `seeds`, how often the dangerous writes
+/// have crashed servers, how often a server has learned that a write is skipped, and how many snapshots were
+/// installed.
 fn passes_with(seeds: &[u64], change: impl Fn(&mut Options, &mut Poison, &mut Prng)) -> (f64, f64, f64) {
     let mut counts = (0, 0, 0);
-    for seed in seeds.iter().copied().chain(fresh_seeds()) {
-        let mut prng = Prng::new(seed);
-        let mut options = Options::swarm(&mut prng).without_changes().without_faults();
-        options.nodes = 3;
-        options.faults_last = 30 * SECOND;
-        options.faults = FaultOptions::default();
-        // The other workloads would report an error reply as a bug.
-        let workload = &mut options.workload;
-        (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
-            (0, 0, 0, 0, 0);
-        workload.known_replies = 0;
-        workload.clerks = workload.clerks.max(3);
-        workload.operations_max = None;
-        let from = prng.between(20, 200);
-        let mut poison = Poison {
-            from,
-            to: from + 100,
-            every: 50,
-            blocks: false,
-            spares_from: u64::MAX,
-            old_program_on: None,
-        };
-        change(&mut options, &mut poison, &mut prng);
-        options.faults.flags.poison = Some(poison);
-        let report = run_with(seed, options, &mut prng, Trace::kept());
-        if let Some(violation) = report.violation {
-            let important = ["crashes in", " starts ", " logs:", "‼", "⇩ Held", "✗", "operator"];
-            let lines = report.trace.lines().filter(|line| important.iter().any(|text| line.contains(text)));
-            let lines: String = lines.map(|line| format!("{line}\n")).collect();
-            // The end of the trace shows what is missing.
-            let hidden = lines.chars().count().saturating_sub(TRACE_SHOWN);
-            let shown: String = lines.chars().skip(hidden).collect();
-            panic!("seed {seed}: {violation}\n{shown}");
-        }
-        counts.0 += count(&report.trace, "crashes in write");
-        counts.1 += count(&report.trace, "no server runs");
-        counts.2 += count(&report.trace, "installed the snapshot");
+    for &seed in seeds {
+        let trace = passing_trace(seed, &change);
+        counts.0 += count(&trace, "crashes in write");
+        counts.1 += count(&trace, "no server runs");
+        counts.2 += count(&trace, "installed the snapshot");
+    }
+    for seed in fresh_seeds() {
+        passing_trace(seed, &change);
     }
     let mean = |count: usize| count as f64 / seeds.len() as f64;
     (mean(counts.0), mean(counts.1), mean(counts.2))
@@ -132,16 +141,17 @@ fn the_servers_take_over_data_in_spite_of_crashes() {
 /// anything, because it has lost power.
 #[test]
 fn a_leader_that_has_stopped_at_a_write_sends_its_snapshot() {
-    let (_, _, snapshots) = passes_with(&[1_417_000_006], trouble_with_one_survivor);
-    assert!(snapshots >= 3.0, "{snapshots} snapshots");
+    let snapshots = count(&passing_trace(1_417_000_006, trouble_with_one_survivor), "installed the snapshot");
+    assert!(snapshots >= 3, "{snapshots} snapshots");
 }
 
 /// The only server that could run the write has promised not to run it. Another server cannot promise, so
 /// the servers never reach a verdict.
 #[test]
 fn the_operator_decides_if_a_server_cannot_tell_whether_it_has_run_the_write() {
-    let (_, skips, _) = passes_with(&[1_500_420_009], trouble_with_one_survivor);
-    assert!(skips >= 3.0, "{skips} skips");
+    let trace = passing_trace(1_500_420_009, trouble_with_one_survivor);
+    let (decisions, skips) = (count(&trace, "the operator lets"), count(&trace, "no server runs"));
+    assert!(decisions >= 1 && skips >= 3, "{decisions} decisions of the operator, {skips} skips");
 }
 
 /// Runs the correct code under the conditions of a deliberate bug. That the simulator finds the bug shows
@@ -175,8 +185,11 @@ fn no_write_is_skipped_while_one_server_runs_an_older_program() {
 /// ahead of that majority.
 #[test]
 fn the_time_is_ahead_only_by_the_drift_of_a_leader_that_has_waited() {
-    passes_with(&[2_000, 2_003], |_, poison, _| poison.old_program_on = Some(3));
-    passes_with(&[2_000, 2_003], |options, poison, _| {
+    let seeds = [2_000, 2_003];
+    for seed in seeds {
+        passing_trace(seed, |_, poison, _| poison.old_program_on = Some(3));
+    }
+    passes_with(&seeds, |options, poison, _| {
         (options.host.clock_drift_ppm, poison.old_program_on) = (0, Some(3));
     });
 }
