@@ -269,6 +269,8 @@ class Attempts:
         self.connected_at = 0.0
         self.limit = TimeLimit(retry_for)
         self.reason = ""
+        # The last running server that has sent a temporary error or closed the connection.
+        self.refused_by = self.address
         # How many servers in a row cannot be used with these settings.
         self.unusable = 0
 
@@ -298,6 +300,7 @@ class Attempts:
     def refused(self, reason: object) -> None:
         """Records that a running server has sent a temporary error or closed the connection."""
         self.limit.server_refused(time.monotonic(), str(reason))
+        self.refused_by = self.address
         self._explain(reason)
 
     def checked(self, condition: Condition, relay: Relay) -> bool:
@@ -388,7 +391,7 @@ class Attempts:
         )
 
     def closed_error(self) -> NoAnswer:
-        host, port = self.address
+        host, port = self.refused_by
         return NoAnswer(
             f"servers that are well have closed the connection instead of an answer, at last {host}:{port}. "
             f"The command may have run. Their logs say why"

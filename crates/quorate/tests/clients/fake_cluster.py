@@ -81,6 +81,8 @@ class Cluster:
         # Those of Redis have none.
         self.has_sessions = True
         self.faults = {}
+        # The server at which `cut` or `always cut` has last ended a connection.
+        self.last_cutter = None
         # For the name of a command: the errors that its next attempts get.
         self.errors = {}
         self.servers = [Server(self) for _ in range(servers)]
@@ -181,6 +183,7 @@ class Connection:
         if fault != "always cut":
             cluster.faults.pop(name, None)
         if fault in ("cut", "always cut"):
+            cluster.last_cutter = self.server
             raise Lost
         if fault == "silent":
             self.server.is_silent = True

@@ -248,8 +248,9 @@ def a_command_that_closes_connections(cluster):
 
     db = Redis(cluster.addresses)
     cluster.break_at("SET", "always cut")
-    with expect.assertRaisesRegex(NoAnswer, "have closed the connection"):
+    with expect.assertRaisesRegex(NoAnswer, "have closed the connection") as failure:
         db.set("key", "bad")
+    assert f"127.0.0.1:{cluster.last_cutter.port}." in str(failure.exception), failure.exception
     assert cluster.count("SET") == 3
     assert db.incr("n") == 1
     asyncio.run(run())
