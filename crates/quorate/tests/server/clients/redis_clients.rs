@@ -56,8 +56,11 @@ pub(crate) fn cluster_for_applications() -> Cluster {
 }
 
 /// Cuts the connections of all programs.
+///
+/// A client continues on the next server, and gives up a command that three servers have cut off. In reverse
+/// order, the cuts reach a client at most twice.
 fn cut_connections(cluster: &Cluster) {
-    for plan in &cluster.plans {
+    for plan in cluster.plans.iter().rev() {
         let mut admin = Client::connect(plan.port);
         admin.call(&["AUTH", "admin", "secret"]);
         admin.call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
@@ -73,6 +76,8 @@ pub(crate) fn run_while_all_servers_die(command: &mut Command) {
         for server in 0..3 {
             cut_connections(&cluster);
             cluster.kill_and_restart(server);
+            // Otherwise, a command that waits for the election would meet the faults of several rounds.
+            cluster.leader();
         }
     });
 }
