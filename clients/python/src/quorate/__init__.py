@@ -43,7 +43,9 @@ class Opener(Connection):
         # A copy, because another thread may open a socket to close a session.
         own = copy(self)
         own.host, own.port = host, port
-        own.socket_connect_timeout = timeout or self.socket_connect_timeout
+        own.socket_connect_timeout = timeout or self.socket_connect_timeout or CONNECT_TIMEOUT
+        # redis-py applies this timeout to the TLS handshake.
+        own.socket_timeout = own.socket_connect_timeout
         opened: socket.socket = own._connect()
         return opened
 

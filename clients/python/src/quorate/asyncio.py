@@ -42,7 +42,7 @@ class Opener(Connection):
         # A copy, because another task may open streams to close a session.
         own = copy(self)
         own.host, own.port = host, port
-        own.socket_connect_timeout = timeout or self.socket_connect_timeout
+        own.socket_connect_timeout = timeout or self.socket_connect_timeout or CONNECT_TIMEOUT
         try:
             await own._connect()
             assert own._reader is not None and own._writer is not None
