@@ -64,13 +64,19 @@ const ADVICE = [
 const adviceFor = ({ code = "" }) => ADVICE.find(([pattern]) => pattern.test(code))?.[1];
 
 /**
+ * Only a server without TLS answers this line like a command, because it begins like a handshake. A plain
+ * `PING` would prove nothing: Quorate answers it even on a port with TLS.
+ */
+const TLS_PROBE = "\x16PING\r\n";
+
+/**
  * Explains a failed TLS handshake if the server does not use TLS. A plain Redis server takes the handshake
  * for an incomplete command, and silently waits for the rest.
  */
 function explain(error, server, { tls: security }) {
   if (!security || adviceFor(error)) return Promise.resolve(error);
   return new Promise((resolve) => {
-    const plain = net.connect(server, () => plain.write("PING\r\n"));
+    const plain = net.connect(server, () => plain.write(TLS_PROBE));
     plain.setTimeout(SILENCE_MS, () => plain.destroy());
     plain.on("error", () => {});
     plain.on("close", () => resolve(error));

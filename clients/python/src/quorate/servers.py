@@ -37,6 +37,9 @@ IDLE_AFTER = 5.0
 CLOSED_SOON = 1.0
 # The reasons that OpenSSL gives if the other side does not use TLS.
 NOT_ENCRYPTED = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+# Only a server without TLS answers this line like a command, because it begins like a handshake. A
+# plain `PING` would prove nothing: Quorate answers it even on a port with TLS.
+TLS_PROBE = b"\x16PING\r\n"
 # The shortest and the longest pause between attempts, in seconds.
 PAUSE_MIN = 0.02
 PAUSE_MAX = 0.5
@@ -191,7 +194,7 @@ def explained(error: Exception, host: str, port: int) -> Exception:
     if isinstance(error, (socket.timeout, ssl.SSLEOFError)):
         try:
             with socket.create_connection((host, port), SILENCE) as plain:
-                plain.sendall(b"PING\r\n")
+                plain.sendall(TLS_PROBE)
                 if plain.recv(1) in (b"+", b"-"):
                     return NotEncrypted("the server does not use TLS")
         except OSError:

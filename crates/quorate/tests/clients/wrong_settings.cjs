@@ -25,7 +25,7 @@ const redis = net.createServer((socket) => {
   socket.on("error", () => {});
   socket.on("data", (chunk) => {
     text += chunk.toString("latin1");
-    if (text.startsWith("PING\r\n")) socket.write("+PONG\r\n");
+    if (/^[^*]?PING\r\n/.test(text)) socket.write("-ERR unknown command\r\n");
     if (!text.startsWith("*")) return;
     for (const [name] of text.matchAll(/\*\d+\r\n\$\d+\r\n\w+/g)) {
       socket.write(/SESSION$/.test(name) ? "-ERR unknown command 'SESSION'\r\n" : "+OK\r\n");
@@ -33,6 +33,24 @@ const redis = net.createServer((socket) => {
     text = "";
   });
 });
+
+/** Serves with and without TLS, like Quorate, but hangs during the first handshake. */
+function slowAtFirst(encrypted) {
+  let hasHung = false;
+  return net.createServer((socket) => {
+    socket.on("error", () => {});
+    socket.once("data", (first) => {
+      if (first[0] !== 0x16) socket.end("+PONG\r\n");
+      else if (hasHung) {
+        const [host, port] = encrypted.split(":");
+        const server = net.connect(port, host).on("error", () => socket.destroy());
+        server.write(first);
+        socket.pipe(server).pipe(socket);
+      }
+      hasHung = true;
+    });
+  });
+}
 
 async function main(folder) {
   const [key, certificate] = ["key", "certificate"].map((name) => path.join(folder, name));
@@ -49,6 +67,7 @@ async function main(folder) {
     [encrypted, { tls: { ca } }, /certificate names this address/],
     [await listen(closed), { tls: { rejectUnauthorized: false } }, /tls\.cert/],
     [plain, { tls: {} }, /does not use TLS/],
+    [await listen(slowAtFirst(encrypted)), { tls: {} }, /tls\.ca/],
     [plain, {}, /is a Redis server, not Quorate/],
     [web, {}, /does not speak the protocol of Redis/],
     ["one.invalid, two.invalid", {}, /\w+\.invalid:6379: .* Check the names/],

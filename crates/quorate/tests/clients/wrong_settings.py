@@ -1,8 +1,12 @@
 """A client whose settings cannot work says at once what is wrong, and does not wait for servers that never answer."""
 
 import asyncio
+import contextlib
 import http.server
+import itertools
 import re
+import socket
+import socketserver
 import ssl
 import tempfile
 import threading
@@ -32,6 +36,27 @@ def refused(servers, options):
             yield f"{type(error).__name__}: {error}"
         else:
             raise AssertionError(f"{servers} {options} works")
+
+
+def slow_at_first(tls):
+    """The address of a server that serves with and without TLS, like Quorate, but hangs during every other handshake."""
+    hangs = itertools.cycle((True, False))
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            first = self.request.recv(2, socket.MSG_PEEK)
+            with contextlib.suppress(OSError):
+                if first[:1] != b"\x16":
+                    self.request.sendall(b"+PONG\r\n")
+                elif first != b"\x16\x03" or not next(hangs):
+                    tls.wrap_socket(self.request, server_side=True).close()
+                while self.request.recv(4096):
+                    pass
+
+    server = socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler)
+    server.daemon_threads = True
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"127.0.0.1:{server.server_address[1]}"
 
 
 def no_password_is_shown():
@@ -73,6 +98,8 @@ def main(folder):
         (encrypted, {"ssl": True, "ssl_ca_certs": f"{folder}/none"}, "ssl_ca_certs"),
         (Cluster(closed).addresses, {"ssl": True, "ssl_cert_reqs": "none"}, "ssl_certfile"),
         (plain.split(",")[0], {"ssl": True}, "does not use TLS"),
+        (slow_at_first(tls), {"ssl": True}, "ssl_ca_certs"),
+        (slow_at_first(tls), {"ssl": True, "socket_connect_timeout": None}, "ssl_ca_certs"),
         (redis.addresses, {}, "is a Redis server, not Quorate"),
         (f"127.0.0.1:{web.server_port}", {}, "does not speak the protocol of Redis"),
         ("one.invalid, two.invalid", {}, ".invalid:6379"),
