@@ -2,7 +2,7 @@
 # machine may reach its port. docs/guides/install.md says how to load the image.
 services:
   quorate:
-    image: quorate:0.5.0
+    image: quorate:0.6.0
     # No registry has this image, and a stranger's image could have its name.
     pull_policy: never
     command: serve --id 1 --peers 1=127.0.0.1:7379 --listen 0.0.0.0:6379 --plain-clients --no-passwords

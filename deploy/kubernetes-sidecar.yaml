@@ -18,7 +18,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   initContainers:
     - name: quorate-proxy
-      image: quorate:0.5.0
+      image: quorate:0.6.0
       args: [proxy]
       # The proxy starts before the application, and ends after it.
       restartPolicy: Always

@@ -99,7 +99,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: quorate }
       containers:
         - name: quorate
-          image: quorate:0.5.0
+          image: quorate:0.6.0
           args: [serve]
           env:
             - name: POD

@@ -98,8 +98,8 @@ mod tests {
     /// Each version with the newest format level that it writes. A row never changes after its version is
     /// released. (Two different binaries were released as 0.2.0, with the format levels 10 and 11. That also
     /// happened with 0.1.0.)
-    const LEVELS_OF_VERSIONS: [(&str, u16); 5] =
-        [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12), ("0.4.0", 13), ("0.5.0", 14)];
+    const LEVELS_OF_VERSIONS: [(&str, u16); 6] =
+        [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12), ("0.4.0", 13), ("0.5.0", 14), ("0.6.0", 15)];
 
     #[test]
     fn a_new_level_comes_with_a_new_version() {
@@ -135,9 +135,10 @@ mod tests {
         let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
         let changelog = read("CHANGELOG.md");
         let versions: Vec<&str> = changelog.lines().filter_map(|line| line.strip_prefix("## ")).collect();
-        let (version, released) = versions.split_first().expect("a version");
-        assert_eq!(*version, env!("CARGO_PKG_VERSION"));
-        assert!(!released.is_empty() && !released.contains(version), "{versions:?}");
+        let (newest, released) = versions.split_first().expect("a version");
+        let version = newest.trim_end_matches(" (unreleased)");
+        assert_eq!(version, env!("CARGO_PKG_VERSION"));
+        assert!(!released.is_empty() && !released.contains(&version), "{versions:?}");
         let places = [
             ("clients/python/pyproject.toml", format!("version = \"{version}\"")),
             ("clients/javascript/package.json", format!("\"version\": \"{version}\"")),

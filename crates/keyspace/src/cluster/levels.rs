@@ -13,6 +13,7 @@
 //! | 12 | version 0.3.0 |
 //! | 13 | version 0.4.0 |
 //! | 14 | version 0.5.0 |
+//! | 15 | version 0.6.0 |
 //!
 //! Each constant `LEVEL_OF_…` is the format level at which the described behaviour begins. A change to the
 //! effect of a log entry needs such a constant, with a level that no released version has written.
@@ -21,7 +22,7 @@
 pub const LEVEL_MIN: u16 = 1;
 /// The newest format level that this binary supports, at which a new cluster begins. A new level needs a new
 /// version number of the binary, which a test in `tidy` enforces.
-pub const LEVEL_MAX: u16 = 14;
+pub const LEVEL_MAX: u16 = 15;
 
 const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_MAX);
 
