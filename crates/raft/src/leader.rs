@@ -274,7 +274,7 @@ impl Leader {
         // too, because the follower may have received these entries only after it sent this answer.
         let has_latest = progress.match_index() >= term_start && received >= term_start;
         if has_latest {
-            progress.note_clock(clock, (node.steady, node.ticks));
+            progress.note_clock(clock, node.steady);
         }
         progress.received(received);
         if has_latest {

@@ -10,9 +10,6 @@ use crate::types::{Index, Round};
 
 /// The most times that the timeout of a probe doubles.
 const PROBE_DOUBLINGS_MAX: u32 = 5;
-/// If a follower reports no replicated time for this number of ticks, the leader assumes that the follower
-/// runs an older version, and will never report that time.
-const TIMELESS_TICKS_MAX: u64 = 200;
 
 /// How the leader sends its log to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +52,6 @@ pub struct Progress {
     clock: ClockReading,
     /// This leader's monotonic clock when the follower's clocks arrived.
     clock_steady: u64,
-    /// The tick at which the follower began to answer without a replicated time. `None` if its last answer
-    /// had that time.
-    timeless_since: Option<u64>,
     echoed: Round,
     advertised_commit: Index,
     /// When a client last started to wait at this follower, and the last index of the log at that time.
@@ -81,7 +75,6 @@ impl Progress {
             heard_tick: now_tick,
             clock: ClockReading::default(),
             clock_steady: 0,
-            timeless_since: None,
             echoed: Round::default(),
             advertised_commit: Index::ZERO,
             client_waiting: None,
@@ -147,18 +140,13 @@ impl Progress {
     }
 
     /// Records the follower's clocks.
-    pub(crate) fn note_clock(&mut self, clock: ClockReading, (steady, now_tick): (u64, u64)) {
+    pub(crate) fn note_clock(&mut self, clock: ClockReading, steady: u64) {
         (self.clock, self.clock_steady) = (clock, steady);
-        let is_timeless = clock.replicated == 0;
-        self.timeless_since = is_timeless.then(|| self.timeless_since.unwrap_or(now_tick));
     }
 
-    /// Whether the follower has answered recently, and either knows how much time has passed or runs a
-    /// version that cannot report it.
+    /// Whether the follower has answered recently, and knows how much time has passed.
     pub(crate) fn knows_time(&self, now_tick: u64, heartbeat_ticks: u32) -> bool {
-        let is_there = now_tick - self.heard_tick <= 2 * u64::from(heartbeat_ticks);
-        let is_old = self.timeless_since.is_some_and(|since| now_tick - since >= TIMELESS_TICKS_MAX);
-        is_there && (self.clock.replicated > 0 || is_old)
+        now_tick - self.heard_tick <= 2 * u64::from(heartbeat_ticks) && self.clock.replicated > 0
     }
 
     /// Whether an append or a snapshot offer may be sent now. `last` is the last index of the leader's log.
@@ -389,7 +377,6 @@ impl Progress {
             heard_tick,
             clock: ClockReading { wall, replicated },
             clock_steady,
-            timeless_since: _,
             echoed,
             advertised_commit,
             client_waiting,

@@ -122,7 +122,7 @@ pub const ELECTION_TIMEOUT_MS: u64 = 250;
 pub const APPLY_BYTES_MAX: u64 = 64 << 10;
 /// Default for [`Config::work_in_flight_ns`].
 pub const WORK_IN_FLIGHT_NS: RangeInclusive<u64> = 10_000_000..=250_000_000;
-/// A [`Config::work_in_flight_ns`] at which no request waits, as in a server of version 0.4.
+/// A [`Config::work_in_flight_ns`] at which no request waits.
 pub const ANY_WORK_IN_FLIGHT_NS: RangeInclusive<u64> = u64::MAX / 2..=u64::MAX / 2;
 /// Default for [`Config::log_bytes_max`].
 pub const LOG_BYTES_MAX: u64 = 1 << 30;

@@ -131,9 +131,8 @@ pub struct PeerReport {
     pub has_slow_disk: bool,
     /// Whether the server is in the zone in which the leader should be.
     pub is_preferred_leader: bool,
-    /// The servers that the reporting server has heard from recently and is connected to. `None` if its
-    /// version does not report this.
-    pub reaches: Option<BTreeSet<NodeId>>,
+    /// The servers that the reporting server has heard from recently and is connected to.
+    pub reaches: BTreeSet<NodeId>,
 }
 
 /// The state of this server's disk.
@@ -277,15 +276,12 @@ pub(crate) struct Outbox {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) incarnation: Incarnation,
     pub(crate) boot: Boot,
-    /// The protocol version used with each server.
-    pub(crate) protocols: BTreeMap<NodeId, u16>,
     pub(crate) actions: Actions,
 }
 
 impl Outbox {
-    pub(crate) fn envelope(&self, to: NodeId, mut message: PeerMessage) -> PeerEnvelope {
+    pub(crate) fn envelope(&self, to: NodeId, message: PeerMessage) -> PeerEnvelope {
         let Self { cluster, id: from, incarnation, boot, .. } = *self;
-        wire::fit(&mut message, || self.protocols.get(&to).copied());
         PeerEnvelope { cluster, from, to, incarnation, boot, message }
     }
 

@@ -174,7 +174,6 @@ impl Replica {
             cluster: identity.cluster(),
             incarnation: identity.incarnation,
             boot: identity.boot(),
-            protocols: BTreeMap::new(),
             actions: Actions::default(),
         };
         let own = (config.id, identity.incarnation);

@@ -88,15 +88,6 @@ pub(crate) fn asked_about_held(
     is_wrong.then(|| out.send(from, ServiceMessage::Held { place, answer }))
 }
 
-/// Assumes that servers of an older version have promised not to run a quarantined write, although they were
-/// never asked.
-pub(crate) fn tick_held(group: &mut Group, out: &Outbox) -> Option<()> {
-    if is_on("promise-of-old-program") {
-        group.assume_promises(out);
-    }
-    None
-}
-
 /// Treats a state that has stopped at a quarantined write as wrong, so no other server gets its snapshot.
 pub(crate) fn may_be_wrong(group: &Group) -> Option<bool> {
     (is_on("stopped-leader-keeps-snapshot") && group.is_holding()).then_some(true)

@@ -47,15 +47,16 @@ use crate::bytes_read::{Malformed, Reader};
 
 mod identity;
 mod service;
-mod versions;
 
 pub use identity::IdentityMessage;
 pub(crate) use service::READS_REPORTED_MAX;
 pub use service::{CLIENTS_BYTES_MAX, DiskRoom, HeldAnswer, SERVER_REPORT_BYTES_MAX, ServiceMessage};
-pub use versions::{
-    PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, VERSION_WITH_HELD_WRITES, VERSION_WITH_READ_TERMS,
-};
-pub(crate) use versions::{VERSION_WITH_CLIENTS, VERSION_WITH_TRANSIT, fit};
+
+/// The newest version of the protocol that this code supports. Two servers use the highest version that both
+/// support.
+pub const PROTOCOL_VERSION: u16 = 10;
+/// The oldest version of the protocol that this code supports.
+pub const PROTOCOL_VERSION_MIN: u16 = 10;
 
 /// One message between servers. Its head identifies the sender's cluster, data directory and process, so that
 /// a server never counts votes or acknowledgements from a wrong cluster, directory or process.

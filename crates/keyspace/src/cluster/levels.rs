@@ -23,8 +23,11 @@ pub const LEVEL_MIN: u16 = 1;
 /// The newest format level that this binary supports, at which a new cluster begins. A new level needs a new
 /// version number of the binary, which a test in `tidy` enforces.
 pub const LEVEL_MAX: u16 = 15;
+/// The oldest format level at which a cluster serves: that of the previous release, so that the servers can
+/// go back to that release until the upgrade is finished. Servers of older releases are refused.
+pub const LEVEL_SERVED_MIN: u16 = 14;
 
-const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_MAX);
+const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_SERVED_MIN && LEVEL_SERVED_MIN <= LEVEL_MAX);
 
 /// The format level of a state that does not record a format level.
 pub const LEVEL_FIRST: u16 = 1;

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate::Kind;
-use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_resp::Frame;
 use serde_json::Value;
 
@@ -127,13 +126,12 @@ fn next(
         Some(client) if leaders.len() > 1 => (format!("Machine {}", client.host), format!(" (server {id})")),
         client => (format!("Server {id}"), client.map_or_else(String::new, |client| format!(" ({client})"))),
     };
-    let older = if member.version == *to { " with an older format level" } else { "" };
     print(format!(
-        "{name}{address} is next. It runs quorate {}{older}. Install quorate {to} there and restart the service\n",
+        "{name}{address} is next. It runs quorate {}. Install quorate {to} there and restart the service\n",
         member.version
     ))?;
     let installed = in_each(leaders, |at, leader| {
-        let before = reports[at].member(id).filter(|member| is_outdated(member, &reports, to));
+        let before = reports[at].member(id).filter(|member| member.version != *to);
         before.map(|before| wait_for(leader, before, patience)).transpose()
     })?;
     let installed = installed.into_iter().flatten().next().unwrap_or_default();
@@ -191,19 +189,10 @@ fn numbers(version: &str) -> Vec<u64> {
     version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
 }
 
-/// Whether the member's version is not `to`, or supports a lower format level than another binary of that
-/// version.
-fn is_outdated(member: &Member, reports: &[Report], to: &str) -> bool {
-    let own_level = (to == env!("CARGO_PKG_VERSION")).then_some(u64::from(LEVEL_MAX));
-    let upgraded = members(reports).filter(|member| member.version == to);
-    let level = upgraded.map(|member| member.level_max).fold(own_level, Option::max);
-    member.version != to || member.level_max.is_some() && member.level_max < level
-}
-
 /// The next server to upgrade. Leaders come last, so that leadership moves as rarely as possible.
 fn choose<'a>(reports: &'a [Report], to: &str) -> Option<&'a Member> {
     let leads = |member: &Member| reports.iter().filter(|report| report.leader == member.id).count();
-    let outdated = members(reports).filter(|member| is_outdated(member, reports, to));
+    let outdated = members(reports).filter(|member| member.version != to);
     outdated.min_by_key(|member| (leads(member), member.id))
 }
 
@@ -218,9 +207,7 @@ fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<
             && let Some(now) = report.member(before.id)
         {
             let is_up = now.health == "up";
-            let has_other_level =
-                now.level_max.zip(before.level_max).is_some_and(|(now, before)| now != before);
-            if now.version != before.version || has_other_level {
+            if now.version != before.version {
                 if has_caught_up(now, installed_for) {
                     return Ok(now.version.clone());
                 }
@@ -303,23 +290,6 @@ mod tests {
         assert_eq!(next(&["1.9.0", "1.10.0", "1.10.0"], "1.10.0"), Some(1));
         assert_eq!(next(&["1.10.0", "1.10.0", "1.10.0"], "1.10.0"), None);
         assert_eq!(next(&["1.10.0", "1.10.0", "1.10.0"], "1.9.0"), Some(2), "on the way back");
-    }
-
-    #[test]
-    fn programs_with_the_same_version_are_told_apart_by_their_levels() {
-        let next = |version: &str, levels: [Option<u64>; 3]| {
-            let mut report = report(&[version; 3]);
-            report.members.iter_mut().zip(levels).for_each(|(member, level)| member.level_max = level);
-            choose(&[report], version).map(|member| member.id)
-        };
-        assert_eq!(next("0.2.0", [Some(11), Some(11), Some(10)]), Some(3));
-        assert_eq!(
-            next("0.2.0", [Some(11), None, Some(11)]),
-            None,
-            "an unknown level is no reason for a restart"
-        );
-        assert_eq!(next(env!("CARGO_PKG_VERSION"), [Some(1); 3]), Some(2), "this program has a newer level");
-        assert_eq!(next(env!("CARGO_PKG_VERSION"), [Some(LEVEL_MAX.into()); 3]), None);
     }
 
     #[test]

@@ -33,7 +33,7 @@ use crate::command::ReplyError;
 use crate::config::Config;
 use crate::event::Outbox;
 use crate::machine::entry::{self, describe_write};
-use crate::wire::{HeldAnswer, ServiceMessage, VERSION_WITH_HELD_WRITES};
+use crate::wire::{HeldAnswer, ServiceMessage};
 
 /// Milliseconds between two rounds of questions about a quarantined write.
 const ASK_EVERY_MS: u64 = 1_000;
@@ -136,18 +136,6 @@ impl Group {
         self.held.writes.skipped.contains(&place)
     }
 
-    /// A deliberate bug: assumes a promise from servers whose version cannot give one.
-    #[cfg(feature = "sabotage")]
-    pub(crate) fn assume_promises(&mut self, out: &Outbox) {
-        let promised = HeldAnswer::Promised { members: self.node.membership_index() };
-        for id in self.node.membership().others(out.id) {
-            if out.protocols.get(&id).is_some_and(|version| *version < VERSION_WITH_HELD_WRITES) {
-                let places = self.held.writes.promised.keys();
-                self.held.answers.extend(places.map(|place| ((*place, id), promised)));
-            }
-        }
-    }
-
     /// Notes whether this process is up to date. Called after each applied entry.
     pub(super) fn note_current(&mut self) {
         self.held.is_current |= self.gateway.session().is_some();
@@ -194,7 +182,6 @@ impl Group {
             return;
         }
         self.held.asked_ms = Some(self.uptime_ms);
-        sabotage!(tick_held(self, out));
         // A stopped server leads only because it had the longest log. It transfers the leadership to a server
         // that has run the write.
         let has_run = |answer: &HeldAnswer| matches!(answer, HeldAnswer::HasRun { .. });
@@ -203,10 +190,8 @@ impl Group {
             self.step(Input::Transfer { to: Some(to) }, out);
         }
         for to in self.node.membership().others(out.id) {
-            if out.protocols.get(&to).is_some_and(|version| *version >= VERSION_WITH_HELD_WRITES) {
-                for place in self.held.writes.promised.keys() {
-                    out.send(to, ServiceMessage::AskHeld { place: *place });
-                }
+            for place in self.held.writes.promised.keys() {
+                out.send(to, ServiceMessage::AskHeld { place: *place });
             }
         }
         self.judge_held(out);
@@ -273,10 +258,8 @@ impl Group {
     /// Reports the skipped writes to a server whose connection works again. That server may not know the
     /// skipped writes if the operator has decided in its absence.
     pub(super) fn tell_skipped(&mut self, to: NodeId, out: &mut Outbox) {
-        if out.protocols.get(&to).is_some_and(|version| *version >= VERSION_WITH_HELD_WRITES) {
-            for place in &self.held.writes.skipped {
-                out.send(to, ServiceMessage::Held { place: *place, answer: HeldAnswer::Skipped });
-            }
+        for place in &self.held.writes.skipped {
+            out.send(to, ServiceMessage::Held { place: *place, answer: HeldAnswer::Skipped });
         }
     }
 

@@ -45,7 +45,7 @@ struct RemoteRead {
     from: NodeId,
     start: u64,
     counter: u64,
-    /// The sender's term and incarnation when it asked. `None` if its version sends no term.
+    /// The sender's term and incarnation when it asked. `None` if the request had no term.
     reader: Option<Reader>,
 }
 

@@ -12,7 +12,7 @@ use quorate_raft::{Body, ClockReading, Index, Input, Message, NodeId, Progress, 
 
 use super::Group;
 use crate::event::{Outbox, TICK_MS};
-use crate::wire::{ServiceMessage, VERSION_WITH_TRANSIT};
+use crate::wire::ServiceMessage;
 
 /// Milliseconds between two [`Event::Arriving`](crate::Event::Arriving) of one connection.
 pub const ARRIVING_EVERY_MS: u64 = 50;
@@ -54,7 +54,7 @@ impl Group {
         self.step_keepalive(from, body, out);
         if message_ms >= SLOW_MESSAGE_MS {
             self.note_transit(from);
-            tell_transit(from, out);
+            out.send(from, ServiceMessage::InTransit);
         }
     }
 
@@ -98,7 +98,11 @@ impl Group {
         if self.lacks_free_majority() {
             self.slow_links.waits_until_ms = now_ms + TICK_MS;
             if now_ms.is_multiple_of(ARRIVING_EVERY_MS) {
-                self.node.membership().others(out.id).into_iter().for_each(|to| tell_transit(to, out));
+                self.node
+                    .membership()
+                    .others(out.id)
+                    .into_iter()
+                    .for_each(|to| out.send(to, ServiceMessage::InTransit));
             }
         }
         if now_ms < self.slow_links.waits_until_ms {
@@ -121,11 +125,5 @@ impl Group {
             .node
             .membership()
             .reached(|id| !occupied.contains_key(&id) && followers.get(&id).is_none_or(helps))
-    }
-}
-
-fn tell_transit(to: NodeId, out: &mut Outbox) {
-    if out.protocols.get(&to).is_some_and(|version| *version >= VERSION_WITH_TRANSIT) {
-        out.send(to, ServiceMessage::InTransit);
     }
 }

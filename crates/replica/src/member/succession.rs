@@ -171,11 +171,7 @@ impl Member {
         if from == own || to == own {
             return self.is_connected(if from == own { to } else { from });
         }
-        match self.current_report(from).and_then(|report| report.reaches.as_ref()) {
-            Some(reaches) => reaches.contains(&to),
-            // Older versions do not report which servers they reach.
-            None => self.is_connected(to),
-        }
+        self.current_report(from).map_or_else(|| self.is_connected(to), |report| report.reaches.contains(&to))
     }
 
     fn fitness(&self, id: NodeId) -> Fitness {

@@ -22,8 +22,6 @@ impl Member {
     ) -> Result<MembersReply, ReplyError> {
         let version = |id: NodeId| neighbours.get(&id).map_or("", |neighbour| &neighbour.version);
         for (id, health) in members {
-            let their_level =
-                neighbours.get(id).filter(|_| *id != out.id).map_or(0, |neighbour| neighbour.level_max);
             let (id, theirs, own) = (id.get(), version(*id), version(out.id));
             let servers = servers_flag(neighbours.get(&out.id).map_or("", |neighbour| &neighbour.client));
             if *health != Health::Up {
@@ -39,16 +37,6 @@ impl Member {
                 return Err(ReplyError::MembersRefused(format!(
                     "server {id} runs quorate {theirs}, and the leader runs {own}: upgrade all servers first, see `quorate \
                      upgrade next{servers}`"
-                )));
-            }
-            // Compare the format levels too: two binaries with different format levels both have the version
-            // number 0.2.0.
-            if their_level != 0 && their_level != self.group.level_max {
-                return Err(ReplyError::MembersRefused(format!(
-                    "server {id} and the leader both run quorate {own}, but their binaries support the \
-                     format levels {their_level} and {}: upgrade all servers first, see `quorate upgrade \
-                     next{servers}`",
-                    self.group.level_max
                 )));
             }
         }

@@ -15,7 +15,7 @@ use super::{Replica, Stage};
 use crate::cluster::member_info::incarnation_of;
 use crate::cluster::members::servers_flag;
 use crate::event::Heard;
-use crate::wire::{IdentityMessage, PeerEnvelope, PeerMessage, ServiceMessage, VERSION_WITH_CLIENTS};
+use crate::wire::{IdentityMessage, PeerEnvelope, PeerMessage, ServiceMessage};
 
 /// Another member says that this server was removed.
 pub(super) struct Removal {
@@ -249,10 +249,7 @@ impl Replica {
     /// Tells the frontend which members it can talk to. Called after everything that can change them, and at
     /// every tick.
     pub(super) fn look_for_neighbours(&mut self) {
-        let can_talk = |id: &NodeId| {
-            let version = self.outbox.protocols.get(id);
-            self.leadership.is_connected(*id) && version.is_some_and(|it| *it >= VERSION_WITH_CLIENTS)
-        };
+        let can_talk = |id: &NodeId| self.leadership.is_connected(*id) && self.program(*id).is_some();
         let neighbours: BTreeMap<NodeId, Incarnation> = match &self.stage {
             Stage::Member(member) => {
                 let membership = member.group.node().membership();

@@ -30,11 +30,7 @@ impl Replica {
     /// Records the greeting (handshake message) of another server that has connected.
     pub(crate) fn greeted(&mut self, greeted: Greeted) {
         sabotage!(greeted(self, &greeted));
-        let (node, protocol) = (greeted.node, greeted.protocol);
         self.programs.note(greeted);
-        if self.programs.of(node).is_some() {
-            self.outbox.protocols.insert(node, protocol);
-        }
         if let Stage::Member(member) = &mut self.stage {
             member.tell_disk_again();
         }

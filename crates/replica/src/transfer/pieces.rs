@@ -44,7 +44,7 @@ pub(super) struct Pieces {
     /// slow network is not flooded.
     ahead: usize,
     /// The limit for `ahead`. It shrinks when a piece is missing: the network may be too slow, or the sender
-    /// may ignore a request while it reads for the previous one, as older versions do.
+    /// may ignore a request while it reads for the previous one.
     ahead_max: usize,
     /// Pieces that have arrived since `ahead_max` last changed.
     arrivals: u64,

@@ -65,8 +65,8 @@ pub enum ServiceMessage {
         start: u64,
         /// Counts the requests of that process.
         counter: u64,
-        /// The sender's term, with which the leader may need no round of heartbeats. `None` if one of the two
-        /// servers has an older version.
+        /// The sender's term, with which the leader may need no round of heartbeats. Version 0.5.0 leaves it
+        /// out until it has the recipient's greeting.
         term: Option<Term>,
     },
     /// The answer to [`Self::ReadIndex`].

@@ -29,7 +29,7 @@ use quorate_basis::address::Address;
 use quorate_raft::NodeId;
 use quorate_storage::{ClusterId, Incarnation};
 
-use super::versions::{Range, Versions};
+use super::versions::{Range, Versions, too_old_to_meet};
 
 const MAGIC: &[u8; 8] = b"QRTPEER\0";
 /// Magic, versions and length.
@@ -71,10 +71,7 @@ pub(super) enum NoGreeting {
     #[error("it is not a server of Quorate")]
     Garbage,
     /// A server with a version that was never released.
-    #[error(
-        "it speaks version {0} of the protocol between servers, which is too old for this server: start it \
-         with the binary that the others run"
-    )]
+    #[error("it speaks version {0} of the protocol between servers, which is {advice}", advice = too_old_to_meet())]
     Ancient(u16),
     /// A server, but the greeting has an invalid field.
     #[error("its greeting is invalid: {0}")]

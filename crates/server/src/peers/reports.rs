@@ -49,7 +49,6 @@ pub(crate) struct Report {
     pub(crate) commit: u64,
     pub(crate) applied: u64,
     pub(crate) keys: u64,
-    /// Versions before 0.4.0 do not report that.
     pub(crate) databases: Vec<DatabaseFigures>,
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
@@ -70,14 +69,14 @@ pub(crate) struct Report {
     /// Snapshots that the server could not write or receive since its start.
     pub(crate) snapshots_failed: u64,
     /// The servers to which this server is connected, and from which it has heard recently.
-    pub(crate) reaches: Option<Vec<u64>>,
+    pub(crate) reaches: Vec<u64>,
     /// The server is still applying its log after a start.
     pub(crate) is_replaying: bool,
-    /// The server has not been up to date since its start. Versions before 0.5.0 do not report that.
+    /// The server has not been up to date since its start.
     pub(crate) is_starting: bool,
-    /// No supervisor runs the server. Versions before 0.4.0 do not report that.
+    /// No supervisor runs the server.
     pub(crate) lacks_supervisor: bool,
-    /// The port for clients on its machine belongs to a proxy. Versions before 0.4.0 do not report that.
+    /// The port for clients on its machine belongs to a proxy.
     pub(crate) is_sharded: bool,
     /// The server was told to stop.
     pub(crate) is_leaving: bool,
@@ -91,7 +90,7 @@ pub(crate) struct Report {
     pub(crate) zone: String,
     /// The server is in the zone of its `--leader-zone`.
     pub(crate) is_preferred_leader: bool,
-    /// The result of [`Reports::clocks_ahead_ms`]. Versions before 0.5.0 do not report that.
+    /// The result of [`Reports::clocks_ahead_ms`].
     pub(crate) clocks_ahead_ms: BTreeMap<u64, i64>,
     /// A client has recently asked the server for `LATENCY TOP`.
     pub(crate) wants_top: bool,
@@ -127,13 +126,6 @@ impl Heard {
     /// Whether the server has just reported that it is a member.
     pub(crate) fn takes_part(&self) -> bool {
         self.report.is_member && self.at.elapsed().as_secs() < u64::from(SILENT_AFTER_S)
-    }
-
-    /// How far the server's clock is ahead, without the delay of reports from a busy server. `None` until
-    /// enough reports have arrived.
-    pub(crate) fn clock_ahead_ms_exactly(&self) -> Option<i64> {
-        // A report that is late makes the clock of the other server look slower, never faster.
-        self.clock_readings.iter().copied().max().filter(|_| self.clock_readings.len() == CLOCK_READINGS)
     }
 }
 
@@ -199,7 +191,7 @@ impl Reports {
             applied: Index(report.applied),
             has_slow_disk: report.problems.iter().any(|problem| problem.name == Kind::DiskSlow.name()),
             is_preferred_leader: report.is_preferred_leader && !report.is_leaving,
-            reaches: report.reaches.as_ref().map(|ids| ids.iter().copied().filter_map(NodeId::new).collect()),
+            reaches: report.reaches.iter().copied().filter_map(NodeId::new).collect(),
         });
         self.silent_s.borrow_mut().remove(&from);
         let now = Instant::now();
@@ -370,10 +362,9 @@ mod tests {
     fn the_fastest_report_tells_the_difference_of_the_clocks() {
         let reports = Reports::default();
         for late_ms in [700, 2, 50, 300, 0, 60, 900, 80, 10, 400] {
-            assert_eq!(reports.all().get(&id(2)).and_then(Heard::clock_ahead_ms_exactly), None);
             reports.note(id(2), format!(r#"{{"clock_ms":{}}}"#, now_ms() - 3_000 - late_ms).as_bytes());
         }
-        let ahead_ms = reports.all()[&id(2)].clock_ahead_ms_exactly().unwrap();
+        let ahead_ms = reports.clocks_ahead_ms()[&2];
         assert!((-3_050..=-3_000).contains(&ahead_ms), "{ahead_ms}");
     }
 

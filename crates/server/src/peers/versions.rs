@@ -2,8 +2,11 @@
 
 use std::fmt;
 
-use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN, LEVEL_SERVED_MIN};
 use quorate_replica::wire::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
+
+/// The release whose newest format level is [`LEVEL_SERVED_MIN`].
+const PREVIOUS_RELEASE: &str = "0.5.0";
 
 /// Versions from the oldest to the newest, inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +71,10 @@ impl Versions {
     /// A message for the operator if the servers cannot work together. `other` names the other server.
     pub(super) fn meet(&self, theirs: &Self, other: &str) -> Result<u16, String> {
         let (own, their) = (&self.program, &theirs.program);
+        // Several releases share a version of the protocol, so only the format level tells them apart.
+        if theirs.levels.newest < LEVEL_SERVED_MIN {
+            return Err(format!("{other} runs quorate {their}, which is {}", too_old_to_meet()));
+        }
         let Some(spoken) = self.protocol.common(theirs.protocol) else {
             let who = too_old(self.protocol, theirs.protocol.oldest);
             return Err(format!(
@@ -110,6 +117,15 @@ impl Versions {
     }
 }
 
+/// What is wrong with a server from before the previous release, and what to do.
+pub(super) fn too_old_to_meet() -> String {
+    format!(
+        "too old for this server: upgrade all servers to {PREVIOUS_RELEASE} first, or stop all servers, and \
+         then start them with {}",
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
 fn too_old(own: Range, their_oldest: u16) -> TooOld {
     if own.newest < their_oldest { TooOld::This } else { TooOld::Other }
 }
@@ -131,12 +147,14 @@ fn advice(who: &TooOld, other: &str) -> String {
 mod tests {
     use super::*;
 
+    /// The format levels count from that of the previous release, which is 1.
     fn versions(protocol: (u16, u16), levels: (u16, u16), acts_at: u16) -> Versions {
         let range = |(oldest, newest)| Range { oldest, newest };
+        let level = |number| LEVEL_SERVED_MIN + number - 1;
         Versions {
             protocol: range(protocol),
-            levels: range(levels),
-            acts_at: (acts_at > 0).then_some(acts_at),
+            levels: range((level(levels.0), level(levels.1))),
+            acts_at: (acts_at > 0).then(|| level(acts_at)),
             program: format!("0.{}.0", protocol.1),
         }
     }
@@ -172,9 +190,9 @@ mod tests {
     fn a_server_that_does_not_support_the_level_of_the_cluster_is_refused() {
         let older = versions((3, 3), (1, 2), 0);
         assert_eq!(older.meet(&versions((3, 4), (1, 3), 2), "node 9"), Ok(3), "it acts as if it were older");
-        refused(&older, &versions((3, 4), (1, 3), 3), "uses format level 3", true);
+        refused(&older, &versions((3, 4), (1, 3), 3), "uses format level", true);
         // This binary is so new that it no longer supports the format level of the cluster.
         let cluster = versions((3, 4), (1, 3), 1);
-        refused(&cluster, &versions((4, 5), (2, 4), 0), "uses format level 1", true);
+        refused(&cluster, &versions((4, 5), (2, 4), 0), "uses format level", true);
     }
 }

@@ -42,13 +42,6 @@ const SYNC_SLOW: Duration = Duration::from_millis(500);
 /// Clocks may differ by this much, in milliseconds. The limit is generous, because the clocks are compared
 /// through reports, and the reports of a busy server arrive late.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
-/// The allowed difference, in milliseconds, to the clock of a server whose version is older than
-/// [`CLOCKS_DO_NOT_COUNT_SINCE`]. Clocks that are synchronized over the network stay within this limit, and
-/// so does the delay of the fastest of several reports.
-const OLD_CLOCK_DIFFERENCE_MS_MAX: u64 = 100;
-/// Before this version, TTLs followed the wall clock of the leader, so keys could expire early after a change
-/// of the leader.
-const CLOCKS_DO_NOT_COUNT_SINCE: [u64; 2] = [0, 2];
 
 /// The health of the group, as far as this server knows.
 pub(crate) fn verdict(server: &Server, status: &Status, problems: &[Problem]) -> Verdict {
@@ -465,35 +458,14 @@ fn clock_wrong(server: &Server) -> Option<Problem> {
     let is_off =
         |(_, heard): &&(&NodeId, &Heard)| heard.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MS_MAX;
     let off: Vec<_> = current.iter().filter(is_off).collect();
-    let text = match off.first() {
-        Some((id, other)) if 2 * off.len() > current.len() => format!(
-            "the clock of this machine is {} s {} that of server {}. Set it, for example with `timedatectl set-ntp true`",
-            other.clock_ahead_ms.unsigned_abs() / 1_000,
-            if other.clock_ahead_ms > 0 { "behind" } else { "ahead of" },
-            id.get()
-        ),
-        _ => current.iter().find_map(|(id, other)| beside_old_program(**id, other))?,
-    };
+    let (id, other) = off.first().filter(|_| 2 * off.len() > current.len())?;
+    let text = format!(
+        "the clock of this machine is {} s {} that of server {}. Set it, for example with `timedatectl set-ntp true`",
+        other.clock_ahead_ms.unsigned_abs() / 1_000,
+        if other.clock_ahead_ms > 0 { "behind" } else { "ahead of" },
+        id.get()
+    );
     Some(Problem { kind: Kind::ClockWrong, text })
-}
-
-/// Reports a small clock difference to a server of an older version. This server cannot know which of the two
-/// clocks is wrong.
-fn beside_old_program(id: NodeId, other: &Heard) -> Option<String> {
-    let (id, version) = (id.get(), &other.report.version);
-    let numbers = version.split('.').map_while(|part| part.parse::<u64>().ok());
-    let is_old = !version.is_empty() && numbers.lt(CLOCKS_DO_NOT_COUNT_SINCE);
-    let ahead_ms =
-        other.clock_ahead_ms_exactly().filter(|ms| ms.unsigned_abs() > OLD_CLOCK_DIFFERENCE_MS_MAX)?;
-    is_old.then(|| {
-        format!(
-            "the clock of server {id} is {} ms {} that of this machine, and server {id} runs quorate {version}: when the leader \
-             changes, a lock can end early by this time. Set both clocks, for example with `timedatectl set-ntp true`, and then \
-             upgrade server {id}",
-            ahead_ms.unsigned_abs(),
-            if ahead_ms > 0 { "ahead of" } else { "behind" },
-        )
-    })
 }
 
 fn snapshot_failed(status: &Status) -> Option<Problem> {

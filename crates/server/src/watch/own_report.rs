@@ -61,6 +61,6 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         clocks_ahead_ms: reports.clocks_ahead_ms(),
         wants_top: super::top::is_asked(server),
         top: None,
-        reaches: Some(reached.map(|id| id.get()).collect()),
+        reaches: reached.map(|id| id.get()).collect(),
     }
 }

@@ -40,7 +40,7 @@ impl Reach {
         let up = status.members.iter().copied().filter(|id| !lost.contains(id)).collect();
         let reports = server.peers.reports.all();
         let reaches = |from: NodeId, to: NodeId| {
-            let told = reports.get(&from).and_then(|heard| heard.report.reaches.as_ref());
+            let told = reports.get(&from).map(|heard| &heard.report.reaches);
             // After a server starts, the other servers need some time to connect to it and to report that.
             let has_just_come = |id| {
                 let uptime =

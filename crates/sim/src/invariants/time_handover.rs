@@ -13,11 +13,7 @@ use quorate_raft::{Membership, Term};
 use super::{Violation, violation};
 use crate::world::host::{host_of, node_id};
 use crate::world::network::HostIndex;
-use crate::world::schedule::{MS, Micros};
-
-/// The check applies only for this time after a term begins. After two seconds, a leader may assume that a
-/// follower which does not report the time runs an older version, and never will report it.
-const PATIENCE: Micros = 1_500 * MS;
+use crate::world::schedule::Micros;
 
 /// For each server, since when it has known the replicated time, or until when it knew that time.
 #[derive(Debug)]
@@ -57,15 +53,8 @@ impl TimeHandover {
     /// # Errors
     /// If the leader leaves, and most of the voters that stay cannot have told it in this term that they know
     /// the time.
-    pub fn settled(
-        &self,
-        (leader, term): (HostIndex, Term),
-        next: &Membership,
-        now: Micros,
-    ) -> Result<(), Violation> {
-        let Some(began) = self.began.get(&term).copied().filter(|began| now - began < PATIENCE) else {
-            return Ok(());
-        };
+    pub fn settled(&self, (leader, term): (HostIndex, Term), next: &Membership) -> Result<(), Violation> {
+        let Some(began) = self.began.get(&term).copied() else { return Ok(()) };
         let leader_knew = matches!(self.knowledge[leader], Knowledge::Since(since) if since < began);
         let has_known =
             |id| !matches!(self.knowledge.get(host_of(id)), Some(Knowledge::Until(until)) if *until < began);

@@ -56,10 +56,6 @@ pub struct Flags {
     /// Members restart with an older or a newer version. The upgrade is never finished.
     #[serde(default)]
     pub programs_differ: bool,
-    /// The probability that a process speaks the peer protocol of version 0.2.0, in which a request for a
-    /// read index has no term. Like that version, it then runs one read round at a time.
-    #[serde(default)]
-    pub old_protocol: f64,
     /// The servers with odd ids are in the zone in which the leader should be.
     #[serde(default)]
     pub leader_zone: bool,

@@ -249,7 +249,7 @@ pub struct WorkloadOptions {
     /// A client searches documents that change.
     pub searches: bool,
     /// A busy and a quiet application share the servers, which admit very little work at once, and pace
-    /// writers. Without this option, the servers do neither, like those of version 0.4.
+    /// writers. Without this option, the servers do neither.
     pub neighbours: bool,
     /// The most commands that a pipelined client has in flight.
     pub pipeline_depth: u32,

@@ -91,7 +91,6 @@ impl Options {
             options.slow_down_links(links);
         }
         let zones = &mut Prng::new(prng.clone().draw() ^ ZONES);
-        options.faults.flags.old_protocol = sometimes(zones, 0.75, 0.5);
         options.faults.flags.leader_zone = !calm && zones.chance(0.15);
         // With this short interval, the servers compare their states many times in each run.
         options.host.check_interval_ms = Prng::new(prng.clone().draw() ^ CHECKS).between(200, 3_000);

@@ -21,7 +21,7 @@ pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
     plain_clients(options);
     let from = prng.between(20, 200);
     options.faults.flags.poison =
-        Some(Poison { from, to: from + 100, every: 50, blocks: false, spares_from: 3, old_program_on: None });
+        Some(Poison { from, to: from + 100, every: 50, blocks: false, spares_from: 3 });
 }
 
 /// Some writes crash every server, and the entries with these writes also hold writes of other clients.
@@ -31,12 +31,6 @@ pub(super) fn poison_for_all(options: &mut Options, prng: &mut Prng) {
     if let Some(poison) = &mut options.faults.flags.poison {
         (poison.spares_from, poison.every) = (u64::MAX, 4);
     }
-}
-
-/// Like [`poison_for_some`], and the server with enough memory runs an older version.
-pub(super) fn poison_and_old_program(options: &mut Options, prng: &mut Prng) {
-    poison_for_some(options, prng);
-    options.faults.flags.poison.iter_mut().for_each(|poison| poison.old_program_on = Some(3));
 }
 
 /// Like [`poison_for_some`], with short logs and long losses of power. So the server with enough memory can

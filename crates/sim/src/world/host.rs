@@ -10,7 +10,7 @@ use quorate_replica::command::Reply;
 use quorate_replica::disk_queue::DiskQueue;
 use quorate_replica::replica::{DiskWrite, Event, Now, Replica, Request};
 use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
-use quorate_replica::wire::{PROTOCOL_VERSION, VERSION_WITH_HELD_WRITES};
+use quorate_replica::wire::PROTOCOL_VERSION;
 use quorate_storage::{DirectoryLock, Identity, Incarnation, KnownBoots, ProcessRecord, SimDisk, Wal};
 
 use crate::checks::ledger::HostLedger;
@@ -165,11 +165,6 @@ pub struct Host {
     pub has_little_memory: bool,
     /// The newest format level that the server's current binary supports.
     pub level_max: u16,
-    /// The server runs the older version that
-    /// [`Poison::old_program_on`](crate::world::poison::Poison::old_program_on) describes.
-    pub has_old_program: bool,
-    /// The current process speaks the protocol of [`Flags::old_protocol`](crate::run::flags::Flags).
-    pub has_old_protocol: bool,
     /// The server has joined the cluster, and has stored its membership on disk.
     pub was_member: bool,
     /// A bit on the disk has flipped. If the server notices it, it never starts again.
@@ -197,9 +192,6 @@ pub struct Host {
     pub machine_starts: u64,
 }
 
-/// The peer protocol of version 0.2.0.
-const OLD_PROTOCOL: u16 = VERSION_WITH_HELD_WRITES;
-
 impl Host {
     /// The Raft node of the running process, if there is one.
     pub fn raft(&self) -> Option<&quorate_raft::Node> {
@@ -216,19 +208,15 @@ impl Host {
         self.amnesia.as_ref().is_some_and(|amnesia| amnesia.incarnation == self.incarnation)
     }
 
-    /// The greeting that the server sends when it connects to `other`.
-    pub fn greeting(&self, node: NodeId, other: &Self) -> Greeted {
+    /// The greeting that the server sends when it connects.
+    pub fn greeting(&self, node: NodeId) -> Greeted {
         Greeted {
             node,
             incarnation: self.incarnation,
             address: Box::default(),
             client_address: Box::default(),
             program: format!("0.{}.0", self.level_max).into(),
-            protocol: match () {
-                () if self.has_old_program => VERSION_WITH_HELD_WRITES - 1,
-                () if self.has_old_protocol || other.has_old_protocol => OLD_PROTOCOL,
-                () => PROTOCOL_VERSION,
-            },
+            protocol: PROTOCOL_VERSION,
             level_min: LEVEL_MIN,
             level_max: self.level_max,
         }

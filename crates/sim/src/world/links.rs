@@ -23,7 +23,7 @@ impl World {
             && self.hosts[peer].process.is_some()
             && self.network.is_open(host, peer)
         {
-            self.give(host, Event::Greeted(self.hosts[peer].greeting(node_id(peer), &self.hosts[host])));
+            self.give(host, Event::Greeted(self.hosts[peer].greeting(node_id(peer))));
             self.give(host, Event::LinkUp(node_id(peer)));
         }
     }

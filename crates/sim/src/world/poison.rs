@@ -33,10 +33,6 @@ pub struct Poison {
     pub blocks: bool,
     /// Servers with this node id or a higher one have enough memory for the write, and survive it.
     pub spares_from: u64,
-    /// Until the faults end, the server with this node id runs an older version, which can neither stop
-    /// before a write nor promise not to run the write.
-    #[serde(default)]
-    pub old_program_on: Option<u64>,
 }
 
 thread_local! {
@@ -134,17 +130,8 @@ impl World {
         directory: &DataDirectory,
     ) -> Life {
         let poison = self.options.faults.flags.poison.filter(|poison| !poison.spares(host));
-        let is_old = self.options.faults.flags.poison.is_some_and(|poison| {
-            poison.old_program_on == Some(host as u64 + 1) && self.phase == Phase::Faulty
-        });
         let (host, identity) = (&mut self.hosts[host], &directory.identity);
         host.asleep_until = 0;
-        if std::mem::replace(&mut host.has_old_program, is_old) {
-            // The previous process ran the older version, which leaves no record.
-            host.record = None;
-        }
-        config.level_max -= u16::from(is_old);
-        host.level_max = config.level_max;
         let machine_start = host.machine_starts.into();
         let (record, mut past) =
             ProcessRecord::next(host.record.as_ref(), machine_start, identity.boot_number);
@@ -223,16 +210,9 @@ impl World {
     }
 
     /// Acts as the operator when the servers cannot agree to skip a poison write, because one of them is
-    /// gone, has an older version, or cannot tell whether it has run the write. The operator upgrades the
-    /// older server. If no server can run the write, skipping it is safe, so the operator also sends
-    /// `quorate skip` to one server.
+    /// gone, or cannot tell whether it has run the write. If no server can run the write, skipping it is safe,
+    /// so the operator sends `quorate skip` to one server.
     pub(crate) fn decide_to_skip(&mut self, host: HostIndex) {
-        if self.phase != Phase::Faulty && self.hosts[host].has_old_program {
-            self.mark(Some(host), format!("n{} is upgraded", host + 1));
-            self.crash(host, false);
-            self.schedule.after(100 * MS, SimEvent::Start { host });
-            return;
-        }
         let Some(poison) = self.options.faults.flags.poison else { return };
         let Some(place) = self.held_write(host).filter(|_| self.phase != Phase::Faulty) else { return };
         // A server that has promised not to run the write stays stopped for good only if another server is

@@ -13,7 +13,6 @@ use crate::world::World;
 use crate::world::host::node_id;
 use crate::world::neighbours::BOUND_NS;
 use crate::world::network::HostIndex;
-use crate::world::prng::Prng;
 
 /// The eviction policies that a server may use. They evict only keys with a TTL. The clients that check
 /// counters and values use no such keys.
@@ -70,10 +69,6 @@ impl World {
     fn apply_flags(&mut self, host: HostIndex, config: &mut Config) {
         let flags = &self.options.faults.flags;
         config.is_preferred_leader = flags.is_preferred_leader(host);
-        self.hosts[host].has_old_protocol = Prng::new(config.seed).chance(flags.old_protocol);
-        if self.hosts[host].has_old_protocol {
-            config.raft.read_rounds_max = 1;
-        }
         if let Some((min, max)) = flags.election_ticks {
             (config.raft.election_ticks_min, config.raft.election_ticks_max) = (min, max);
         }

@@ -163,15 +163,7 @@ impl World {
                 if self.trace.has_all() || self.trace.is_on() && !text.is_routine() {
                     self.line(format_args!("n{} ← n{} {text}", to + 1, from + 1));
                 }
-                // The old version does not know this message. It can get one that was sent to an earlier
-                // process.
-                let is_new = matches!(
-                    envelope.message,
-                    PeerMessage::Service(ServiceMessage::ReadIndex { term: Some(_), .. })
-                );
-                if !(is_new && self.hosts[to].has_old_protocol) {
-                    self.give(to, Event::Peer(envelope));
-                }
+                self.give(to, Event::Peer(envelope));
                 Ok(())
             }
             Err(_) if flight.is_corrupted => {
@@ -246,7 +238,7 @@ impl World {
             applied,
             has_slow_disk: now < self.hosts[host].slow_until,
             is_preferred_leader: self.options.faults.flags.is_preferred_leader(host),
-            reaches: Some(reached.into_iter().map(node_id).collect()),
+            reaches: reached.into_iter().map(node_id).collect(),
         };
         for other in running {
             if self.network.is_open(host, other)
@@ -380,7 +372,7 @@ impl World {
             self.invariants.wrote(host, write)?;
             self.invariants.replicated_time.wrote(&write.entries, self.schedule.now());
             if let Some((term, next)) = self.invariants.members.take_settled() {
-                self.invariants.time_handover.settled((host, term), &next, self.schedule.now())?;
+                self.invariants.time_handover.settled((host, term), &next)?;
             }
         }
         self.check(host, &persist)?;

@@ -53,21 +53,14 @@ fn jitter_and_load_cause_no_election() {
     assert!(operations as u64 > 50 * seconds, "only {operations} operations");
 }
 
-/// The mean time of a read, in round trips.
-fn read_round_trips(old_protocol: f64) -> f64 {
-    let mut options = options(10 * SECOND, MS);
-    options.faults.flags.old_protocol = old_protocol;
+#[test]
+fn a_read_takes_one_round_trip_at_any_server_while_others_write() {
+    let options = options(10 * SECOND, MS);
     let (end, report) = (options.faults_last, run_without_election(options));
     let reads = report.history.operations().iter().filter(|it| it.is_complete() && !it.is_write());
     let timed = reads.filter(|read| (FOUNDED..end).contains(&read.call_at));
     let times: Vec<Micros> = timed.map(|read| read.returned_at - read.call_at).collect();
     assert!(times.len() > 200, "only {} reads", times.len());
-    times.iter().sum::<Micros>() as f64 / times.len() as f64 / ROUND_TRIP as f64
-}
-
-#[test]
-fn a_read_takes_one_round_trip_at_any_server_while_others_write() {
-    let (new, old) = (read_round_trips(0.0), read_round_trips(1.0));
-    println!("{new:.2} round trips, and {old:.2} with the old protocol");
-    assert!(new < 1.2 && old > 1.5, "{new} and {old}");
+    let round_trips = times.iter().sum::<Micros>() as f64 / times.len() as f64 / ROUND_TRIP as f64;
+    assert!(round_trips < 1.2, "{round_trips} round trips");
 }

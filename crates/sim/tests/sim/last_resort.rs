@@ -43,14 +43,7 @@ fn passing_trace(seed: u64, change: impl Fn(&mut Options, &mut Poison, &mut Prng
     workload.clerks = workload.clerks.max(3);
     workload.operations_max = None;
     let from = prng.between(20, 200);
-    let mut poison = Poison {
-        from,
-        to: from + 100,
-        every: 50,
-        blocks: false,
-        spares_from: u64::MAX,
-        old_program_on: None,
-    };
+    let mut poison = Poison { from, to: from + 100, every: 50, blocks: false, spares_from: u64::MAX };
     change(&mut options, &mut poison, &mut prng);
     options.faults.flags.poison = Some(poison);
     let report = run_with(seed, options, &mut prng, Trace::kept());
@@ -162,36 +155,6 @@ fn a_leader_that_has_stopped_at_a_write_replaces_its_damaged_snapshot() {
     for seed in numbered(1..=20).into_iter().chain(fresh_seeds()) {
         assert_eq!(conditions.violation(seed), None, "seed {seed}");
     }
-}
-
-/// A server of an older version cannot promise anything. When it is upgraded, the other servers copy the
-/// result of what it has run.
-#[test]
-fn no_write_is_skipped_while_one_server_runs_an_older_program() {
-    let (ends, skips, snapshots) = passes_with(&numbered(301..=310), |_, poison, _| {
-        (poison.spares_from, poison.old_program_on) = (3, Some(3));
-    });
-    assert!(
-        ends >= 2.0 && skips == 0.0 && snapshots >= 1.0,
-        "{ends} ends, {skips} skips, {snapshots} snapshots"
-    );
-    // If that server cannot run the write either, the operator decides after the upgrade.
-    let (ends, skips, _) = passes_with(&numbered(311..=320), |_, poison, _| poison.old_program_on = Some(3));
-    assert!(ends >= 4.0 && skips >= 2.0, "{ends} ends, {skips} skips");
-}
-
-/// In these seeds, a leader asks the wall clocks, and then waits 25 s for the operator. Meanwhile, its
-/// monotonic clock and the wall clocks of the majority drift apart. Without drift, the replicated time is not
-/// ahead of that majority.
-#[test]
-fn the_time_is_ahead_only_by_the_drift_of_a_leader_that_has_waited() {
-    let seeds = [2_000, 2_003];
-    for seed in seeds {
-        passing_trace(seed, |_, poison, _| poison.old_program_on = Some(3));
-    }
-    passes_with(&seeds, |options, poison, _| {
-        (options.host.clock_drift_ppm, poison.old_program_on) = (0, Some(3));
-    });
 }
 
 #[test]

@@ -52,8 +52,6 @@ pub(crate) struct Member {
     pub(crate) address: String,
     /// The member's version of Quorate; empty if unknown.
     pub(crate) version: String,
-    /// The highest format level that the member supports; `None` if the leader does not report it.
-    pub(crate) level_max: Option<u64>,
     pub(crate) fields: Fields,
 }
 
@@ -212,7 +210,6 @@ impl Member {
             snapshot_bytes: fields.number("snapshot-bytes"),
             address: fields.text("address"),
             version: fields.text("version"),
-            level_max: Some(fields.number("level-max")).filter(|level| *level != 0),
             fields,
         })
     }

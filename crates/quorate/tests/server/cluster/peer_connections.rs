@@ -72,6 +72,13 @@ fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
             [format!("the cluster uses format level {level}"), "this server is too old".to_owned()],
         ),
         (
+            Greeting { levels: (1, 13), program: "0.4.0".to_owned(), ..usual.clone() },
+            [
+                "node 2 runs quorate 0.4.0, which is too old for this server".to_owned(),
+                "upgrade all servers to 0.5.0 first, or stop all servers".to_owned(),
+            ],
+        ),
+        (
             Greeting { protocol: (2, 2), ..usual.clone() },
             [
                 "it speaks version 2 of the protocol between servers".to_owned(),

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use quorate_harness::{Cluster, Outcome, Preload, binary, eventually, ok, quorate, run, wait_for};
+use quorate_harness::{Cluster, Outcome, binary, ok, quorate, run};
 use tempfile::TempDir;
 
 const OLD: &str = env!("CARGO_PKG_VERSION");
@@ -77,22 +77,4 @@ fn an_upgrade_server_by_server_and_back() {
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
     cluster.take(first).kill();
     run(&["upgrade", "next", "--to", OLD, "--servers", &servers], b"").failed_with(" is ");
-}
-
-/// If a server of that version leads, TTLs follow its clock.
-#[test]
-fn a_slightly_wrong_clock_is_reported_beside_the_program_that_depends_on_it_needs_preloading() {
-    let directory = TempDir::new().unwrap();
-    let (program, _) = program_called(*b"0.1.", directory.path());
-    let clock = directory.path().join("behind");
-    std::fs::write(&clock, "-0.3").unwrap();
-    let mut cluster = Cluster::start(3);
-    assert!(cluster.take(0).stop().success());
-    cluster.servers[0] = Some(cluster.plans[0].start_program_with(&program, Preload::SkewedClock(&clock)));
-    let status = || run(&["status", "--servers", &cluster.addresses()], b"").1;
-    let is_reported = |status: &str| status.contains(" clock-wrong on servers 2 and 3");
-    let said = wait_for("the problem", || Some(status()).filter(|said| is_reported(said)));
-    assert!(said.contains("ms behind that of this machine, and server 1 runs quorate 0.1."), "{said}");
-    std::fs::remove_file(&clock).unwrap();
-    eventually("the end of the problem", || status().starts_with("Healthy"));
 }

@@ -53,7 +53,7 @@ fn keys_without_values_count_too() {
 
 /// A follower says this to all others.
 fn report_memory_left(cluster: &mut Cluster, node: NodeId, memory_left_bytes: Option<u64>) {
-    let report = PeerReport { memory_left_bytes, reaches: None, ..succession::healthy(node) };
+    let report = PeerReport { memory_left_bytes, ..succession::healthy(node) };
     for other in (1..=3).map(id).filter(|other| *other != node) {
         cluster.step(other, Event::Reported(report.clone()));
     }

@@ -15,7 +15,7 @@ pub(super) fn healthy(node: NodeId) -> PeerReport {
         is_starting: false,
         applied: Index::ZERO,
         is_preferred_leader: false,
-        reaches: Some(nodes().collect()),
+        reaches: nodes().collect(),
     }
 }
 
@@ -40,7 +40,7 @@ fn a_server_with_an_ailment_is_not_chosen() {
     let ailments: [fn(&mut PeerReport); 3] = [
         |report| report.has_slow_disk = true,
         |report| report.has_caught_up = false,
-        |report| report.reaches = Some(BTreeSet::from([report.node])),
+        |report| report.reaches = BTreeSet::from([report.node]),
     ];
     for (at, ailment) in ailments.into_iter().enumerate() {
         let (leader, chosen) = successor(|report| {
@@ -83,10 +83,7 @@ fn the_zone_for_leaders_ranks_below_a_healthy_disk_and_network() {
     let (mut cluster, preferred) = with_follower();
     assert_eq!(leads_after(&mut cluster, preferred, 15, |report| report.has_slow_disk = true), None);
     assert_eq!(leads_after(&mut cluster, preferred, 15, |report| report.has_caught_up = false), None);
-    assert_eq!(
-        leads_after(&mut cluster, preferred, 15, |report| report.reaches = Some(BTreeSet::new())),
-        None
-    );
+    assert_eq!(leads_after(&mut cluster, preferred, 15, |report| report.reaches = BTreeSet::new()), None);
     assert_eq!(leads_after(&mut cluster, preferred, 15, |_| {}), Some(11));
 }
 

@@ -104,15 +104,6 @@ fn an_upgrade_is_not_finished_if_the_new_count_exceeds_the_memory_limit() {
 }
 
 #[test]
-fn an_upgrade_is_not_finished_while_programs_of_one_version_have_different_levels() {
-    let mut fleet = Fleet::found(10);
-    (1..=2).for_each(|node| fleet.install(node, LEVEL_OF_REAL_MEMORY));
-    fleet.refuses("but their binaries support the format levels 1");
-    fleet.install(3, LEVEL_OF_REAL_MEMORY);
-    fleet.accepts(ChangeStage::Begun);
-}
-
-#[test]
 fn a_new_cluster_begins_at_the_newest_level() {
     assert_eq!(Fleet::found(1).levels(), [Some(1); 3]);
     assert_eq!(Fleet::found(2).levels(), [Some(2); 3]);

@@ -9,8 +9,6 @@ bugs! {
     "promise-not-kept": Clusters(costly_writes::poison_for_some);
     /// a server promises not to run a write that crashes servers, although it has run it
     "promise-after-run": Clusters(costly_writes::poison_for_some);
-    /// a server whose version is too old to be asked counts as one that has promised
-    "promise-of-old-program": Clusters(costly_writes::poison_and_old_program), seed 1;
     /// a server records the first write of an entry, whichever write has crashed it
     "first-write-blamed": Clusters(costly_writes::poison_for_all), seed 2;
     /// the operator lets one server skip a write, and the others do not hear of it
