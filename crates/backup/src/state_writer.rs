@@ -3,6 +3,7 @@
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use quorate_keyspace::Command;
+use quorate_keyspace::levels::LEVEL_SERVED_MIN;
 use quorate_raft::{Entry, NodeId, Payload, Position};
 use quorate_replica::Machine;
 use quorate_replica::command::{Seq, SessionKey};
@@ -26,6 +27,7 @@ impl StateWriter {
     /// Begins a new state without keys, by applying the founding entry.
     pub(super) fn found(cluster: ClusterId, founding: &FoundingEntry) -> anyhow::Result<Self> {
         let mut machine = Machine::new(cluster);
+        apply(&mut machine, entry::level(LEVEL_SERVED_MIN))?;
         apply(&mut machine, entry::founding(founding))?;
         Self::new(machine)
     }

@@ -17,6 +17,8 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use quorate_keyspace::levels::LEVEL_MAX;
+use quorate_replica::cluster::versions::Greeted;
 use quorate_keyspace::Command;
 use quorate_raft::{NodeId, Restored, Role};
 use quorate_replica::command::{Operation, Reply};
@@ -62,8 +64,10 @@ impl Cluster {
             let members = (1..=SERVERS).map(id).collect();
             let config = Config::new(id(number), members, number, number);
             let log = Restored::default();
-            let (replica, actions) =
+            let (mut replica, actions) =
                 Replica::new(config, identity, KnownBoots::default(), log, None, cluster.now());
+            let greeting = |other| Event::Greeted(Greeted::simulated(id(other), Incarnation(other), LEVEL_MAX));
+            replica.step(cluster.now(), &mut (1..=SERVERS).map(greeting).collect());
             let (disk, frames, requests) = (VecDeque::new(), Vec::new(), Vec::new());
             cluster.servers.push(Server {
                 replica,

@@ -17,6 +17,7 @@ use quorate_storage::{ClusterId, Incarnation};
 use crate::admission::Admission;
 use crate::cluster::checks::{Checks, Report};
 use crate::cluster::member_info;
+use crate::cluster::versions::Programs;
 use crate::command::ReplyError;
 use crate::config::Config;
 use crate::event::{DiskWrite, Heard, Now, Outbox, TICK_MS};
@@ -124,7 +125,7 @@ impl Group {
     pub(crate) fn new(
         config: &Config,
         (cluster, incarnation): (ClusterId, Incarnation),
-        (founding, founding_level): (Membership, Option<u16>),
+        founding: Membership,
         restored: Restored,
         machine: Option<Box<Machine>>,
         now: Now,
@@ -166,7 +167,7 @@ impl Group {
             slow_links: SlowLinks::default(),
             index_requests: IndexRequests::default(),
             proposals: Proposals::new(config.raft.uncommitted_bytes_max),
-            founding: FoundingProposal::new(config, founding_level),
+            founding: FoundingProposal::new(config),
             followed: None,
             level_max: config.level_max,
             apply_slice: ApplySlice::new(config.apply_bytes_max),
@@ -434,14 +435,15 @@ impl Group {
 
     // --- at the end of each step ---
 
-    /// Applies committed entries, and reacts if the leader has changed, or if the state differs from that of
-    /// the other servers.
-    pub(crate) fn catch_up(&mut self, out: &mut Outbox) {
+    /// Applies committed entries, and reacts if the leader has changed, if the state differs from that of the
+    /// other servers, or if the log lacks its first entries.
+    pub(crate) fn catch_up(&mut self, programs: &Programs, out: &mut Outbox) {
         self.apply_more(out);
         self.check_placement(out);
         self.note_replay();
         self.note_leader();
         self.compare(out);
+        self.propose_founding(programs, out);
     }
 
     /// Proposes or forwards all writes of this step together, and answers reads. On a leader, `is_stuck`

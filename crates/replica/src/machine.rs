@@ -192,6 +192,11 @@ impl Machine {
         self.level >= LEVEL_OF_MIGRATIONS
     }
 
+    /// Whether the founding entry is applied. Before that, the format level is not known either.
+    pub fn is_founded(&self) -> bool {
+        self.limits.is_some()
+    }
+
     /// The limits that apply at the current format level. `None` before the founding entry.
     pub fn limits(&self) -> Option<StateLimits> {
         self.limits.map(|limits| limits.at_level(self.level))

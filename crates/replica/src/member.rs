@@ -6,6 +6,7 @@
 
 use quorate_raft::{Input, NodeId};
 
+use crate::cluster::versions::Programs;
 use crate::command::{Operation, Reply};
 use crate::config::Config;
 use crate::event::{ConnectionId, Outbox, Request};
@@ -132,8 +133,8 @@ impl Member {
     }
 
     /// Called at the end of each step.
-    pub(crate) fn flush(&mut self, out: &mut Outbox) {
-        self.group.catch_up(out);
+    pub(crate) fn flush(&mut self, programs: &Programs, out: &mut Outbox) {
+        self.group.catch_up(programs, out);
         let shortage = self.disk_shortage();
         self.group.serve(self.is_stuck(), shortage.as_ref(), out);
         self.continue_shutdown(out);

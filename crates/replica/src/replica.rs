@@ -298,11 +298,17 @@ impl Replica {
             self.outbox.actions.left = Some(Shutdown::Clean);
             self.with_member(|member, _| member.leave());
         }
-        self.with_member(Member::flush);
+        self.flush();
         self.look_for_removal();
         self.report_leader();
         self.tell_routes();
         std::mem::take(&mut self.outbox.actions)
+    }
+
+    fn flush(&mut self) {
+        if let Stage::Member(member) = &mut self.stage {
+            member.flush(&self.programs, &mut self.outbox);
+        }
     }
 
     /// Whether more requests may be sent. While this is false, the server reads nothing from its clients.

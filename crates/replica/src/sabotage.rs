@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use quorate_keyspace::levels::LEVEL_MIN;
 use quorate_keyspace::view::WORK_MAX;
 use quorate_keyspace::{Command, Context};
 use quorate_raft::sabotage::{correctly, is_on};
@@ -139,6 +140,16 @@ pub(crate) fn greeted(replica: &mut Replica, greeted: &Greeted) -> Option<()> {
         correctly(|| replica.greeted(greeted.clone()));
         replica.raise_level();
     })
+}
+
+/// A leader that does not know the version of a member founds the cluster at the lowest format level.
+pub(crate) fn founding_level(level: Result<u16, NodeId>) -> Option<Result<u16, NodeId>> {
+    is_on("founded-at-lowest-level").then_some(level.or(Ok(LEVEL_MIN)))
+}
+
+/// A leader founds the cluster before it has applied the founding entry that its log already has.
+pub(crate) fn may_found(group: &Group) -> Option<bool> {
+    is_on("founded-again").then(|| group.is_leader())
 }
 
 /// Answers every read within the current step, however long the read takes.

@@ -9,8 +9,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_keyspace::levels::LEVEL_MIN;
 use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
+
+use crate::wire::PROTOCOL_VERSION;
 
 /// The most servers whose greetings (handshake messages) are remembered: all members, and room for servers
 /// that want to join.
@@ -35,6 +38,23 @@ pub struct Greeted {
     pub level_min: u16,
     /// The newest format level that the server supports.
     pub level_max: u16,
+}
+
+impl Greeted {
+    /// The greeting of a server without addresses, whose binary supports the format levels up to `level_max`.
+    /// For simulated servers.
+    pub fn simulated(node: NodeId, incarnation: Incarnation, level_max: u16) -> Self {
+        Self {
+            node,
+            incarnation,
+            address: Box::default(),
+            client_address: Box::default(),
+            program: format!("0.{level_max}.0").into(),
+            protocol: PROTOCOL_VERSION,
+            level_min: LEVEL_MIN,
+            level_max,
+        }
+    }
 }
 
 /// The greetings that the other servers have sent since this process started.
@@ -80,6 +100,15 @@ impl Programs {
             Some(level.min(greeted.level_max))
         })
     }
+
+    /// Like [`Self::level`], with whatever data directories `others` have.
+    ///
+    /// # Errors
+    /// The first server that has not connected yet.
+    pub(crate) fn level_of_nodes(&self, others: impl IntoIterator<Item = NodeId>) -> Result<u16, NodeId> {
+        let mut others = others.into_iter();
+        others.try_fold(self.own_level_max, |level, node| Ok(level.min(self.of(node).ok_or(node)?.level_max)))
+    }
 }
 
 #[cfg(test)]
@@ -97,17 +126,7 @@ mod tests {
     }
 
     fn greeted(node: u64, (level_min, level_max): (u16, u16)) -> Greeted {
-        let (address, program) = ("h:1".into(), "0.0.0".into());
-        Greeted {
-            node: id(node),
-            incarnation: Incarnation(1),
-            client_address: "h:2".into(),
-            address,
-            program,
-            protocol: 3,
-            level_min,
-            level_max,
-        }
+        Greeted { level_min, ..Greeted::simulated(id(node), Incarnation(1), level_max) }
     }
 
     #[test]

@@ -220,7 +220,7 @@ impl Group {
 
     /// Proposes all staged items in as few entries as their size and their long writes allow.
     fn propose_staged(&mut self, shortage: Option<&DiskShortage>, out: &mut Outbox) {
-        if self.proposals.staged.is_empty() || !self.propose_founding(out) {
+        if self.proposals.staged.is_empty() || !self.has_founding_entry() {
             return;
         }
         let Some(stamp_ms) = self.next_stamp() else { return };
@@ -276,7 +276,7 @@ impl Group {
     /// advances the time. The empty entry comes after up to a second, so that an idle cluster writes little,
     /// or after one tick if clients are reading.
     pub(super) fn propose_time(&mut self, out: &mut Outbox) {
-        if !self.is_leader() || self.machine.limits().is_none() {
+        if !self.is_leader() || !self.machine.is_founded() {
             return;
         }
         let Some(clock_ms) = self.time_ms() else { return };

@@ -129,6 +129,8 @@ impl Group {
         if let Some(error) = self.replaying() {
             // The request arrived before this server knew how much of its log it must apply.
             (0, error)
+        } else if let Some(why) = self.founding_obstacle() {
+            (election_hold_ms.min(limit_ms), ReplyError::NotServing(format!("starting: {why}")))
         } else if self.node.leader().is_some() {
             let left_behind = left_behind.filter(|_| !self.is_leader());
             (limit_ms, left_behind.unwrap_or(ReplyError::TooSlow { limit_ms }))

@@ -341,8 +341,7 @@ impl Replica {
             || in_state.is_some_and(|membership| self.is_named_in(membership));
         let own = (cluster, self.identity.incarnation);
         let founding = self.first_membership();
-        let level = self.level_of_all(&founding);
-        let mut group = Group::new(&self.config, own, (founding, level), restored, machine, self.now);
+        let mut group = Group::new(&self.config, own, founding, restored, machine, self.now);
         if is_restored {
             group.replace_snapshot(&mut self.outbox);
         }

@@ -47,7 +47,7 @@ impl Replica {
         let mut proposed = None;
         self.with_member(|member, _| member.group.pass_time(now));
         self.with_member(|member, out| proposed = member.group.step(input, out));
-        self.with_member(crate::member::Member::flush);
+        self.flush();
         self.tell_routes();
         (proposed, std::mem::take(&mut self.outbox.actions))
     }

@@ -24,6 +24,8 @@ struct Server {
     replica: Replica,
     identity: Identity,
     boot: Boot,
+    /// The newest format level that its binary supports.
+    level_max: u16,
     disk: VecDeque<DiskWrite>,
     log: Restored,
     answers: Vec<Answer>,
@@ -157,12 +159,14 @@ impl Cluster {
         config.raft.defers_entries = false;
         (config.log_grows, config.log_tail_grows) = (false, false);
         (self.configure)(&mut config);
+        let level_max = config.level_max;
         let (replica, actions) =
             Replica::new(config, identity.clone(), known_boots, log.clone(), machine, self.now_of(node));
         let server = Server {
             replica,
             identity,
             boot,
+            level_max,
             disk: VecDeque::new(),
             log,
             answers: Vec::new(),
@@ -175,6 +179,12 @@ impl Cluster {
         };
         self.servers.insert(node, server);
         self.perform(node, actions);
+        for other in Vec::from_iter(self.servers.keys().copied().filter(|other| *other != node)) {
+            if !self.cut.contains(&other) {
+                self.greet(node, other);
+                self.greet(other, node);
+            }
+        }
     }
 
     /// The boot of the current process; any, if there is no such server.
@@ -395,21 +405,10 @@ impl Cluster {
         }
     }
 
-    /// A server connects to all others.
-    fn greet(&mut self, node: NodeId, program: Box<str>, protocol: u16, level_max: u16) {
-        let greeted = Greeted {
-            node,
-            incarnation: self.servers[&node].identity.incarnation,
-            address: Box::default(),
-            client_address: Box::default(),
-            program,
-            protocol,
-            level_min: 1,
-            level_max,
-        };
-        for to in self.servers.keys().copied().filter(|to| *to != node).collect::<Vec<_>>() {
-            self.step(to, Event::Greeted(greeted.clone()));
-        }
+    /// A server connects to another one.
+    fn greet(&mut self, node: NodeId, to: NodeId) {
+        let Server { identity, level_max, .. } = &self.servers[&node];
+        self.step(to, Event::Greeted(Greeted::simulated(node, identity.incarnation, *level_max)));
     }
 
     fn status(&self, node: NodeId) -> quorate_replica::Status {

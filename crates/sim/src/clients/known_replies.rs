@@ -7,7 +7,6 @@
 mod cases;
 
 use quorate_client::relay::Answer;
-use quorate_keyspace::levels::LEVEL_OF_ORDERED_RETRIES;
 use quorate_resp::Frame;
 
 use self::cases::{CASES, Case, Extra};
@@ -43,7 +42,7 @@ enum Library {
     Plain,
     /// The application has switched on client-side caching.
     Caching,
-    /// Like a library of version 0.3, the relay sends writes behind reads that are not stored.
+    /// Like a client that uses `SESSION USE` without `STORED`, the relay sends writes behind reads that are not stored.
     Released,
 }
 
@@ -95,8 +94,7 @@ impl KnownReplies {
         }
         let answers = self.line.tend(world, !self.is_idle());
         self.note(answers);
-        let keeps_order = world.effects().is_some_and(|it| it.machine().level() >= LEVEL_OF_ORDERED_RETRIES);
-        if self.is_idle() && keeps_order && world.phase != Phase::Draining {
+        if self.is_idle() && world.phase != Phase::Draining {
             self.begin_case(world);
         }
         self.send_more(world);

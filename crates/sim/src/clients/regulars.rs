@@ -243,14 +243,6 @@ impl Regular {
         let mut answers = match received {
             Received::Nothing => return Ok(()),
             Received::Answers { answers, .. } => answers,
-            // If the cluster was founded at a format level without `SESSION USE`, that command fails until an
-            // operator raises the level.
-            Received::Unavailable(error)
-                if world.phase == Phase::Draining && error.ends_with(b"the level yet") =>
-            {
-                self.begin_again(world);
-                return Ok(());
-            }
             Received::Unavailable(_) => {
                 self.hang_up(world);
                 return Ok(());

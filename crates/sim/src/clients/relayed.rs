@@ -8,7 +8,6 @@
 use std::collections::VecDeque;
 
 use quorate_client::relay::Answer;
-use quorate_keyspace::levels::LEVEL_OF_ORDERED_RETRIES;
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Frame;
 
@@ -254,15 +253,13 @@ impl Relayed {
 
     /// Sends a further command while earlier ones wait for their answers, as ioredis does.
     fn send_ahead(&mut self, world: &mut World) {
-        // Before this format level, a write can overtake a write that a server has refused for the moment.
-        let keeps_order = world.effects().is_some_and(|it| it.machine().level() >= LEVEL_OF_ORDERED_RETRIES);
         let (Some(Expected::Next(counter) | Expected::Value(counter)), Some(database)) =
             (self.expected.back(), self.database)
         else {
             return;
         };
         let counter = *counter;
-        if keeps_order && self.expected.len() < AHEAD_MAX && counter as u64 / KEYS == database {
+        if self.expected.len() < AHEAD_MAX && counter as u64 / KEYS == database {
             let name = format!("own.{}.{}", self.client, counter as u64 % KEYS);
             let words = self.get_or_incr(counter, &name);
             self.say(world, &words);

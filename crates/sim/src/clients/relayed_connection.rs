@@ -37,7 +37,7 @@ pub(super) struct RelayedConnection {
     is_watching: bool,
     /// The value of `is_watching` when the last `EXEC` was sent.
     was_exec_watched: bool,
-    /// The server never learns that the relay wants its reads stored, as with a relay of version 0.3.
+    /// The server never learns that the relay wants its reads stored.
     pub(super) leaves_out_stored: bool,
     bugs: Bugs,
 }
@@ -266,14 +266,9 @@ impl RelayedConnection {
             let mut out = Output::default();
             let result = self.relay.received(frame, &mut out);
             answers.extend(self.send(world, out));
-            if let Err(Leave(reason)) = result {
+            if result.is_err() {
                 world.hang_up(connection);
                 answers.extend(self.lost(connection));
-                // If the cluster was founded at a format level without `SESSION USE`, that command fails
-                // until an operator raises the level.
-                if world.phase == Phase::Draining && reason.ends_with(b"the level yet") {
-                    answers.extend(self.give_up(world));
-                }
             }
         }
         self.bugs.is_choosing &= answers.is_empty();

@@ -5,6 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_keyspace::Command;
+use quorate_keyspace::levels::LEVEL_MAX;
+use quorate_replica::cluster::versions::Greeted;
 use quorate_raft::{Entry, HardState, Index, NodeId, Payload, Position, Restored, Term, WriteId};
 use quorate_replica::command::Operation;
 use quorate_replica::machine::entry::LoggedWrite;
@@ -96,6 +98,9 @@ impl Server {
             Replica::new(Config::new(id(1), members, 1, 1), identity(), starts(), restored, None, NOW);
         let mut server = Self { replica, writes: VecDeque::new(), requests: 0, has_halted: false };
         server.perform(actions);
+        for other in [2, 3] {
+            server.happens(Event::Greeted(Greeted::simulated(id(other), Incarnation(other), LEVEL_MAX)));
+        }
         server
     }
 

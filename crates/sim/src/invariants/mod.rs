@@ -17,6 +17,7 @@
 //! | `time_handover` | a leader does not leave the cluster while it alone knows the replicated time |
 //! | `amnesia` | no server counts replies of a server that has lost its data directory |
 //! | `steady` | no election without a reason; a slow disk is no reason |
+//! | `format_level` | a cluster is founded at the newest level, and a server can return to the previous release |
 //! | `answered` | every request gets a reply in time |
 //! | `exactly_once` | every acknowledged write takes effect once (thesis §6.3) |
 //! | `connection_order` | commands of a connection take effect in the order sent |
@@ -28,6 +29,7 @@ pub mod connection_order;
 pub mod election_safety;
 pub mod exactly_once;
 pub mod false_alarm;
+pub mod format_level;
 pub mod leader_completeness;
 pub mod log_matching;
 pub mod members;

@@ -5,6 +5,7 @@ mod clients;
 mod clocks;
 mod logs;
 mod reads;
+mod upgrades;
 
 use quorate_replica::replica::LOG_MEMORY_BYTES;
 
@@ -18,6 +19,7 @@ pub(super) use clients::*;
 pub(super) use clocks::*;
 pub(super) use logs::*;
 pub(super) use reads::*;
+pub(super) use upgrades::*;
 
 /// Fewer clients and less time than in a normal run: most bugs show early or never.
 pub(super) fn light(options: &mut Options, prng: &mut Prng) {
@@ -119,13 +121,6 @@ pub(super) fn late_acknowledgements(options: &mut Options, prng: &mut Prng) {
 pub(super) fn bad_memory(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.faults.flags.impossible_values = 0.01;
-}
-
-/// Servers are upgraded, and some of them are downgraded to the older version.
-pub(super) fn upgrades(options: &mut Options, prng: &mut Prng) {
-    elections(options, prng);
-    options.faults.process_crash = Some(prng.between(500, 3_000) * MS);
-    options.faults.flags.programs_differ = true;
 }
 
 /// Slow disks and power losses.

@@ -12,7 +12,6 @@ use quorate_frontend::{
     Client, ClientCommand, ClientRequest, Clients, Exec, Input, Look, Numbering, Once, Output, Page,
     SentCommand, Then, bytes_of,
 };
-use quorate_keyspace::levels::{LEVEL_OF_ORDERED_RETRIES, LEVEL_OF_RELEASE};
 use quorate_keyspace::{Call, Command, Published, Spec, commands};
 use quorate_replica::command::{Operation, Seq};
 use quorate_replica::event::ChangedKey;
@@ -98,15 +97,6 @@ fn continues_session(words: &[Bytes]) -> bool {
 /// Whether this `SESSION USE` has the option.
 fn has_option(words: &[Bytes], option: &str) -> bool {
     words.iter().skip(5).any(|word| word == option)
-}
-
-/// The error for a `SESSION USE` that this format level does not allow.
-fn refusal_of_session(words: &[Bytes], level: u16) -> Option<&'static str> {
-    if level < LEVEL_OF_RELEASE {
-        return Some("TRYAGAIN this server does not know the level yet");
-    }
-    (has_option(words, "STORED") && level < LEVEL_OF_ORDERED_RETRIES)
-        .then_some("ERR the upgrade is not finished")
 }
 
 /// `SESSION OPEN TTL <milliseconds>` or `SESSION USE`.
@@ -211,8 +201,8 @@ impl World {
             self.write_answers(host, from);
             return Ok(());
         }
-        let level = process.replica.machine().map_or(0, Machine::level);
-        if let Some(error) = refusal_of_session(words, level).filter(|_| continues_session(words)) {
+        if continues_session(words) && !process.replica.machine().is_some_and(Machine::is_founded) {
+            let error = "TRYAGAIN this server does not know the data yet";
             side.clients.step(Input::Refused(from, error), &mut Output::default());
             self.write_answers(host, from);
             return Ok(());

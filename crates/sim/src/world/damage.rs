@@ -24,11 +24,12 @@ impl World {
         self.hosts.iter().enumerate().filter(|(_, host)| !host.is_lost)
     }
 
-    /// Whether this server may suffer damage that it cannot recover from. All founders must have joined the
-    /// cluster, and the other servers must still have a majority of every membership that can take effect.
+    /// Whether this server may suffer damage that it cannot recover from. A founding needs all founders, so
+    /// it must be over, and the other servers must still have a majority of every membership that can take
+    /// effect.
     fn may_be_lost(&self, host: HostIndex) -> bool {
         let founders = &self.hosts[..self.options.nodes as usize];
-        let all_took_part = founders.iter().all(|host| host.was_member);
+        let all_took_part = founders.iter().all(|host| host.was_member) && self.is_founded();
         let (_, membership) = self.invariants.members.committed();
         let id = node_id(host);
         let is_itself = !membership.contains(id) || self.has_seat_in(membership, id);

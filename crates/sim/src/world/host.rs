@@ -3,14 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_keyspace::levels::LEVEL_MIN;
 use quorate_raft::{Index, NodeId};
 use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::command::Reply;
 use quorate_replica::disk_queue::DiskQueue;
 use quorate_replica::replica::{DiskWrite, Event, Now, Replica, Request};
 use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
-use quorate_replica::wire::PROTOCOL_VERSION;
 use quorate_storage::{DirectoryLock, Identity, Incarnation, KnownBoots, ProcessRecord, SimDisk, Wal};
 
 use crate::checks::ledger::HostLedger;
@@ -210,16 +208,7 @@ impl Host {
 
     /// The greeting that the server sends when it connects.
     pub fn greeting(&self, node: NodeId) -> Greeted {
-        Greeted {
-            node,
-            incarnation: self.incarnation,
-            address: Box::default(),
-            client_address: Box::default(),
-            program: format!("0.{}.0", self.level_max).into(),
-            protocol: PROTOCOL_VERSION,
-            level_min: LEVEL_MIN,
-            level_max: self.level_max,
-        }
+        Greeted::simulated(node, self.incarnation, self.level_max)
     }
 
     /// Records the incarnation that a starting process has found. Returns true if the data directory was

@@ -1,5 +1,6 @@
 //! Checks a server after each of its steps.
 
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_raft::sabotage::correctly;
 use quorate_raft::{Index, Restored, Role};
 use quorate_replica::Standing;
@@ -8,6 +9,7 @@ use quorate_replica::replica::DiskWrite;
 use quorate_storage::DataDirectory;
 
 use crate::checks::effects::Effects;
+use crate::invariants::format_level::{self, Level};
 use crate::invariants::{View, Violation, amnesia, false_alarm};
 use crate::world::host::{Host, node_id};
 use crate::world::network::HostIndex;
@@ -47,9 +49,11 @@ impl World {
                 (empty, Some(machine)) => empty.insert(Effects::new(machine.cluster())),
                 (None, None) => return Ok(()),
             };
+            let before = Level::of(effects.machine());
             effects
                 .apply(amended.as_ref().unwrap_or(entry))
                 .map_err(|details| Violation { invariant: "log is applicable", details })?;
+            format_level::check(before, Level::of(effects.machine()), LEVEL_MAX)?;
             self.invariants.state_machine.committed(effects.machine().digest());
             if let Some(stamp_ms) = effects.stamp_ms() {
                 self.invariants.stamped(entry.position, stamp_ms)?;

@@ -370,6 +370,11 @@ impl World {
         self.effects.as_ref()
     }
 
+    /// Whether the founding entry is committed.
+    pub(crate) fn is_founded(&self) -> bool {
+        self.effects.as_ref().is_some_and(|effects| effects.machine().is_founded())
+    }
+
     pub fn counts(&self) -> Counts {
         self.counts
     }

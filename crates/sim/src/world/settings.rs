@@ -89,7 +89,7 @@ impl World {
         }
         if self.options.faults.flags.programs_differ {
             // The cluster is founded with the older version.
-            let is_newer = self.hosts[host].was_member && self.random.hosts.chance(0.8);
+            let is_newer = self.is_founded() && self.random.hosts.chance(0.8);
             config.level_max = LEVEL_MAX + u16::from(is_newer);
         }
         self.hosts[host].level_max = config.level_max;

@@ -9,7 +9,7 @@ use quorate_sim::world::poison::Poison;
 use quorate_sim::world::prng::Prng;
 use quorate_sim::world::schedule::{MS, SECOND};
 
-use crate::support::numbered;
+use crate::support::{fresh_seeds, numbered};
 
 /// Bytes of the trace in the message of a failed test.
 const TRACE_SHOWN: usize = 8_000;
@@ -17,15 +17,6 @@ const TRACE_SHOWN: usize = 8_000;
 /// How often a line with this text occurs.
 fn count(trace: &str, text: &str) -> usize {
     trace.lines().filter(|line| line.contains(text)).count()
-}
-
-/// Seeds that a test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first seed, as in
-/// `scripts/seeds`.
-#[expect(clippy::disallowed_methods, reason = "it chooses the seeds, and does not influence a run")]
-fn fresh_seeds() -> std::ops::Range<u64> {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    number("QUORATE_FRESH_SEEDS_FROM")
-        .map_or(0..0, |from| from..from + number("QUORATE_FRESH_SEEDS").unwrap_or(500))
 }
 
 /// Runs a seed in which a few writes are dangerous, and returns its trace. Panics at a violation.

@@ -17,6 +17,7 @@ mod groups;
 mod lab;
 mod lab_finds_bugs;
 mod last_resort;
+mod levels;
 mod linearizability;
 mod liveness;
 mod machines;

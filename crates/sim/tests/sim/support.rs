@@ -21,6 +21,15 @@ pub(crate) fn numbered(seeds: RangeInclusive<u64>) -> Vec<u64> {
     first_of(seeds.clone().count().div_ceil(5), seeds)
 }
 
+/// Seeds that a test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first seed, as in
+/// `scripts/seeds`.
+#[expect(clippy::disallowed_methods, reason = "it chooses the seeds, and does not influence a run")]
+pub(crate) fn fresh_seeds() -> std::ops::Range<u64> {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    number("QUORATE_FRESH_SEEDS_FROM")
+        .map_or(0..0, |from| from..from + number("QUORATE_FRESH_SEEDS").unwrap_or(500))
+}
+
 /// Runs a seed of the main simulation with changed options. Fails if the run violates anything.
 pub(crate) fn passed(seed: u64, change: impl FnOnce(&mut Options)) -> Report {
     let mut prng = Prng::new(seed);

@@ -1,8 +1,6 @@
 //! Requests that wait for their turn.
 
 use quorate_keyspace::DatabaseSet;
-use quorate_keyspace::levels::LEVEL_MAX;
-use quorate_replica::wire::PROTOCOL_VERSION;
 
 use super::*;
 
@@ -181,7 +179,6 @@ fn the_reply_to_a_quick_write_does_not_wait_for_the_slow_write_behind_it() {
 fn followers_need_not_wait_until_the_leader_has_applied_a_slow_write() {
     let slow = operation_in(0, &["eval", "for i = 1, 1000000 do end return redis.call('incr', 'n')", "0"]);
     let mut cluster = Cluster::new(3);
-    nodes().for_each(|node| cluster.greet(node, Box::default(), PROTOCOL_VERSION, LEVEL_MAX));
     cluster.run(100);
     let (follower, leader) = cluster.follower_and_leader();
     assert_eq!(cluster.call(follower, slow.clone()), Reply::integer(1));

@@ -1,6 +1,5 @@
 //! Wrong wall clocks. A key expires when its TTL has passed, whatever the clocks show.
 
-use quorate_replica::wire::PROTOCOL_VERSION;
 
 use super::*;
 
@@ -17,15 +16,8 @@ fn lock(owner: &str, ttl_ms: u64) -> Operation {
 fn with_clocks(ahead_ms: [i64; 3]) -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.ahead_ms = (1..=3).map(id).zip(ahead_ms).collect();
-    greet(&mut cluster);
     cluster.run(200);
     cluster
-}
-
-pub(super) fn greet(cluster: &mut Cluster) {
-    for node in cluster.servers.keys().copied().collect::<Vec<_>>() {
-        cluster.greet(node, Box::default(), PROTOCOL_VERSION, 1);
-    }
 }
 
 fn stop(cluster: &mut Cluster, node: NodeId) -> (Identity, Restored) {
@@ -35,7 +27,6 @@ fn stop(cluster: &mut Cluster, node: NodeId) -> (Identity, Restored) {
 
 fn restart(cluster: &mut Cluster, (identity, log): (Identity, Restored)) {
     cluster.start(3, identity, log);
-    greet(cluster);
 }
 
 /// How long a lock lives that is set on `node` now. `meanwhile` happens right after that.

@@ -352,7 +352,6 @@ fn a_server_that_connects_is_told_of_a_full_disk_at_once() {
     };
     cluster.run(5);
     assert_eq!(tells(&mut cluster), 0, "all have heard it");
-    clocks::greet(&mut cluster);
     assert_eq!(tells(&mut cluster), 2);
 }
 

@@ -10,23 +10,13 @@ use super::*;
 /// Three servers. Their binaries support different levels.
 struct Fleet {
     cluster: Cluster,
-    programs: BTreeMap<NodeId, u16>,
 }
 
 impl Fleet {
     fn found(level_max: u16) -> Self {
-        let programs = (1..=3).map(|node| (id(node), level_max)).collect();
-        let mut fleet = Self { cluster: Cluster::configured(3, configure(level_max)), programs };
-        fleet.greet();
-        fleet.cluster.run(300);
-        fleet
-    }
-
-    /// All servers connect to each other.
-    fn greet(&mut self) {
-        for (&node, &level_max) in &self.programs {
-            self.cluster.greet(node, version(level_max), 4, level_max);
-        }
+        let mut cluster = Cluster::configured(3, configure(level_max));
+        cluster.run(300);
+        Self { cluster }
     }
 
     /// Restarts a server with another binary.
@@ -34,15 +24,14 @@ impl Fleet {
         self.cluster.configure = configure(level_max);
         let server = self.cluster.servers.remove(&id(node)).unwrap();
         self.cluster.start(3, server.identity, server.log);
-        self.programs.insert(id(node), level_max);
-        self.greet();
         self.cluster.run(300);
     }
 
     fn finish(&mut self) -> Reply {
         let leader = self.cluster.leader();
-        let own = Neighbour { version: version(self.programs[&leader]), ..Neighbour::default() };
-        let neighbours = self.programs.keys().map(|node| (*node, own.clone())).collect();
+        let version = format!("0.{}.0", self.cluster.servers[&leader].level_max).into();
+        let own = Neighbour { version, ..Neighbour::default() };
+        let neighbours = nodes().map(|node| (node, own.clone())).collect();
         let call = MembersCall { ask: MembersAsk::FinishUpgrade { level: None }, neighbours };
         self.cluster.call(leader, Operation::Members(Box::new(call)))
     }
@@ -63,11 +52,6 @@ impl Fleet {
     fn levels(&self) -> Vec<Option<u16>> {
         self.cluster.servers.values().map(|server| server.replica.level()).collect()
     }
-}
-
-/// The binaries with the levels 10 and 11 have the same version, as the released ones do.
-fn version(level_max: u16) -> Box<str> {
-    format!("0.{}.0", level_max.min(10)).into()
 }
 
 fn configure(level_max: u16) -> fn(&mut Config) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_frontend::{Backlog, ClientCommand, Clients, Input, Look, Output, Page, SentCommand, bytes_of};
 use quorate_keyspace::Placement;
-use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_raft::{Limits, NodeId};
 use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::command::{Operation, Reply, ReplyError};
@@ -14,7 +14,7 @@ use quorate_replica::config::ANY_WORK_IN_FLIGHT_NS;
 use quorate_replica::event::ChangedKey;
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::{DiskWrite, Now, TICK_MS};
-use quorate_replica::wire::{PROTOCOL_VERSION, PeerEnvelope};
+use quorate_replica::wire::PeerEnvelope;
 use quorate_replica::{Actions, Config, ConnectionId, Event, Machine, Replica, Request, Standing};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 use quorate_storage::{Identity, Incarnation, KnownBoots, Origin};
@@ -216,16 +216,7 @@ impl Server {
 
     /// The events that another server of the group gets when its connection to this server begins.
     pub(super) fn greeting(&self) -> [Event; 2] {
-        let greeted = Greeted {
-            node: self.node(),
-            incarnation: self.identity.incarnation,
-            address: Box::default(),
-            client_address: Box::default(),
-            program: env!("CARGO_PKG_VERSION").into(),
-            protocol: PROTOCOL_VERSION,
-            level_min: LEVEL_MIN,
-            level_max: LEVEL_MAX,
-        };
+        let greeted = Greeted::simulated(self.node(), self.identity.incarnation, LEVEL_MAX);
         [Event::Greeted(greeted), Event::LinkUp(self.node())]
     }
 

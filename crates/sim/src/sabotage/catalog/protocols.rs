@@ -66,6 +66,10 @@ bugs! {
     "impossible-values": Clusters(conditions::bad_memory);
     /// new formats are used as soon as all servers support them, so that no server can go back
     "level-without-request": Clusters(conditions::upgrades);
+    /// a cluster that is stopped during its founding begins at the lowest format level
+    "founded-at-lowest-level": Clusters(conditions::interrupted_founding), seed 1;
+    /// a restarted leader repeats the founding with its newer format level, so that no server can go back
+    "founded-again": Clusters(conditions::upgrade_after_founding), seed 1;
     /// entries count as stored although a follower has them only in memory
     "received-is-durable": Clusters(conditions::power_cuts);
     /// a resent command is skipped without a reply
