@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_keyspace::levels::LEVEL_OF_BACKUP_RECORDS;
 use quorate_replica::machine::backup_records::BackupEvent;
 use quorate_resp::Frame;
 use quorate_storage::ClusterId;
@@ -44,7 +43,7 @@ pub(crate) struct Achievement<'a> {
 
 impl Achievement<'_> {
     /// Records this in all groups. `time_ms` gets the replicated time of a group, and returns the time of the
-    /// data. Before the upgrade is finished, nothing is recorded.
+    /// data.
     pub(crate) fn record(&self, groups: &[Target], time_ms: impl Fn(u64) -> u64) -> Result<(), Failed> {
         let mut notes = Vec::new();
         for (at, group) in groups.iter().enumerate() {
@@ -55,9 +54,7 @@ impl Achievement<'_> {
                     "the files are from cluster {other}, and the servers are cluster {own}"
                 )));
             }
-            if info.number("quorate_level") >= u64::from(LEVEL_OF_BACKUP_RECORDS) {
-                notes.push((group, time_ms(info.number("quorate_time_ms")).to_string()));
-            }
+            notes.push((group, time_ms(info.number("quorate_time_ms")).to_string()));
         }
         let age_max = self.age_max.map(|age| age.as_millis().to_string());
         notes.into_iter().try_for_each(|(group, time)| {

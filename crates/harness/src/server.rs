@@ -258,8 +258,7 @@ impl Server {
         eventually("a server that serves", || matches!(self.client().call(&["DBSIZE"]), Frame::Integer(_)));
     }
 
-    /// Waits until the server answers reads, at the newest format level. Until all servers of a group have
-    /// met, they refuse what an older version would not understand.
+    /// Waits until the server answers reads, at the newest format level.
     #[track_caller]
     pub fn serving_at_newest_level(&self) {
         self.serving();

@@ -18,6 +18,10 @@ pub(crate) fn stamp(cause: Cause, of_version: Stamp) -> Option<Stamp> {
     (is_on("ttl-reorders-hits") && cause == Cause::Deadlines).then_some(of_version)
 }
 
+pub(crate) fn check_scope() -> Option<Result<(), crate::CommandError>> {
+    is_on("script-counts-one-group").then_some(Ok(()))
+}
+
 pub(crate) fn has_expired() -> Option<bool> {
     is_on("search-finds-expired-key").then_some(false)
 }

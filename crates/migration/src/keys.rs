@@ -166,8 +166,6 @@ pub(crate) struct Pieces {
     pub(crate) part: Vec<u8>,
     /// The encoded pipelines that build the value. They are sent one after another.
     pub(crate) requests: Vec<BytesMut>,
-    /// The origin of the requests, if they contain `RESTORE … MERGE`, which an older cluster does not know.
-    stream: Option<(Value, Option<PartPlace>)>,
     /// The first request creates the temporary key.
     pub(crate) is_first: bool,
     /// The temporary key gets a TTL, so that it does not stay if this process dies.
@@ -184,7 +182,7 @@ struct PartPlace {
 impl Pieces {
     /// Splits a value into pieces. Fails with the reason if the cluster cannot hold this value.
     pub(crate) fn of(value: &Value, part: &[u8]) -> Result<Self, &'static str> {
-        Self::for_receiver(value, part, None, Receiver::Merging)
+        Self::at(value, part, None)
     }
 
     /// The pieces of one part of a large collection in an RDB file.
@@ -194,31 +192,14 @@ impl Pieces {
         is_first: bool,
         is_last: bool,
     ) -> Result<Self, &'static str> {
-        Self::for_receiver(value, part, Some(PartPlace { is_first, is_last }), Receiver::Merging)
+        Self::at(value, part, Some(PartPlace { is_first, is_last }))
     }
 
-    /// Whether the requests contain `RESTORE … MERGE`.
-    pub(crate) fn merges(&self) -> bool {
-        self.stream.is_some()
-    }
-
-    /// Splits the value again, for a cluster whose `RESTORE` has no option `MERGE`.
-    pub(crate) fn plain(self) -> Self {
-        let Some((value, place)) = &self.stream else { return self };
-        let plain = Self::for_receiver(value, &self.part, *place, Receiver::Plain);
-        Self { expires: self.expires, ..plain.expect("the value was split before") }
-    }
-
-    fn for_receiver(
-        value: &Value,
-        part: &[u8],
-        place: Option<PartPlace>,
-        receiver: Receiver,
-    ) -> Result<Self, &'static str> {
+    fn at(value: &Value, part: &[u8], place: Option<PartPlace>) -> Result<Self, &'static str> {
         let is_last = place.is_none_or(|place| place.is_last);
         let commands = match place {
-            None => dump::pieces(part, &value.payload, PIECE_BYTES, receiver),
-            Some(_) => dump::pieces_of_part(part, &value.payload, is_last, PIECE_BYTES, receiver),
+            None => dump::pieces(part, &value.payload, PIECE_BYTES, Receiver::Merging),
+            Some(_) => dump::pieces_of_part(part, &value.payload, is_last, PIECE_BYTES, Receiver::Merging),
         };
         let mut commands = commands.ok_or(MALFORMED)?;
         if place.is_some_and(|place| place.is_first) {
@@ -234,12 +215,9 @@ impl Pieces {
                 _ => requests.push(encoded(&[command])),
             }
         }
-        let merges = receiver == Receiver::Merging && is_last && dump::is_stream(&value.payload);
-        let stream = merges.then(|| (Value { payload: value.payload.clone(), due_ms: value.due_ms }, place));
         Ok(Self {
             part: part.to_vec(),
             requests,
-            stream,
             is_first: place.is_none_or(|it| it.is_first),
             expires: false,
         })

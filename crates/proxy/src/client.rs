@@ -213,7 +213,7 @@ impl Client {
         let Some(router) = &mut self.router else { return 0 };
         news.sharding.into_iter().for_each(|sharding| router.learn_sharding(sharding));
         self.port.iter().for_each(|port| router.update_node(port.node(&self.groups, news)));
-        router.set_parallel_groups(self.groups.parallel_groups(news));
+        router.set_parallel_groups(self.groups.at(0).settings.parallel_groups);
         router.check_killed();
         router.serving(news.serving, &mut self.out);
         self.follow()

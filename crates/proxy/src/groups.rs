@@ -8,9 +8,8 @@ use std::time::Duration;
 use quorate_basis::address::Address;
 use quorate_client::upstream::Upstream;
 use quorate_keyspace::Sharding;
-use quorate_keyspace::levels::{LEVEL_OF_DIVIDED_COMMANDS, LEVEL_OF_GROUP_SPLITS, LEVEL_OF_SCRIPT_SCOPES};
 use quorate_keyspace::slots::GROUPS_MAX;
-use quorate_routing::{ClientIds, GroupSet, ParallelGroups, Router, SharedScripts, SubscriberCounts};
+use quorate_routing::{ClientIds, GroupSet, Router, SharedScripts, SubscriberCounts};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -34,9 +33,6 @@ use crate::spare_sockets::SpareSockets;
 use crate::threads::PerThread;
 use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 
-// A group is asked for its format level only until it accepts scripts for the whole group.
-const _: () = assert!(LEVEL_OF_DIVIDED_COMMANDS <= LEVEL_OF_SCRIPT_SCOPES);
-
 /// How long the child of a split counts as serving before it has answered. A command for all groups waits for
 /// the child during this time, and does not fail.
 const YOUNG_FOR: Duration = Duration::from_secs(1);
@@ -52,12 +48,6 @@ pub(crate) struct News {
     young: GroupSet,
     /// For each machine, its proxy, if that proxy answers and has a port for clients of Redis Cluster.
     pub(crate) proxies: Arc<[Option<Proxy>]>,
-    /// The groups whose format level is known to let a script ask for all keys of its group
-    /// ([`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group)).
-    pub(crate) accepting_whole_group: GroupSet,
-    /// The groups that are known to refuse writes with keys of several slots. A group that has not answered
-    /// yet is not among them, so that its outage does not stop such writes in the other groups.
-    refusing_slots: GroupSet,
     /// The proxy is stopping. Each client is disconnected as soon as it has all answers.
     pub(crate) is_stopping: bool,
     /// The proxy's machine was removed from the cluster, and may be switched off at any time. So the proxy is
@@ -162,24 +152,6 @@ impl Groups {
 
     pub(crate) fn tell_removed(&self, is_removed: bool) {
         self.news.send_if_modified(|news| std::mem::replace(&mut news.is_removed, is_removed) != is_removed);
-    }
-
-    pub(crate) fn tell_level(&self, group: u8, level: u16) {
-        self.news.send_if_modified(|news| {
-            let before = (news.accepting_whole_group, news.refusing_slots);
-            news.accepting_whole_group.set(group, level >= LEVEL_OF_SCRIPT_SCOPES);
-            news.refusing_slots.set(group, level < LEVEL_OF_DIVIDED_COMMANDS);
-            before != (news.accepting_whole_group, news.refusing_slots)
-        });
-    }
-
-    /// How the routers use the groups.
-    pub(crate) fn parallel_groups(&self, news: &News) -> ParallelGroups {
-        match (self.at(0).settings.parallel_groups, news.refusing_slots == GroupSet::default()) {
-            (false, _) => ParallelGroups::Off,
-            (true, false) => ParallelGroups::BeforeUpgrade,
-            (true, true) => ParallelGroups::On,
-        }
     }
 
     /// The children of splits that have not answered yet.
@@ -306,8 +278,6 @@ impl Groups {
             self.tell_serving(|news| news.young.set(child, true));
             self.sharding.use_groups(child);
             self.discovery.hurry.notify_one();
-            // Only a group at the newest format levels can split.
-            self.tell_level(child, LEVEL_OF_GROUP_SPLITS);
             let (groups, state) = (self.clone(), state.clone());
             tokio::spawn(async move {
                 // If the child does not serve in time, it is checked like any group that is down.

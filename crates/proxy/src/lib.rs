@@ -282,11 +282,7 @@ async fn serve(
     // The health checks continue after `stop`: if a server crashes then, the clients need another server.
     tokio::spawn(groups.clone().watch());
     if settings.cluster_listen.is_some() {
-        nodes::learn_levels(&groups).await;
         tokio::spawn(nodes::watch(groups.clone()));
-    } else if settings.parallel_groups && groups.is_sharded() {
-        nodes::learn_levels(&groups).await;
-        tokio::spawn(nodes::watch_levels(groups.clone()));
     }
     let mut accepting = JoinSet::new();
     for (listener, node) in listeners {

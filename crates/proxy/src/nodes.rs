@@ -49,7 +49,6 @@ impl NodePort {
                 &own,
                 (self.group, news.sharding.unwrap_or_else(|| groups.likely_sharding())),
             )),
-            accepts_whole_group: news.accepting_whole_group.contains(self.group),
             zone: groups.at(0).settings.zone.clone(),
         }
     }
@@ -107,7 +106,7 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
         }
         tokio::select! {
             () = tell_living(proxies, sockets, |living| groups.tell_proxies(&living.into())) => {}
-            () = async { learn_levels(&groups).await; sleep(ASK_EVERY).await } => {}
+            () = sleep(ASK_EVERY) => {}
         }
     }
 }
@@ -135,30 +134,6 @@ async fn tell_living(
         tell(&proxies);
     }
     pending::<()>().await;
-}
-
-/// Asks the groups for their format levels, until all have the level that nodes and divided commands need.
-pub(crate) async fn watch_levels(groups: Arc<Groups>) {
-    while groups.news().borrow().accepting_whole_group.iter().count() < groups.all().len() {
-        sleep(ASK_EVERY).await;
-        learn_levels(&groups).await;
-    }
-}
-
-/// Asks each available group for its format level. A format level never falls, so a group is asked only until
-/// it has the format level that nodes and divided commands need.
-pub(crate) async fn learn_levels(groups: &Groups) {
-    for (group, state) in (1..).zip(groups.all()) {
-        let choice = *state.health.choice().borrow();
-        if !choice.is_well || groups.news().borrow().accepting_whole_group.contains(group) {
-            continue;
-        }
-        let (upstream, server) = (state.health.upstream(), state.health.server(choice.server));
-        let answer = questions::ask_one(&upstream, &server, [group, groups.founding_count()]).await;
-        if let Ok(said) = answer {
-            groups.tell_level(group, said.level);
-        }
-    }
 }
 
 /// The map of slots and nodes that a client of the proxy `own` gets on the port for this group. `machines`

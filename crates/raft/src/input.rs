@@ -132,6 +132,11 @@ pub enum Input {
         /// A voter; `None` for the one with the longest log.
         to: Option<NodeId>,
     },
+    /// Make the leader step down, if this node is a follower that may lead. This node stays in its term until
+    /// the leader's answer arrives, so it still accepts the entries that the leader has sent before.
+    Depose,
+    /// Campaign as in a transfer, if this node is a follower that may lead. Follows [`Input::Depose`].
+    Campaign,
     /// Another node has closed its connection, for example because its process died. If that node was the
     /// leader, the election timeout becomes shorter. This is only a hint: followers that still hear from the
     /// leader reject the pre-vote.

@@ -124,7 +124,8 @@
 //! The leader stops accepting proposals, waits until the chosen follower has its whole log, and tells it to
 //! campaign at once (§3.10). This candidate skips the pre-vote, and marks its vote requests as part of a
 //! transfer. Otherwise, the other nodes would reject the requests, because those nodes still hear from the
-//! leader. If nothing happens for the longest election timeout, the leader continues.
+//! leader. If nothing happens for the longest election timeout, the leader continues. A follower can also
+//! take the leadership unasked, with [`Input::Depose`] and [`Input::Campaign`].
 //!
 //! # Entries that are only on disk (`outline`, `load`)
 //!

@@ -128,6 +128,8 @@ impl Node {
             Input::Reconfigure { target } => self.reconfigure(&target),
             Input::ClientWaiting { to } => self.on_client_waiting(to),
             Input::Transfer { to } => self.start_transfer(to),
+            Input::Depose => self.depose(),
+            Input::Campaign => self.campaign(),
             Input::Unreachable { node } => self.unreachable(node),
             Input::Withdraw => self.withdraw(),
             Input::ApplyUntil { index } => self.set_apply_until(index),

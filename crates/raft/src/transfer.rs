@@ -8,7 +8,7 @@ use crate::progress::Progress;
 use crate::role::RoleState;
 #[cfg(feature = "sabotage")]
 use crate::state_encoder::StateEncoder;
-use crate::types::NodeId;
+use crate::types::{NodeId, Position};
 use crate::verdict::{DropReason, Verdict};
 
 /// A running transfer. The leader accepts no proposals meanwhile, so the new leader can catch up.
@@ -106,10 +106,35 @@ impl Node {
     /// hear from their leader, and would reject a pre-vote.
     pub(crate) fn on_timeout_now(&mut self, from: NodeId) -> Verdict {
         self.follow(from)?;
-        if self.state.is_withdrawn || self.state.apply_until.is_some() || !self.state.may_campaign() {
+        if !self.may_take_over() {
             return Err(DropReason::NotAsked);
         }
         self.start_campaign(true);
         Ok(())
+    }
+
+    fn may_take_over(&self) -> bool {
+        matches!(self.role, RoleState::Follower)
+            && !self.state.is_withdrawn
+            && self.state.apply_until.is_none()
+            && self.state.may_campaign()
+    }
+
+    /// Asks the leader for a vote in the next term, so that it steps down. The request names an empty log, so
+    /// it is never granted, and this node promises nothing with it. A real campaign would lose while clients
+    /// write, because the others would receive further entries before its requests arrive.
+    pub(crate) fn depose(&mut self) {
+        if self.may_take_over()
+            && let Some(leader) = self.state.leader
+            && let Some(term) = self.state.term().next()
+        {
+            self.state.send_in_term(leader, term, Body::Vote { last: Position::ZERO, is_transfer: true });
+        }
+    }
+
+    pub(crate) fn campaign(&mut self) {
+        if self.may_take_over() {
+            self.start_campaign(true);
+        }
     }
 }

@@ -17,10 +17,10 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::levels::LEVEL_MAX;
-use quorate_replica::cluster::versions::Greeted;
 use quorate_keyspace::Command;
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_raft::{NodeId, Restored, Role};
+use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::command::{Operation, Reply};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::users::Caller;
@@ -66,7 +66,8 @@ impl Cluster {
             let log = Restored::default();
             let (mut replica, actions) =
                 Replica::new(config, identity, KnownBoots::default(), log, None, cluster.now());
-            let greeting = |other| Event::Greeted(Greeted::simulated(id(other), Incarnation(other), LEVEL_MAX));
+            let greeting =
+                |other| Event::Greeted(Greeted::simulated(id(other), Incarnation(other), LEVEL_MAX));
             replica.step(cluster.now(), &mut (1..=SERVERS).map(greeting).collect());
             let (disk, frames, requests) = (VecDeque::new(), Vec::new(), Vec::new());
             cluster.servers.push(Server {

@@ -15,7 +15,7 @@ use crate::EvictionPolicy;
 use crate::cluster::checks::CHECK_INTERVAL_MS;
 use crate::machine::entry::StateLimits;
 use crate::write_marks::{NoMarks, WriteMarks};
-use quorate_keyspace::levels::LEVEL_MAX;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_SERVED_MIN};
 
 /// The settings of a replica. Everything else comes from its disk.
 #[derive(Clone, Debug)]
@@ -69,6 +69,8 @@ pub struct Config {
     /// The newest format level that this binary supports ([`crate::cluster::versions`]). Only tests change
     /// it.
     pub level_max: u16,
+    /// The oldest format level at which this server serves. Only tests change it, to imitate an older binary.
+    pub level_served_min: u16,
     /// Limits the state's memory ([`crate::Memory`]) while this server leads; 0 for no limit.
     pub memory_bytes_max: u64,
     /// Which keys are removed when `memory_bytes_max` is reached.
@@ -148,10 +150,6 @@ pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 const ENTRY_BYTES_MAX: usize = (32 << 20) - (64 << 10);
 /// The most bytes of one encoded write: the largest command of a client, and some reserve.
 pub const WRITE_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + (512 << 10);
-/// The most bytes of one encoded write below
-/// [`LEVEL_OF_LARGE_VALUES`](quorate_keyspace::levels::LEVEL_OF_LARGE_VALUES). A leader of an older
-/// version drops a larger write, and the later writes of its gateway would wait forever.
-pub(crate) const OLD_WRITE_BYTES_MAX: usize = 10 << 20;
 /// The most bytes of the items in one message from a gateway: the largest write, with its user and the head
 /// of its bundle.
 pub(crate) const ITEMS_BYTES_MAX: usize = WRITE_BYTES_MAX + (256 << 10);
@@ -231,6 +229,7 @@ impl Config {
             founding_limits: StateLimits::default(),
             placement: Placement::ALONE,
             level_max: LEVEL_MAX,
+            level_served_min: LEVEL_SERVED_MIN,
             memory_bytes_max: 0,
             eviction: EvictionPolicy::NoEviction,
             disk_reserve_bytes: 0,

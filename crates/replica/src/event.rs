@@ -14,7 +14,7 @@ use crate::cluster::versions::Greeted;
 use crate::command::Reply;
 use crate::long_read::{FinishedRead, LongRead};
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
-use crate::wire::{self, PeerEnvelope, PeerMessage};
+use crate::wire::{PeerEnvelope, PeerMessage};
 use crate::{EvictionPolicy, WorkSample};
 
 pub use crate::request::{Answer, ConnectionId, Request};

@@ -510,6 +510,18 @@ impl Gateway {
         }
     }
 
+    /// Drops those writes that were never sent, and for which `is_refused` is true.
+    pub(crate) fn refuse_unsent_if(&mut self, is_refused: impl Fn(&LoggedWrite) -> bool, error: &ReplyError) {
+        for mut pending in self.window.split_off(self.ever_sent) {
+            if is_refused(&entry::parse_write(&pending.write).expect("the gateway has encoded it")) {
+                self.load.remove(&pending);
+                pending.fail(error, error, &mut self.answers);
+            } else {
+                self.window.push_back(pending);
+            }
+        }
+    }
+
     /// Answers the clients of writes that were sent and have waited for `timeout_ms`. The writes may still
     /// run, so they stay in the window, and their clients learn that the outcome is unknown. Reads have no
     /// effect and get `read_error`.

@@ -38,6 +38,7 @@ use founding::FoundingProposal;
 use log_retention::LogRetention;
 use log_room::LogRoom;
 use memory_limit::MemoryLimit;
+use old_level::OldLevel;
 use pacing::Pacing;
 use proposals::Proposals;
 use quarantine::Quarantine;
@@ -61,6 +62,7 @@ mod log_reads;
 mod log_retention;
 mod log_room;
 mod memory_limit;
+mod old_level;
 mod pacing;
 pub(crate) mod proposals;
 mod quarantine;
@@ -95,6 +97,7 @@ pub(crate) struct Group {
     // What a leader proposes and confirms.
     proposals: Proposals,
     founding: FoundingProposal,
+    old_level: OldLevel,
     followed: splits::Proposed,
     index_requests: IndexRequests,
     pub(crate) memory_limit: MemoryLimit,
@@ -168,6 +171,7 @@ impl Group {
             index_requests: IndexRequests::default(),
             proposals: Proposals::new(config.raft.uncommitted_bytes_max),
             founding: FoundingProposal::new(config),
+            old_level: OldLevel::new(config),
             followed: None,
             level_max: config.level_max,
             apply_slice: ApplySlice::new(config.apply_bytes_max),
@@ -380,7 +384,7 @@ impl Group {
         }
         sabotage!(note_flags(&self.founding.entry, self.memory_limit.own));
         let (amended, was_following) = (self.held.amended(entry), self.machine.following().is_some());
-        self.gateway.marks.applies(entry.position, self.machine.level());
+        self.gateway.marks.applies(entry.position, self.machine.has_budgets());
         match self.machine.apply(amended.as_ref().unwrap_or(entry), &mut self.gateway) {
             Ok(None) => {}
             Ok(Some(digest)) => {
@@ -453,7 +457,7 @@ impl Group {
         match self.node.leader().filter(|_| !self.has_diverged()) {
             Some(leader) if leader == out.id => self.propose_all(is_stuck, shortage, out),
             Some(leader) => {
-                for items in self.gateway.items_to_send() {
+                for items in self.items_to_send() {
                     out.send(leader, ServiceMessage::Forward { items });
                 }
             }

@@ -11,7 +11,6 @@ mod clock_and_seed;
 pub mod disk_shortage;
 pub mod entry;
 mod execution;
-mod extensions;
 pub(crate) mod import;
 pub mod memory;
 pub mod migrations;
@@ -188,6 +187,11 @@ impl Machine {
         self.level
     }
 
+    /// Whether a budget stops each command that takes too long.
+    pub(crate) fn has_budgets(&self) -> bool {
+        self.level >= LEVEL_OF_DATA_BUDGETS
+    }
+
     pub(crate) fn knows_migrations(&self) -> bool {
         self.level >= LEVEL_OF_MIGRATIONS
     }
@@ -345,7 +349,7 @@ impl Machine {
         };
         *work = context.done();
         sabotage!(note_read(&context));
-        self.missing_extension(command, &context).or_else(|| (!context.is_exhausted()).then(|| reply.into()))
+        (!context.is_exhausted()).then(|| reply.into())
     }
 
     /// The reply to a read that its user may no longer run.

@@ -83,7 +83,7 @@ impl Member {
 
     fn write(&mut self, to: (ConnectionId, u64), caller: Caller, mut write: LoggedWrite, out: &mut Outbox) {
         let caller = self.group.machine.for_log(caller);
-        let refusal = self.group.admit(&mut write).err().or_else(|| self.refusal(&write));
+        let refusal = self.group.admit(&write).err().or_else(|| self.refusal(&write));
         match refusal {
             None => self.group.queue_write(to, &caller, &mut write),
             Some(reply) => out.answer(to, reply),
@@ -135,6 +135,10 @@ impl Member {
     /// Called at the end of each step.
     pub(crate) fn flush(&mut self, programs: &Programs, out: &mut Outbox) {
         self.group.catch_up(programs, out);
+        if self.group.has_old_level() {
+            let may_lead = !self.is_disk_short(out.id) && !self.group.is_in_doubt();
+            self.group.raise_level(programs, may_lead, out);
+        }
         let shortage = self.disk_shortage();
         self.group.serve(self.is_stuck(), shortage.as_ref(), out);
         self.continue_shutdown(out);

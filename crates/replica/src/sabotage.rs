@@ -138,7 +138,7 @@ pub(crate) fn first_seq() -> Option<u64> {
 pub(crate) fn greeted(replica: &mut Replica, greeted: &Greeted) -> Option<()> {
     is_on("level-without-request").then(|| {
         correctly(|| replica.greeted(greeted.clone()));
-        replica.raise_level();
+        replica.raise_level_unasked();
     })
 }
 
@@ -150,6 +150,21 @@ pub(crate) fn founding_level(level: Result<u16, NodeId>) -> Option<Result<u16, N
 /// A leader founds the cluster before it has applied the founding entry that its log already has.
 pub(crate) fn may_found(group: &Group) -> Option<bool> {
     is_on("founded-again").then(|| group.is_leader())
+}
+
+/// An old format level is raised although the data then exceeds the memory limit.
+pub(crate) fn memory_refuses_raise() -> Option<Option<String>> {
+    is_on("raise-ignores-memory").then_some(None)
+}
+
+/// A leader of the previous release keeps leading, so an old format level stays.
+pub(crate) fn depose() -> Option<()> {
+    is_on("old-leader-stays").then_some(())
+}
+
+/// A gateway sends all writes at an old format level.
+pub(crate) fn passes_old_level() -> Option<bool> {
+    is_on("old-level-takes-writes").then_some(true)
 }
 
 /// Answers every read within the current step, however long the read takes.

@@ -9,8 +9,8 @@ use quorate_storage::WritePlace;
 /// Callbacks that run before and after each write. They must not block, because these calls are on the path
 /// of every write.
 pub trait WriteMarks: Debug + Send + Sync {
-    /// The writes of this log entry run next, at this format level.
-    fn applies(&self, position: Position, level: u16);
+    /// The writes of this log entry run next. At the oldest format levels, they have no budgets.
+    fn applies(&self, position: Position, has_budgets: bool);
     /// This write runs next.
     fn runs(&self, place: WritePlace);
     /// The write has run.
@@ -22,7 +22,7 @@ pub trait WriteMarks: Debug + Send + Sync {
 pub struct NoMarks;
 
 impl WriteMarks for NoMarks {
-    fn applies(&self, _: Position, _: u16) {}
+    fn applies(&self, _: Position, _: bool) {}
     fn runs(&self, _: WritePlace) {}
     fn has_run(&self) {}
 }

@@ -83,7 +83,7 @@ pub use forecast::{BrokenRule, Forecast};
 pub use group_set::GroupSet;
 pub use node::Node;
 pub use reply_order::HELD_BYTES_MAX;
-pub use router::{Activity, Output, ParallelGroups, Router, ToGroups, groups_in_refusal};
+pub use router::{Activity, Output, Router, ToGroups, groups_in_refusal};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
 pub use shared_map::SharedMap;

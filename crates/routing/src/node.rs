@@ -25,11 +25,6 @@ pub struct Node {
     pub group: u8,
     /// The nodes of all proxies.
     pub map: Arc<ClusterMap>,
-    /// Whether the group has the format level for
-    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). The proxy sends that word in place of
-    /// a script's number of keys, so that the script may use all keys of the group. Below that format level,
-    /// a script can use these keys without the word.
-    pub accepts_whole_group: bool,
     /// The proxy's availability zone, which clients see in place of the server's. Empty if it has none.
     pub zone: Arc<str>,
 }

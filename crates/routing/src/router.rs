@@ -31,7 +31,7 @@ use quorate_keyspace::commands::is_word;
 use quorate_keyspace::{Home, Sharding};
 
 use self::expected::Expected;
-pub use self::in_parallel::{Activity, ParallelGroups};
+pub use self::in_parallel::Activity;
 use self::resending::Resending;
 pub use self::resending::groups_in_refusal;
 use self::waiting::Waiting;
@@ -106,7 +106,7 @@ pub struct Router {
     sent_bytes: usize,
     /// How many items of `sent` must get their replies before any command goes to another group.
     holding: usize,
-    parallel_groups: ParallelGroups,
+    has_parallel_groups: bool,
     /// The commands that were sent without waiting for other groups. They follow the commands in `sent`.
     parallel: ReplyOrder,
     /// The next command waits only because the groups are not used in parallel.
@@ -168,7 +168,7 @@ impl Router {
             sent: VecDeque::new(),
             sent_bytes: 0,
             holding: 0,
-            parallel_groups: ParallelGroups::Off,
+            has_parallel_groups: false,
             parallel: ReplyOrder::default(),
             waits_between_groups: false,
             commands: VecDeque::new(),
@@ -510,7 +510,7 @@ impl Router {
             id,
             map: self.map.clone(),
             debugger: self.debugger,
-            parallel_groups: self.parallel_groups,
+            has_parallel_groups: self.has_parallel_groups,
             awaits_sharding: self.awaits_sharding,
             resending: Resending::new(self.resending.latest, self.resending.serving),
             ..new

@@ -100,7 +100,7 @@ pub(crate) fn hold_back() -> Option<()> {
     is_on("on-after-refusal").then_some(())
 }
 
-/// The client stays connected although its `SELECT` or login was given up, as with proxies of version 0.2.
+/// The client stays connected although its `SELECT` or login was given up.
 /// The bug `unsent-is-an-answer` needs this behaviour too: only with such a proxy does it matter whether a
 /// relay mistakes the refusal for an answer.
 pub(crate) fn end_if_setting_is_given_up() -> Option<()> {
@@ -165,11 +165,6 @@ pub(crate) fn rank() -> Option<u8> {
 /// Without parallel groups, a group gets a command with keys of several slots.
 pub(crate) fn groups_of_slots(is_parallel: bool) -> Option<Option<GroupSet>> {
     (is_on("slots-left-to-the-group") && !is_parallel).then_some(None)
-}
-
-/// Writes are divided although the groups do not accept several slots yet.
-pub(crate) fn refusal_before_upgrade() -> Option<Option<&'static str>> {
-    is_on("split-before-upgrade").then_some(None)
 }
 
 /// A client library gets parallel groups although it does not know their rules.

@@ -41,7 +41,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use quorate_frontend::{Client as State, ClientRequest, Exec, Then};
 pub(crate) use quorate_keyspace::commands::is_word;
-use quorate_keyspace::levels::LEVEL_OF_RELEASE;
 use quorate_keyspace::{Flags, Spec};
 use quorate_replica::command::Operation;
 use quorate_replica::machine::users::Users;
@@ -175,9 +174,6 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         Err(CommandError::Arity { command }) if command == "exec" => return transaction::wrong_exec(call),
         Err(error) => return Err(error),
     };
-    if spec.level > LEVEL_OF_RELEASE && lacks_type(call.server, spec) {
-        return Err(CommandError::unknown_command(call.arguments));
-    }
     identity::authorize(call, spec)?;
     channels::check(call, spec)?;
     scripting::check_debugger(call, spec)?;
@@ -202,13 +198,6 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         Some(loading) => while_loading(call, outcome, CommandError::loading(loading.percent())),
         None => Ok(outcome),
     }
-}
-
-/// Whether the command belongs to a type that the cluster gets only with `quorate upgrade finish`. Until
-/// then, a client that tests for the type must get the same error from the servers of all versions.
-fn lacks_type(server: &Server, spec: &Spec) -> bool {
-    // A new cluster begins below these format levels, and raises its level at once.
-    server.replica.level().is_some_and(|level| (LEVEL_OF_RELEASE..spec.categories().level()).contains(&level))
 }
 
 /// Adapts the outcome of a command while the data directory is being loaded, and there is no replica to ask.

@@ -17,7 +17,7 @@ use std::time::Instant;
 use quorate_raft::{Keepalive, NodeId};
 use quorate_replica::command::SessionKey;
 use quorate_replica::replica::{Actions, Now};
-use quorate_replica::{Event, Replica, Status};
+use quorate_replica::{Event, Machine, Replica, Status};
 
 use keepalive::KeepaliveSlot;
 use leaving::Leaving;
@@ -95,9 +95,10 @@ impl OwnReplica {
         self.get().as_ref().map_or_else(|| Status::loading(self.id), Replica::status)
     }
 
-    /// The format level of the cluster. Unlike the whole status, it is cheap enough to ask for each command.
-    pub(crate) fn level(&self) -> Option<u16> {
-        self.get().as_ref().and_then(Replica::level)
+    /// Whether this server has applied the first entries of its cluster. Unlike the whole status, it is cheap
+    /// enough to ask for each command.
+    pub(crate) fn is_founded(&self) -> bool {
+        self.get().as_ref().and_then(Replica::machine).is_some_and(Machine::is_founded)
     }
 
     /// Whether this client session exists, as far as this server has applied the log.

@@ -8,6 +8,7 @@
 //! | `reference` | the reference names every setting, metric, `INFO` field and error class |
 //! | `determinism` | every deterministic crate has a `clippy.toml` that rejects clocks and random orders |
 //! | `layers` | the modules of the server, the migration and the keyspace use only those below them |
+//! | `levels` | only the state machine names the format levels of earlier releases |
 //! | `checks` | `./check` installs nothing unasked, and never a service |
 //! | this file | the length of source files, and version numbers |
 
@@ -73,6 +74,8 @@ mod determinism;
 #[cfg(test)]
 mod layers;
 #[cfg(test)]
+mod levels;
+#[cfg(test)]
 mod links;
 #[cfg(test)]
 mod names;
@@ -112,6 +115,12 @@ mod tests {
             "version {version} has level {level}: for a new level, raise the version and add a row to LEVELS_OF_VERSIONS"
         );
         assert!(LEVELS_OF_VERSIONS.is_sorted_by(|a, b| a.0 != b.0 && a.1 <= b.1));
+        let (previous, served_min) = LEVELS_OF_VERSIONS[LEVELS_OF_VERSIONS.len() - 2];
+        assert!(
+            source.contains(&format!("pub const LEVEL_SERVED_MIN: u16 = {served_min};"))
+                && read("crates/server/src/peers/versions.rs").contains(&format!("&str = \"{previous}\";")),
+            "LEVEL_SERVED_MIN and PREVIOUS_RELEASE must be those of version {previous}"
+        );
         let changelog = read("CHANGELOG.md");
         let newest = changelog.split("\n## ").nth(1).expect("a version");
         assert!(

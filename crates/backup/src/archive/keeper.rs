@@ -189,7 +189,6 @@ impl Archiver<'_> {
         if let Some((_, part)) = progress.open.as_ref().filter(|(begun, part)| is_complete(*begun, part)) {
             self.save(part).map_err(|error| Stop::no_room(&error))?;
             progress.open = None;
-            reader.inform_next();
         }
         if self.spool.bytes().map_err(Stop::Ends)? > self.spool_bytes_max.load(Ordering::Relaxed) {
             let (directory, bytes) =

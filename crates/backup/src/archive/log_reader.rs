@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use quorate_basis::address::Address;
 use quorate_keyspace::Placement;
-use quorate_keyspace::levels::LEVEL_OF_ARCHIVES;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::{Index, Position, Term};
 use quorate_resp::Frame;
@@ -60,7 +59,6 @@ struct Members {
     /// The client addresses of that server and of its connected peers. This machine may be unable to reach
     /// these addresses.
     servers: Vec<Address>,
-    remembers_archives: bool,
 }
 
 impl<'a> LogReader<'a> {
@@ -147,14 +145,6 @@ impl<'a> LogReader<'a> {
         order
     }
 
-    /// Below format level `LEVEL_OF_ARCHIVES`, moves on to the next server. How far the log is archived is
-    /// not replicated at those format levels, so each server must learn it from a request of the archiver.
-    pub(super) fn inform_next(&mut self) {
-        if !self.members.as_ref().is_some_and(|members| members.remembers_archives) {
-            self.move_on();
-        }
-    }
-
     fn move_on(&mut self) {
         (self.connection, self.learned) = (None, None);
         self.next = (self.next + 1) % self.given.len().max(1);
@@ -182,7 +172,6 @@ impl<'a> LogReader<'a> {
         self.members = Some(Members {
             cluster: info.text("quorate_cluster").to_owned(),
             servers: others.chain([server.clone()]).collect(),
-            remembers_archives: info.number("quorate_level") >= u64::from(LEVEL_OF_ARCHIVES),
         });
     }
 

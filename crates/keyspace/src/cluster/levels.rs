@@ -1,8 +1,8 @@
 //! All format levels, and what each of them changed.
 //!
 //! A **format level** is a version of the contents of the log and of snapshots, and of the effect of log
-//! entries. The code keeps the behaviour of every lower level, because old archives are replayed, and a
-//! cluster stays at its level until the operator finishes an upgrade. Only these levels were ever in use:
+//! entries. The state machine keeps the behaviour of every lower level, because old logs and archives are
+//! replayed. All other code may assume [`LEVEL_SERVED_MIN`]. Only these levels were ever in use:
 //!
 //! | format level | first written by |
 //! |---|---|
@@ -61,9 +61,6 @@ pub const LEVEL_OF_REAL_WORK: u16 = 11;
 
 /// The state records that the cluster has an archive, and how far the archive reaches.
 pub const LEVEL_OF_ARCHIVES: u16 = 12;
-/// Only the current run of a migration (one execution of `quorate import`) can write the users that the
-/// migration copies, and the state records their names.
-pub const LEVEL_OF_COPIED_USERS: u16 = 12;
 /// There are the extensions from Redis 8 and Valkey, such as `DELEX`, `SET … IFNE`, the name `server` in Lua,
 /// and the ACL rule `db=`.
 pub const LEVEL_OF_EXTENSIONS: u16 = 12;
@@ -110,8 +107,6 @@ pub const LEVEL_OF_WHOLE_STREAMS: u16 = 13;
 pub const LEVEL_OF_GROUP_SPLITS: u16 = 13;
 /// A database can have a memory limit and an eviction policy of its own.
 pub const LEVEL_OF_DATABASE_LIMITS: u16 = 13;
-/// The caller of a write can have logged in with a client certificate instead of a password.
-pub const LEVEL_OF_CERTIFICATE_LOGINS: u16 = 13;
 /// A database can have search indexes.
 pub const LEVEL_OF_SEARCH: u16 = 13;
 
@@ -131,5 +126,3 @@ pub const LEVEL_OF_AGGREGATIONS: u16 = 14;
 pub const LEVEL_OF_BOUNDED_INDEXES: u16 = 14;
 /// If a database has a memory limit, the stored replies and the scripts of each user have a limit too.
 pub const LEVEL_OF_USER_SHARES: u16 = 14;
-/// One entry can create the user of an application, and set the limits of its database.
-pub const LEVEL_OF_APPLICATIONS: u16 = 14;

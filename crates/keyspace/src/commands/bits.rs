@@ -122,7 +122,7 @@ fn bitcount(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let Some(value) = view.string(args[0])? else { return Ok(Reply::Integer(0)) };
     let (start, last, unit) = match args {
         [_] => (0, -1, &[][..]),
-        [_, start] if view.context.allows_extension("bitcount key start") => (integer(start)?, -1, &[][..]),
+        [_, start] if view.context.has_extensions() => (integer(start)?, -1, &[][..]),
         [_, start, last, unit @ ..] if unit.len() < 2 => (integer(start)?, integer(last)?, unit),
         _ => return syntax(),
     };

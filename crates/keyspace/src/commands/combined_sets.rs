@@ -141,9 +141,7 @@ impl Options {
                     _ if is_word(word, "sum") => Aggregate::Sum,
                     _ if is_word(word, "min") => Aggregate::Min,
                     _ if is_word(word, "max") => Aggregate::Max,
-                    _ if is_word(word, "count") && context.allows_extension("aggregate count") => {
-                        Aggregate::Count
-                    }
+                    _ if is_word(word, "count") && context.has_extensions() => Aggregate::Count,
                     _ => return syntax(),
                 };
                 rest = after;

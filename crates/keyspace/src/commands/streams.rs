@@ -493,7 +493,7 @@ pub(crate) fn read_options<'a>(
             (options.group, rest) = (Some([*group, *consumer]), after);
         } else if let [number, after @ ..] = more
             && is_word(option, "claim")
-            && context.is_none_or(|context| context.allows_extension("claim"))
+            && context.is_none_or(Context::has_extensions)
         {
             if !is_group {
                 return Err(ErrorText::ClaimOfXread.into());

@@ -34,7 +34,6 @@ use crate::databases::database::{Database, Hashed, is_expired};
 use crate::databases::keyspace::Keyspace;
 use crate::databases::scripts::shares::ScriptOwner;
 use crate::execution::command::Command;
-use crate::execution::extensions::Extensions;
 use crate::execution::spec::{Access, Args, CommandResult, Spec};
 use crate::execution::touched::Touched;
 use crate::values::collection::{Collection, Found, Kind, Portion};
@@ -75,7 +74,8 @@ pub struct Context {
     /// The format level of the log; `u16::MAX` outside of the log. A correction changes the result of a
     /// command in the log only from the format level that introduces it.
     level: u16,
-    pub(crate) extensions: Extensions,
+    /// The format level of the group, even for a command outside of the log.
+    pub(crate) group_level: u16,
     random: Cell<u64>,
     work: Cell<u64>,
     work_max: u64,
@@ -103,7 +103,7 @@ impl Context {
             limits,
             clock_ms,
             level: u16::MAX,
-            extensions: Extensions::at_level(u16::MAX),
+            group_level: u16::MAX,
             random: Cell::new(seed),
             work: Cell::new(0),
             work_max: ANY_WORK,

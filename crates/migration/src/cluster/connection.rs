@@ -129,15 +129,7 @@ impl Cluster {
 
     /// Builds a large value under its temporary name. If the cluster refuses a piece, deletes the partial
     /// value, and returns the refusal as the inner error.
-    pub(crate) async fn build(&self, mut pieces: Pieces) -> anyhow::Result<Result<(), String>> {
-        if pieces.merges() && !self.knows_merge(&pieces.part).await? {
-            complain(
-                "a stream above 1 MiB can lose its IDMP ids and its pending entries that were trimmed, because \
-                 the cluster has an older format level. To keep them, upgrade the servers, run `quorate upgrade \
-                 finish`, and copy the stream again",
-            );
-            pieces = pieces.plain();
-        }
+    pub(crate) async fn build(&self, pieces: Pieces) -> anyhow::Result<Result<(), String>> {
         for (at, mut request) in pieces.requests.into_iter().enumerate() {
             if pieces.expires {
                 // If the key has expired or was evicted, the next piece creates it without a TTL. `XX` shows
@@ -154,11 +146,5 @@ impl Cluster {
             }
         }
         Ok(Ok(()))
-    }
-
-    /// Whether the group knows `RESTORE … MERGE`. If it does, it complains about the empty payload instead.
-    async fn knows_merge(&self, key: &[u8]) -> anyhow::Result<bool> {
-        let answers = self.send(&[words([b"RESTORE", key, b"0", b"", b"MERGE"])]).await?;
-        Ok(error_in(&answers).is_none_or(|text| text != ErrorText::Syntax.text()))
     }
 }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::clock::now_ms;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{Bytes, plural};
-use quorate_keyspace::levels::LEVEL_OF_MODULE_TYPES;
+use quorate_keyspace::levels::LEVEL_SERVED_MIN;
 use quorate_keyspace::long_strings::string_bytes_max;
 use quorate_keyspace::view::Context;
 use quorate_keyspace::{Command, DATABASES, Keyspace, Kind, Placement, Reply, Sharding};
@@ -27,10 +27,10 @@ use crate::source::events::{CHANNELS, PROBE};
 use crate::source::server::{COPY_ONCE, Questions, text, time_ms};
 use crate::source::topology::Topology;
 use crate::steps::live_migration::LiveMigration;
-use crate::steps::users::{SourceUsers, level_of};
+use crate::steps::users::SourceUsers;
 use crate::{Failed, complain, print};
 
-/// The data types that Quorate supports at every format level.
+/// The data types that Redis has without modules.
 const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// Commands that come from replicas and from the import itself, not from applications.
 const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
@@ -122,9 +122,7 @@ const CHECKS: [(&str, Scope, Check); 14] = [
     ("databases", Scope::Shards, databases),
     ("commands", Scope::Shards, commands),
     ("functions", Scope::Shards, functions),
-    ("indexes", Scope::Shards, |it| {
-        super::search_indexes::check(&it.old.source, level_of(it.cluster), it.sharding())
-    }),
+    ("indexes", Scope::Shards, |it| super::search_indexes::check(&it.old.source, it.sharding())),
     ("users", Scope::First, users),
     ("memory", Scope::First, memory),
     ("clocks", Scope::Shards, clocks),
@@ -289,14 +287,14 @@ fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Looks at the type and size of every key.
 fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let mut found = Found::default();
-    let (level, has_old_json) = (level_of(it.cluster), it.old.has_old_json()?);
+    let has_old_json = it.old.has_old_json()?;
     let mut progress = Progress::new("looking at the keys".to_owned(), &complain);
     let all = (0..DATABASES as u8).map(|database| sizes(&it.info, database).0).sum();
     for database in (0..DATABASES as u8).filter(|database| sizes(&it.info, *database).0 > 0) {
         let mut scan = Scan::new(database);
         while let Some(question) = scan.question() {
             let names = scan.names(it.old.ask_all(&question)?)?;
-            look_at(&mut it.old, &names, level, has_old_json, &mut found)?;
+            look_at(&mut it.old, &names, has_old_json, &mut found)?;
             progress.at(found.keys, all);
         }
     }
@@ -308,17 +306,10 @@ fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     }
 }
 
-fn look_at(
-    old: &mut Questions,
-    names: &[Name],
-    level: u16,
-    has_old_json: bool,
-    found: &mut Found,
-) -> anyhow::Result<()> {
-    let limits = StateLimits::default().at_level(level);
+fn look_at(old: &mut Questions, names: &[Name], has_old_json: bool, found: &mut Found) -> anyhow::Result<()> {
+    let limits = StateLimits::default().at_level(LEVEL_SERVED_MIN);
     let of_modules = [Kind::Json, Kind::Bloom].map(Kind::name);
-    let is_supported =
-        |kind: &str| TYPES.contains(&kind) || level >= LEVEL_OF_MODULE_TYPES && of_modules.contains(&kind);
+    let is_supported = |kind: &str| TYPES.contains(&kind) || of_modules.contains(&kind);
     let string_bytes_max = string_bytes_max(limits.value_bytes_max);
     let questions = keys::about(names, &["TYPE", "MEMORY USAGE"]);
     let answers = keys::answers(&questions, old.ask_all(&questions)?)?;
@@ -445,7 +436,7 @@ fn functions(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Checks that the cluster would accept the rules of each user.
 fn users(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let users = SourceUsers::read(&it.old.source)?;
-    users.check(it.live, level_of(it.cluster))?;
+    users.check(it.live)?;
     Ok(match users.others() {
         0 => "only the default user".to_owned(),
         count => format!("{}: to copy them, add --users", plural(count as u64, "user")),

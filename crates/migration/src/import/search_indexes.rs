@@ -1,7 +1,6 @@
 //! `quorate import --check`: whether the cluster can create the search indexes of the source.
 
 use anyhow::bail;
-use quorate_keyspace::levels::LEVEL_OF_SEARCH;
 use quorate_keyspace::{Command, Context, ErrorText, Keyspace, Reply, Sharding};
 use quorate_replica::machine::entry::StateLimits;
 
@@ -10,7 +9,7 @@ use crate::source::server::Source;
 use crate::steps::definitions::indexes_of;
 
 /// `sharding` is `None` if there is no cluster yet.
-pub(super) fn check(shard: &Source, level: u16, sharding: Option<Sharding>) -> anyhow::Result<String> {
+pub(super) fn check(shard: &Source, sharding: Option<Sharding>) -> anyhow::Result<String> {
     let (indexes, mut keyspace) = (indexes_of(std::slice::from_ref(shard))?, Keyspace::new(0));
     for (place @ (database, name), index) in &indexes {
         let words = &index.commands(name)[0];
@@ -18,9 +17,7 @@ pub(super) fn check(shard: &Source, level: u16, sharding: Option<Sharding>) -> a
         call.database = *database;
         let reply =
             keyspace.write(&Command::Single(call), &Context::new(StateLimits::default().of_commands(), 0, 0));
-        if level < LEVEL_OF_SEARCH {
-            bail!("{} needs `quorate upgrade finish`", described(place));
-        } else if sharding.is_some_and(|sharding| !sharding.allows_indexes(*database)) {
+        if sharding.is_some_and(|sharding| !sharding.allows_indexes(*database)) {
             bail!("{} cannot be created: {}", described(place), ErrorText::IndexInSpreadDatabase.text());
         } else if let Reply::OtherError(why) = reply {
             bail!("{} cannot be created: {}", described(place), String::from_utf8_lossy(&why));

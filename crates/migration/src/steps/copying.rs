@@ -21,7 +21,7 @@ use super::follower::Follower;
 use super::receiving::{Received, Stream, changes, everything};
 use super::scan::{Reading, all_keys};
 use super::transaction::Done;
-use super::users::{SourceUsers, copy_users, level_of};
+use super::users::{SourceUsers, copy_users};
 use crate::cluster::load::{self, Items};
 use crate::cluster::record::{PART, Record, RecordPlace};
 use crate::databases::{bit, databases_in};
@@ -43,7 +43,7 @@ impl<'a> Executor<'a> {
             bail!("the lost master {master} was never copied, so its keys would be missing");
         }
         if live.copies_users {
-            SourceUsers::read(&shards[0])?.check(live, level_of(&live.current_infos()?))?;
+            SourceUsers::read(&shards[0])?.check(live)?;
         }
         try_at_once(shards, |shard| everything(shard, live))
     }

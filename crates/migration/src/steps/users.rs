@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail};
 use quorate_basis::wording::plural;
 use quorate_cutover::{UserScope, UserStep, UserVersions};
-use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_COPIED_USERS};
 use quorate_keyspace::mix;
-use quorate_replica::machine::users::{RuleError, Users, joined, level_of_rules};
+use quorate_replica::machine::users::{RuleError, Users, joined};
 use quorate_resp::Frame;
 
 use super::live_migration::LiveMigration;
@@ -67,10 +66,10 @@ impl SourceUsers {
         self.rules.keys().chain(self.staying.keys()).filter(|name| *name != DEFAULT).count()
     }
 
-    /// Fails if a cluster at this format level would refuse one of the users. Changes nothing.
-    pub(crate) fn check(&self, live: &LiveMigration<'_>, level: u16) -> anyhow::Result<()> {
+    /// Fails if the cluster would refuse one of the users. Changes nothing.
+    pub(crate) fn check(&self, live: &LiveMigration<'_>) -> anyhow::Result<()> {
         let refused = |(name, rules): (&String, &String)| {
-            Some((name.clone(), check_user(name, rules, level, live.check_rule).err()?))
+            Some((name.clone(), check_user(name, rules, live.check_rule).err()?))
         };
         all_accepted(&self.rules.iter().filter_map(refused).collect())
     }
@@ -83,20 +82,14 @@ impl SourceUsers {
 
 /// The rules that mean in a cluster what `rules` mean on a source of this version.
 fn in_own_words(rules: &str, version: (u32, u32)) -> String {
-    // Valkey 9.1 lists `alldbs` for a user who may use every database. That is the default, and a cluster
-    // that has not finished its upgrade would refuse the rule.
+    // Valkey 9.1 lists `alldbs` for a user who may use every database. That is the default.
     let rules = rules.split(' ').filter(|rule| *rule != "alldbs");
     // Redis 6.0 has no rules for channels, and allows them all.
     rules.chain((version == (6, 0)).then_some("allchannels")).collect::<Vec<_>>().join(" ")
 }
 
-/// Tries the rules of one user as a cluster at this format level would, and says what is wrong.
-fn check_user(
-    name: &str,
-    rules: &str,
-    level: u16,
-    check_rule: fn(&[u8]) -> Result<(), RuleError>,
-) -> Result<(), String> {
+/// Tries the rules of one user as the cluster would, and says what is wrong.
+fn check_user(name: &str, rules: &str, check_rule: fn(&[u8]) -> Result<(), RuleError>) -> Result<(), String> {
     // A server replaces the SHA-256 of a password by a hash of its own, which begins with `$`.
     let hashed =
         |rule: &str| rule.strip_prefix('#').map_or_else(|| rule.to_owned(), |hash| format!("${hash}"));
@@ -105,9 +98,6 @@ fn check_user(
     let about = |rule: &[u8], why: String| format!("{}: {why}", String::from_utf8_lossy(rule));
     for rule in &rules {
         check_rule(rule).map_err(|error| about(rule, error.to_string()))?;
-        if level_of_rules(&[rule]) > level {
-            return Err(about(rule, "upgrade the cluster, and run `quorate upgrade finish`".to_owned()));
-        }
     }
     Users::default().check(name.as_bytes(), &rules).map_err(|(place, error)| {
         rules.get(place).map_or_else(|| error.to_string(), |rule| about(rule, error.to_string()))
@@ -128,12 +118,6 @@ fn all_accepted(refusals: &Refusals) -> anyhow::Result<()> {
         plural(refusals.len() as u64, "user"),
         shown.join(", ")
     )
-}
-
-/// The lowest format level of the groups that have sent these `INFO`s.
-pub(crate) fn level_of<'a>(infos: impl IntoIterator<Item = &'a Info>) -> u16 {
-    let levels = infos.into_iter().filter_map(|info| info.number("quorate_level").try_into().ok());
-    levels.min().unwrap_or(LEVEL_MAX)
 }
 
 fn own_user() -> &'static str {
@@ -161,17 +145,11 @@ pub(super) fn copy_users(
     for (name, why) in &old.staying {
         complain(&format!("the user {name} of the cluster stays as it is, because {why}"));
     }
-    let level = level_of(&live.current_infos()?);
-    old.check(live, level)?;
-    let is_fenced = level >= LEVEL_OF_COPIED_USERS;
-    if is_fenced {
-        write_users(writer, &old, copied, UserScope::All)?;
-    } else {
-        write_unfenced(writer, &old)?;
-    }
+    old.check(live)?;
+    write_users(writer, &old, copied, UserScope::All)?;
     print(format!("copied {}\n", plural(old.rules.len() as u64, "user")))?;
     name_other_users(writer, &old)?;
-    Ok(is_fenced.then_some(UserScope::NewAndChanged))
+    Ok(Some(UserScope::NewAndChanged))
 }
 
 /// Copies the changes to users since [`copy_users`].
@@ -240,26 +218,6 @@ fn send_user(
     if answer == Frame::Null { bail!(Overtaken) } else { Ok(Ok(())) }
 }
 
-/// Writes the users with `ACL SETUSER`, for a cluster whose format level cannot fence such writes.
-fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<()> {
-    complain(
-        "the upgrade of the cluster is not finished, so users that change on the source from now on do not \
-         follow, and a command that is suspended could still write them after the cutover. To prevent both, \
-         run `quorate upgrade finish`, and then this command again",
-    );
-    let mut refusals = Refusals::new();
-    for (name, rules) in &old.rules {
-        // This fails if another run has superseded this run, so at most one user can be written too late.
-        copied_users(writer)?;
-        let command: Vec<&str> =
-            ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules.split(' ')).collect();
-        if let [Frame::Error(why)] = &writer.send(&[command])?[..] {
-            refusals.insert(name.clone(), String::from_utf8_lossy(why).into_owned());
-        }
-    }
-    all_accepted(&refusals)
-}
-
 /// Warns about users that only the cluster has. They can be left over from a rehearsal, and nothing deletes
 /// them.
 fn name_other_users(writer: &Writer, old: &SourceUsers) -> anyhow::Result<()> {
@@ -294,8 +252,6 @@ fn reason_to_stay(name: &str, rules: &str, own: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_keyspace::levels::LEVEL_OF_MORE_CATEGORIES;
-
     use super::*;
 
     #[test]
@@ -305,14 +261,12 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_tried_at_the_level_of_the_cluster() {
-        let check = |rules: &str, level| check_user("bob", rules, level, |_| Ok(()));
+    fn a_user_is_tried_before_the_copy() {
+        let check = |rules: &str| check_user("bob", rules, |_| Ok(()));
         let rules = format!("on sanitize-payload #{} ~* +@all (~a -@all +@array)", "0".repeat(64));
-        assert_eq!(check(&rules, LEVEL_MAX), Ok(()));
-        let why = check(&rules, LEVEL_OF_MORE_CATEGORIES - 1).unwrap_err();
-        assert!(why.starts_with("(~a -@all +@array): ") && why.contains("upgrade finish"), "{why}");
+        assert_eq!(check(&rules), Ok(()));
         for rule in ["-@nothing", "db=16"] {
-            assert!(check(&format!("on {rule}"), LEVEL_MAX).unwrap_err().starts_with(rule));
+            assert!(check(&format!("on {rule}")).unwrap_err().starts_with(rule));
         }
     }
 

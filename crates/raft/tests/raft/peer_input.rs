@@ -92,6 +92,8 @@ enum Event {
         node: u64,
     },
     Withdraw,
+    Depose,
+    Campaign,
     /// Lets the state machine apply only `more` further entries; `None` lifts the limit.
     ApplyUntil {
         more: Option<u64>,
@@ -126,6 +128,8 @@ fn event() -> impl Strategy<Value = Event> {
         2 => Just(Event::TicksMissed),
         2 => (1..=5_u64).prop_map(|node| Event::Unreachable { node }),
         1 => Just(Event::Withdraw),
+        1 => Just(Event::Depose),
+        1 => Just(Event::Campaign),
         2 => proptest::option::of(0..3_u64).prop_map(|more| Event::ApplyUntil { more }),
         2 => (1..=4_u64).prop_map(|to| Event::ClientWaiting { to }),
     ]
@@ -233,6 +237,8 @@ fn input(node: &Node, event: Event, token: u64, fetch: Option<Fetch>) -> Option<
         Event::TicksMissed => Input::TicksMissed,
         Event::Unreachable { node } => Input::Unreachable { node: node_id(node) },
         Event::Withdraw => Input::Withdraw,
+        Event::Depose => Input::Depose,
+        Event::Campaign => Input::Campaign,
         Event::ApplyUntil { more } => {
             Input::ApplyUntil { index: more.map(|more| Index(node.applied().0 + more)) }
         }

@@ -4,8 +4,8 @@
 //! one after the other. The level is part of the replicated state.
 //!
 //! A new cluster begins at the newest format level that all its members support. After that, the level rises
-//! only if the operator asks for it ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a
-//! server can be downgraded to the older binary.
+//! beyond that of the previous release only if the operator asks for it
+//! ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a server can go back to that release.
 
 use std::collections::BTreeMap;
 

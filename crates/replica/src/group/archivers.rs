@@ -9,8 +9,8 @@ use crate::status::ArchiveStatus;
 /// A server writes the progress of the archive into the log at most once in this interval, in milliseconds.
 const NOTE_EVERY_MS: u64 = 1_000;
 
-/// What this process has heard from archivers. Used only while the replicated state knows of no archive:
-/// below the format level that records archives, and until an archiver has stored its first file.
+/// What this process has heard from archivers. Used only while the replicated state knows of no archive,
+/// because an archiver has not stored its first file yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeardArchiver {
     /// The replicated time in ms until which everything is stored, or the time of the first request if that
@@ -40,9 +40,7 @@ impl Group {
 
     fn must_note_archive(&self, stored_ms: u64) -> bool {
         sabotage!(must_note_archive());
-        self.machine.remembers_archives()
-            && self.machine.archive().is_behind(stored_ms)
-            && self.gateway.has_room()
+        self.machine.archive().is_behind(stored_ms) && self.gateway.has_room()
     }
 
     /// What this process has heard from archivers since the last `BACKUP FORGET`.

@@ -7,7 +7,6 @@
 
 use bytes::Bytes;
 use quorate_keyspace::Command;
-use quorate_keyspace::levels::LEVEL_OF_RELEASE;
 use quorate_keyspace::view::FULL_DISK;
 
 use super::Group;
@@ -41,8 +40,7 @@ impl Group {
     /// it cannot refuse the script itself. While a disk is full, the special limit `FULL_DISK` leaves that
     /// decision to the state machine.
     pub(super) fn limit_for_scripts(&self, shortage: Option<&DiskShortage>) -> u64 {
-        let is_known = self.machine.level() >= LEVEL_OF_RELEASE;
-        if is_known && shortage.is_some() { FULL_DISK } else { self.memory_limit.current }
+        if shortage.is_some() { FULL_DISK } else { self.memory_limit.current }
     }
 
     fn admit_items(&self, bytes: Bytes, shortage: &DiskShortage) -> Option<Bytes> {

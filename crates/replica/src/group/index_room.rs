@@ -37,6 +37,33 @@ impl Group {
             && !self.can_finish_build(database)
     }
 
+    /// The databases in which the rise to this format level builds an index again, each with such an index.
+    pub(super) fn rebuilt_indexes(&self, level: u16) -> impl Iterator<Item = (u8, &[u8])> {
+        let keyspace = self.machine.keyspace();
+        let databases = if keyspace.has_indexes() { DatabaseSet::ALL } else { DatabaseSet::NONE };
+        databases.numbers().filter_map(move |it| Some((it, keyspace.index_rebuilt_at(it, level)?)))
+    }
+
+    /// Why the rise to this format level could evict keys for a build. The size of the new index is unknown,
+    /// so there must be room for a second copy of its database.
+    pub(super) fn index_refuses_level(&self, level: u16, limit: u64) -> Option<String> {
+        let keyspace = self.machine.keyspace();
+        let has_room = |database| {
+            let copy_bytes = keyspace.bytes_of(database);
+            fits(keyspace.share_of_limit(database), || 2 * copy_bytes)
+                && fits(limit, || self.machine.memory().total() + copy_bytes)
+        };
+        let (database, name) = self.rebuilt_indexes(level).find(|(database, _)| !has_room(*database))?;
+        self.eviction.has_candidates(keyspace).then(|| {
+            format!(
+                "that level builds the index {} of database {database} again, which could evict keys. Drop the \
+                 index, delete data, or raise the memory limit by {} bytes",
+                name.escape_ascii(),
+                keyspace.bytes_of(database) + build_reserve(u64::MAX)
+            )
+        })
+    }
+
     /// The memory limit of the group, as the next entry will probably have it.
     fn limit_of_builds(&self) -> u64 {
         self.memory_limit.in_log.filter(|_| !self.is_leader()).unwrap_or(self.memory_limit.current)

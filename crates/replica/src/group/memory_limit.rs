@@ -146,23 +146,38 @@ impl Group {
         recent.map(|(node, ceiling)| (*node, ceiling.bytes(used))).min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Why the cluster must not go to this format level: at that format level, the accounted memory of the
-    /// same data would exceed the limit.
+    /// Whether this leader knows enough to judge [`Self::memory_refuses_level`]. Just after a start, the other
+    /// servers have not reported their limits yet.
+    pub(super) fn knows_limits_for(&self, level: u16) -> bool {
+        let needs_more = self.machine.memory_at(level).total() > self.machine.memory().total()
+            || self.rebuilt_indexes(level).next().is_some();
+        let is_known = |id| id == self.node.id() || self.memory_limit.others.contains_key(&id);
+        !needs_more || self.node.membership().reached(is_known)
+    }
+
+    /// Why the cluster must not go to this format level: at that format level, the same data would exceed the
+    /// limit.
     pub(crate) fn memory_refuses_level(&self, level: u16) -> Option<String> {
-        let [before, after] =
-            [self.machine.level(), level].map(|level| self.machine.memory_at(level).total());
         let limit = self.configured_limit();
+        self.count_refuses_level(level, limit).or_else(|| self.index_refuses_level(level, limit))
+    }
+
+    fn count_refuses_level(&self, level: u16, limit: u64) -> Option<String> {
+        let (before, after) = (self.machine.memory().total(), self.machine.memory_at(level).total());
+        if after <= before {
+            return None;
+        }
         let why = format!(
-            "the new version counts memory more exactly: the data needs {after} bytes instead of {before}"
+            "that level counts memory more exactly: the data needs {after} bytes instead of {before}"
         );
-        if limit != 0 && after > limit.max(before) {
+        if limit != 0 && after > limit {
             let needed = (after + after / 16).div_ceil(1 << 20);
             return Some(format!(
                 "{why}, and --memory-max is {limit}. Delete data, or give all servers --memory-max {needed}MiB or more (without a restart: \
                  CONFIG SET maxmemory {needed}mb)"
             ));
         }
-        let (node, _) = self.lowest_ceiling().filter(|(_, ceiling)| after > before.max(*ceiling))?;
+        let (node, _) = self.lowest_ceiling().filter(|(_, ceiling)| after > *ceiling)?;
         Some(format!(
             "{why}, and server {} has nearly no memory left. Delete data, or give it more memory",
             node.get()

@@ -145,9 +145,15 @@ impl Group {
         }
     }
 
+    /// The new writes of this server's clients.
+    #[inline]
+    pub(super) fn items_to_send(&mut self) -> Vec<Bytes> {
+        if self.passes_level() { self.gateway.items_to_send() } else { Vec::new() }
+    }
+
     /// Queues the writes of this server's clients for a proposal.
     fn stage_own(&mut self) {
-        for items in self.gateway.items_to_send() {
+        for items in self.items_to_send() {
             if self.proposals.has_long_writes {
                 let parsed = entry::parse_items(&items).expect("the gateway has just made them");
                 self.stage_parts(items, parsed);
@@ -220,7 +226,7 @@ impl Group {
 
     /// Proposes all staged items in as few entries as their size and their long writes allow.
     fn propose_staged(&mut self, shortage: Option<&DiskShortage>, out: &mut Outbox) {
-        if self.proposals.staged.is_empty() || !self.has_founding_entry() {
+        if self.proposals.staged.is_empty() || !self.has_founding_entry() || self.is_raising_level() {
             return;
         }
         let Some(stamp_ms) = self.next_stamp() else { return };

@@ -1,21 +1,15 @@
 //! Checks the writes of clients, and converts them to their form in the log.
 
-use quorate_keyspace::levels::{
-    LEVEL_OF_APPLICATIONS, LEVEL_OF_BACKUP_RECORDS, LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS,
-    LEVEL_OF_GROUP_SPLITS, LEVEL_OF_LARGE_VALUES,
-};
-use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
-use quorate_keyspace::{Command, CommandError, Context, Keyspace, Reply as Data};
+use quorate_keyspace::{Command, CommandError, Context, Keyspace};
 use quorate_storage::ClusterId;
 
 use super::Group;
 use crate::admission::charge::Lane;
 use crate::admission::{Waiting, WaitingRequest};
 use crate::command::{Operation, Reply, ReplyError, Reread, SessionId};
-use crate::config::{OLD_WRITE_BYTES_MAX, WRITE_BYTES_MAX};
+use crate::config::WRITE_BYTES_MAX;
 use crate::event::ConnectionId;
 use crate::machine::entry::{LoggedWrite, StateLimits};
-use crate::machine::migrations::MigrationStep;
 use crate::machine::session::check_ttl;
 use crate::machine::users::Caller;
 
@@ -51,9 +45,7 @@ impl Group {
     /// Makes a command of a session depend on the previous command of its connection.
     fn number_in_order(&mut self, connection: ConnectionId, write: &mut LoggedWrite) {
         let distance = self.connections.entry(connection).or_default().follow(write);
-        if let LoggedWrite::Once { follows, .. } | LoggedWrite::DiscardOnce { follows, .. } = write
-            && self.machine.orders_retries()
-        {
+        if let LoggedWrite::Once { follows, .. } | LoggedWrite::DiscardOnce { follows, .. } = write {
             *follows = distance;
         }
     }
@@ -72,55 +64,13 @@ impl Group {
         self.queue_read(to, caller, command, retry);
     }
 
-    /// Checks a write of a client. If the write cannot succeed, the error is its reply. Clears the flags that
-    /// servers of an older version cannot read.
-    pub(crate) fn admit(&self, write: &mut LoggedWrite) -> Result<(), Reply> {
+    /// Checks a write of a client. If the write cannot succeed, the error is its reply.
+    pub(crate) fn admit(&self, write: &LoggedWrite) -> Result<(), Reply> {
         match write {
-            LoggedWrite::Plain(command) => self.check(command),
-            LoggedWrite::Once { is_counted, command, .. } => {
-                *is_counted &= self.extends_sessions();
-                self.check(command)
-            }
-            LoggedWrite::DiscardOnce { is_counted, .. } => {
-                *is_counted &= self.extends_sessions();
-                Ok(())
-            }
+            LoggedWrite::Plain(command) | LoggedWrite::Once { command, .. } => self.check(command),
             LoggedWrite::OpenSession { ttl_ms } => check_ttl(*ttl_ms, &self.limits()).map_err(Reply::Error),
-            LoggedWrite::ExtendSession { .. } if !self.extends_sessions() => Err(Reply::NIL),
-            LoggedWrite::JoinImport { .. } | LoggedWrite::EndImport { .. } if !self.extends_sessions() => {
-                let is_new = self.machine.limits().is_none();
-                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new }))
-            }
-            LoggedWrite::Migration(_) if !self.machine.knows_migrations() => {
-                let is_new = self.machine.limits().is_none();
-                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new }))
-            }
-            LoggedWrite::NoteArchive { .. } | LoggedWrite::ForgetArchive
-                if !self.machine.remembers_archives() =>
-            {
-                let is_new = self.machine.limits().is_none();
-                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|forget", is_new }))
-            }
-            LoggedWrite::AddApplication(_) if self.machine.level() < LEVEL_OF_APPLICATIONS => {
-                Err(self.machine.needs_upgrade("acl|adduser"))
-            }
-            LoggedWrite::NoteBackup(_) if self.machine.level() < LEVEL_OF_BACKUP_RECORDS => {
-                let is_new = self.machine.limits().is_none();
-                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|note", is_new }))
-            }
-            LoggedWrite::Migration(step)
-                if matches!(**step, MigrationStep::User(_))
-                    && self.machine.level() < LEVEL_OF_COPIED_USERS =>
-            {
-                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new: false }))
-            }
-            LoggedWrite::Split(_) if self.machine.level() < LEVEL_OF_GROUP_SPLITS => {
-                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "group|split", is_new: false }))
-            }
-            LoggedWrite::ChangeUsers(change) if self.machine.lacks_rules_of(change) => {
-                Err(self.machine.needs_upgrade("db="))
-            }
-            LoggedWrite::ExtendSession { .. }
+            LoggedWrite::DiscardOnce { .. }
+            | LoggedWrite::ExtendSession { .. }
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive
             | LoggedWrite::NoteBackup(_)
@@ -146,10 +96,6 @@ impl Group {
         (!is_own).then(|| if ends { Reply::NIL } else { Reply::Error(ReplyError::SessionExpired) })
     }
 
-    fn extends_sessions(&self) -> bool {
-        self.machine.level() >= LEVEL_OF_EXTENDED_SESSIONS
-    }
-
     /// The command as a read, if it changes nothing with these arguments. A read needs no log entry.
     pub(crate) fn as_read(&self, write: &LoggedWrite) -> Option<Command> {
         let LoggedWrite::Plain(Command::Single(call)) = write else { return None };
@@ -166,44 +112,22 @@ impl Group {
     /// arguments in a transaction are not checked here: a wrong argument fails only its own command, whose
     /// error is part of the reply.
     fn check(&self, command: &Command) -> Result<(), Reply> {
-        if let Some(call) = command.calls().iter().find(|call| call.level() > self.machine.level()) {
-            return Err(Reply::Error(ReplyError::NeedsUpgrade {
-                command: call.spec.name,
-                is_new: self.machine.limits().is_none(),
-            }));
+        // At an older level, the write waits in the gateway, or is refused there.
+        let level = self.machine.level().max(self.old_level.served_min);
+        if let Some(call) = command.calls().iter().find(|call| call.level() > level) {
+            let is_new = !self.machine.is_founded();
+            return Err(Reply::Error(ReplyError::NeedsUpgrade { command: call.spec.name, is_new }));
         }
         if let Command::Single(call) = command {
-            let context = Context::new(self.limits().of_commands(), self.clock.stamp_ms, 0)
-                .in_group_at(self.machine.level());
-            let checked = Keyspace::check(call, &context);
-            if let Some(refusal) = self.machine.missing_extension(command, &context) {
-                return Err(refusal);
-            }
-            checked.map_err(|error| self.refusal(command, error))?;
+            let limits = self.limits().at_level(level).of_commands();
+            Keyspace::check(call, &Context::new(limits, self.clock.stamp_ms, 0).in_group_at(level))?;
         }
-        let limit = if self.has_large_values() { WRITE_BYTES_MAX } else { OLD_WRITE_BYTES_MAX };
         let bytes = command.bytes();
-        if bytes > limit {
-            let (bytes, limit) = (bytes as u64, limit as u64);
-            return Err(self.refusal(command, CommandError::ValueTooLarge { bytes, limit }));
+        if bytes > WRITE_BYTES_MAX {
+            return Err(
+                CommandError::ValueTooLarge { bytes: bytes as u64, limit: WRITE_BYTES_MAX as u64 }.into()
+            );
         }
         Ok(())
-    }
-
-    fn has_large_values(&self) -> bool {
-        self.machine.limits().is_some() && self.machine.level() >= LEVEL_OF_LARGE_VALUES
-    }
-
-    /// The reply for this error. If a higher format level would allow the value, the reply names the remedy.
-    fn refusal(&self, command: &Command, error: CommandError) -> Reply {
-        let fits_later =
-            matches!(error, CommandError::ValueTooLarge { bytes, .. } if bytes <= VALUE_BYTES_MAX);
-        if !fits_later || self.has_large_values() {
-            error.into()
-        } else if let (None, Some(call)) = (self.machine.limits(), command.calls().first()) {
-            Reply::Error(ReplyError::NeedsUpgrade { command: call.spec.name, is_new: true })
-        } else {
-            Data::other_error(format!("{error} until `quorate upgrade finish`")).into()
-        }
     }
 }

@@ -54,7 +54,7 @@ impl Machine {
     }
 
     /// Whether the cluster's format level is high enough to record the archive.
-    pub fn remembers_archives(&self) -> bool {
+    fn remembers_archives(&self) -> bool {
         self.level >= LEVEL_OF_ARCHIVES
     }
 

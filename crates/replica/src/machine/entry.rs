@@ -533,6 +533,11 @@ pub fn parse_items(items: &Bytes) -> Result<Vec<Item>, Malformed> {
     parse_items_from(Reader::new(items.clone()))
 }
 
+/// Decodes what [`encode_write_of`] has encoded.
+pub(crate) fn parse_write(write: &Bytes) -> Result<LoggedWrite, Malformed> {
+    Ok(writes::parse(&mut Reader::new(write.clone()), &mut Caller::default())?.write)
+}
+
 fn parse_items_from(mut reader: Reader) -> Result<Vec<Item>, Malformed> {
     let mut items = Vec::new();
     while !reader.is_at_end() {

@@ -82,7 +82,7 @@ impl Machine {
         command: &Command,
     ) -> Option<Reply> {
         sabotage!(answer_retry());
-        if !self.orders_retries() || self.sessions.is_of_other(session, &caller.login().user) {
+        if self.sessions.is_of_other(session, &caller.login().user) {
             return None;
         }
         let replies = self.sessions.replies_of(session)?;

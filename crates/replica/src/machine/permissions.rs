@@ -6,7 +6,7 @@ use quorate_keyspace::{Command, Permissions};
 
 use super::Machine;
 use super::entry::LoggedWrite;
-use super::users::{Caller, DEFAULT_USER, RuleError, UserChange, level_of_categories};
+use super::users::{Caller, DEFAULT_USER, RuleError, UserChange, level_of_categories, level_of_rules};
 use crate::command::{Reply, ReplyError};
 
 impl Machine {
@@ -44,7 +44,10 @@ impl Machine {
             UserChange::Set { rules, .. } if level_of_categories(rules) > self.level => {
                 Reply::Error(ReplyError::WrongRule(RuleError::UnknownCommand))
             }
-            _ if self.lacks_rules_of(change) => Reply::Error(ReplyError::WrongRule(RuleError::Syntax)),
+            // Likewise for a rule for databases.
+            UserChange::Set { rules, .. } if level_of_rules(rules) > self.level => {
+                Reply::Error(ReplyError::WrongRule(RuleError::Syntax))
+            }
             UserChange::Set { name, rules, is_first } => {
                 let users = Arc::make_mut(&mut self.users);
                 let changed = users.set(name, rules);

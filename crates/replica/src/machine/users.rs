@@ -19,8 +19,8 @@ use quorate_keyspace::spec::Args;
 use quorate_keyspace::{Access, Call, Categories, Command, DatabaseSet, Permissions, Spec, commands, mix};
 use siphasher::sip::SipHasher13;
 
-pub use rules::{RuleError, inside, joined, level_of_rules};
-pub(crate) use rules::{has_database_rule, level_of_categories};
+pub use rules::{RuleError, inside, joined};
+pub(crate) use rules::{level_of_categories, level_of_rules};
 pub(crate) use snapshot::USERS_BYTES_MAX;
 
 use crate::machine::entry::LoggedWrite;

@@ -130,7 +130,8 @@ impl Member {
     /// Why the cluster refuses writes that add data, as far as this server knows.
     pub(crate) fn refuses_data(&self) -> Option<String> {
         let shortage = self.disk_shortage().map(|shortage| shortage.to_string());
-        shortage.or_else(|| self.group.founding_obstacle()).or_else(|| self.group.memory_shortage())
+        let obstacle = || self.group.founding_obstacle().or_else(|| self.group.level_obstacle());
+        shortage.or_else(obstacle).or_else(|| self.group.memory_shortage())
     }
 
     /// Whether this leader must propose nothing until its disk has caught up.

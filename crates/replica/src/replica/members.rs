@@ -30,7 +30,7 @@ impl Replica {
 #[cfg(feature = "sabotage")]
 impl Replica {
     /// Raises the format level if this server leads and all others support a higher one.
-    pub(crate) fn raise_level(&mut self) {
+    pub(crate) fn raise_level_unasked(&mut self) {
         let level = self.routes.as_ref().and_then(|members| self.level_of_all(members));
         let Some(level) = level.filter(|level| Some(*level) > self.level()) else { return };
         let payload = crate::machine::entry::level(level);

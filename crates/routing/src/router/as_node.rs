@@ -25,8 +25,7 @@ const FOR_OWN_SERVER: [&[&str]; 4] =
     [&["bgsave"], &["config", "set"], &["cluster", "countkeysinslot"], &["cluster", "getkeysinslot"]];
 
 impl Router {
-    /// Replaces the router's node, after the map of the nodes or the format level of the node's group has
-    /// changed.
+    /// Replaces the router's node, after the map of the nodes has changed.
     pub fn update_node(&mut self, node: Node) {
         self.node = Some(node);
     }
@@ -40,7 +39,7 @@ impl Router {
 
     /// The target of the next command on this node. `target` is the command's target on the plain port.
     pub(super) fn target_as_node(&mut self, target: Target, database: u8) -> Target {
-        let Some(&Node { group: own, accepts_whole_group, .. }) = self.node.as_ref() else { return target };
+        let Some(&Node { group: own, .. }) = self.node.as_ref() else { return target };
         let words = self.next_words();
         let spec = commands::find(words).filter(|spec| spec.takes_words(words.len()));
         let is_script =
@@ -50,10 +49,8 @@ impl Router {
             || matches!(target, Target::All(merge) if merge.concerns_data());
         let is_in_other_group = self.transaction.as_ref().and_then(|it| it.group).is_some_and(|it| it != own);
         if concerns_group && !is_in_other_group {
-            if is_script
-                && accepts_whole_group
-                && let Some(Waiting { words: Ok(words), .. }) = self.waiting.front_mut()
-            {
+            // This word in place of the number of keys lets the script use all keys of the group.
+            if is_script && let Some(Waiting { words: Ok(words), .. }) = self.waiting.front_mut() {
                 words[KEY_COUNT_AT] = Bytes::from_static(WHOLE_GROUP.as_bytes());
             }
             return Target::Keys { group: own, blocks: false };
@@ -127,17 +124,12 @@ mod tests {
     use crate::replies::command;
     use crate::{Output, ToGroups};
 
-    /// During an upgrade, the servers would reject `WHOLE_GROUP` as an invalid number of keys.
     #[test]
-    fn a_script_names_the_whole_group_only_if_the_group_accepts_that() {
-        for (accepts_whole_group, count) in [(false, "0"), (true, WHOLE_GROUP)] {
-            let node = Node { group: 2, map: Arc::default(), accepts_whole_group, zone: Arc::default() };
-            let (mut router, mut out) = (
-                Router::new(Sharding::new(3, false).unwrap(), (1..=3).collect(), "", Some(node)),
-                Output::default(),
-            );
-            router.command(Ok(["EVAL_RO", "return 1", "0"].map(Bytes::from).into()), &mut out);
-            assert_eq!(out.to_groups, [ToGroups::Send(2, command(&["EVAL_RO", "return 1", count]))]);
-        }
+    fn a_script_without_keys_names_the_whole_group() {
+        let node = Node { group: 2, map: Arc::default(), zone: Arc::default() };
+        let mut router = Router::new(Sharding::new(3, false).unwrap(), (1..=3).collect(), "", Some(node));
+        let mut out = Output::default();
+        router.command(Ok(["EVAL_RO", "return 1", "0"].map(Bytes::from).into()), &mut out);
+        assert_eq!(out.to_groups, [ToGroups::Send(2, command(&["EVAL_RO", "return 1", WHOLE_GROUP]))]);
     }
 }

@@ -18,23 +18,9 @@ use crate::target::Target;
 const NEEDS_SETTING: &str = "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. Give them the same {tag}, \
      keep them in one of the databases 1 to 15, or let the proxy split this command with the setting parallel-groups";
 const NEEDS_LIBRARY: &str = "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. The proxy has the setting \
-     parallel-groups, but this session does not use it: upgrade Quorate's client library, or connect again";
-const NEEDS_UPGRADE: &str = "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. With the setting \
-     parallel-groups, the proxy splits writes only after `quorate upgrade finish`";
+     parallel-groups, but this session does not use it: connect again";
 /// Relays recognize the beginning of this text, and do not retry the commands in a new session.
 const OVERTAKEN: &str = "SESSIONEXPIRED later commands may have run in other groups, but the session has ended in the group of this command";
-
-/// The setting `--parallel-groups` of a proxy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ParallelGroups {
-    /// The commands of a connection take effect in order.
-    Off,
-    /// The setting is on, but a group is below [`LEVEL_OF_DIVIDED_COMMANDS`](quorate_keyspace::levels).
-    /// Writes are not divided, because only some groups might run their parts, and sessions get no offer.
-    BeforeUpgrade,
-    /// Pipelines go to all their groups at once, and commands such as `MGET` are divided.
-    On,
-}
 
 /// What the client of a router waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,9 +34,10 @@ pub enum Activity {
 }
 
 impl Router {
-    /// Sets how the router uses the groups. This can change at any time.
-    pub fn set_parallel_groups(&mut self, parallel_groups: ParallelGroups) {
-        self.parallel_groups = parallel_groups;
+    /// Sets `--parallel-groups`: pipelines go to all their groups at once, and commands such as `MGET` are
+    /// divided. Otherwise, the commands of a connection take effect in order.
+    pub fn set_parallel_groups(&mut self, has_parallel_groups: bool) {
+        self.has_parallel_groups = has_parallel_groups;
     }
 
     /// What the client waits for at present.
@@ -71,9 +58,8 @@ impl Router {
     }
 
     fn is_parallel(&self) -> bool {
-        let has_setting = self.parallel_groups != ParallelGroups::Off;
-        sabotage!(is_parallel(has_setting));
-        self.session.as_ref().map_or(has_setting, |session| session.is_parallel)
+        sabotage!(is_parallel(self.has_parallel_groups));
+        self.session.as_ref().map_or(self.has_parallel_groups, |session| session.is_parallel)
     }
 
     /// Whether the next command must wait for the commands that were sent in parallel.
@@ -126,18 +112,7 @@ impl Router {
         if self.sharding.groups() == 1 && self.session.as_ref().is_some_and(|it| it.was_sent(it.next)) {
             return None;
         }
-        match self.parallel_groups {
-            ParallelGroups::BeforeUpgrade if self.is_parallel() => {
-                sabotage!(refusal_before_upgrade());
-                // In a session, the command may be a retry of which some parts have run.
-                (self.session.is_none() && divided_command::is_write(self.next_words()))
-                    .then_some(NEEDS_UPGRADE)
-            }
-            ParallelGroups::Off | ParallelGroups::On if self.is_parallel() => None,
-            ParallelGroups::Off => Some(NEEDS_SETTING),
-            ParallelGroups::BeforeUpgrade => Some(NEEDS_UPGRADE),
-            ParallelGroups::On => Some(NEEDS_LIBRARY),
-        }
+        (!self.is_parallel()).then_some(if self.has_parallel_groups { NEEDS_LIBRARY } else { NEEDS_SETTING })
     }
 
     /// Refuses the next command. A group would accept the command if it had all the keys, and an application

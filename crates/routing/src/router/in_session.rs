@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Expected, Output, ParallelGroups, Router};
+use super::{Expected, Output, Router};
 use crate::replies::{OK, command, decoded, encoded, error, is_error, text_of};
 use crate::session::{PARALLEL_OFFER, Session, is_sent_again, is_unsent, part_of};
 
@@ -82,7 +82,7 @@ impl Router {
             return answer;
         }
         let id = decoded(&answer).as_text().cloned().unwrap_or_default();
-        let offer = if self.parallel_groups == ParallelGroups::On { PARALLEL_OFFER } else { &[] };
+        let offer = if self.has_parallel_groups { PARALLEL_OFFER } else { &[] };
         self.upkeep.1 = [&id, offer].concat().into();
         encoded(|encoder| encoder.bulk(&self.upkeep.1))
     }

@@ -1,6 +1,5 @@
 //! `LATENCY`, `MEMORY`, `MODULE LIST` and `LOLWUT`: the diagnostic commands that Redis tools send.
 
-use quorate_keyspace::levels::LEVEL_OF_SEARCH;
 use quorate_replica::cluster::members::quorum;
 
 use super::{Call, CommandError, Outcome, is_word};
@@ -151,14 +150,13 @@ pub(super) fn memory_purge(call: &mut Call<'_>) -> Result<Outcome, CommandError>
 
 /// `MODULE LIST`: there are no modules, but some libraries look for these two before they search.
 pub(super) fn modules(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let has_search = call.server.replica.level().is_some_and(|level| level >= LEVEL_OF_SEARCH);
-    let modules: &[_] = if has_search { &[("ReJSON", 20_803), ("search", 21_005)] } else { &[] };
+    let modules = [("ReJSON", 20_803), ("search", 21_005)];
     let mut reply = call.reply();
     reply.array(modules.len());
     for (name, version) in modules {
         reply.map(2);
         ["name", name, "ver"].iter().for_each(|word| reply.bulk(word.as_bytes()));
-        reply.integer(*version);
+        reply.integer(version);
     }
     Ok(Outcome::Answered)
 }

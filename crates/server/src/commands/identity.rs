@@ -6,7 +6,6 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_frontend::{Kind, Mode};
 use quorate_keyspace::indexes::NAME_BYTES_MAX;
-use quorate_keyspace::levels::LEVEL_OF_CERTIFICATE_LOGINS;
 use quorate_keyspace::spec::Function;
 use quorate_keyspace::{Categories, DATABASES, DatabaseSet, Flags, Spec};
 use quorate_replica::machine::users::{Action, Lacks, User};
@@ -55,13 +54,10 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
     let identity = &mut call.client.identity;
     let has_logged_in = identity.has_logged_in;
     let (is_owner, has_password) = (identity.is_owner(), identity.has_password());
-    // Servers of an older version would not accept this login when they apply a write.
-    let is_too_new = identity.certified_user().is_some()
-        && call.server.replica.level().is_none_or(|level| level < LEVEL_OF_CERTIFICATE_LOGINS);
     let user = match identity.user(&users) {
-        Some(user) if !is_too_new => user,
+        Some(user) => user,
         None if has_logged_in => return Err(CommandError::LoginLost),
-        Some(_) | None => return Err(not_logged_in(call, is_too_new)),
+        None => return Err(not_logged_in(call)),
     };
     if !is_owner {
         check_admin(call.server)?;
@@ -91,7 +87,7 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         });
     }
     let mut denied = check_in(user, spec, call.arguments, || database_of(call.server, id));
-    if denied.is_err() && session::is_implied(call.server, user, spec, call.arguments) {
+    if denied.is_err() && session::is_implied(user, spec, call.arguments) {
         denied = Ok(());
     }
     drop(users);
@@ -149,7 +145,7 @@ fn audited(spec: &Spec, arguments: &[Bytes]) -> String {
 
 /// The error for a client that has no valid user.
 #[cold]
-fn not_logged_in(call: &Call<'_>, is_too_new: bool) -> CommandError {
+fn not_logged_in(call: &Call<'_>) -> CommandError {
     let certified = call.client.identity.certified_user();
     let is_known =
         || certified.map_or(Ok(()), |_| call.check_loaded().and_then(|()| check_admin(call.server)));
@@ -159,9 +155,6 @@ fn not_logged_in(call: &Call<'_>, is_too_new: bool) -> CommandError {
     let Some(user) = certified else {
         return CommandError::Text("NOAUTH Authentication required.".to_owned());
     };
-    if is_too_new {
-        return CommandError::Text(NO_CERTIFICATE_LOGINS.to_owned());
-    }
     call.note_denial(Reason::Login, b"certificate".to_vec(), user);
     CommandError::Text(format!(
         "NOAUTH the client certificate names the user {}, which does not exist or is switched off",
@@ -242,8 +235,6 @@ pub(crate) fn is_trusted(server: &Server, (client, reached): (SocketAddr, Socket
 }
 
 const NO_ADMIN_YET: &str = "TRYAGAIN the user admin is being created (--admin-password-file); not executed";
-const NO_CERTIFICATE_LOGINS: &str =
-    "NOAUTH a client certificate logs in only after `quorate upgrade finish`: log in with a password";
 const NO_PASSWORD: &str = "NOAUTH log in with a password: users without one can connect only through 127.0.0.1 on the machine of a \
                            server";
 const NO_PASSWORDS: &str = "NOAUTH this cluster has no passwords yet, so it answers only clients on its own machines. Run \

@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_frontend::{ClientRequest, Numbering, Once, Then};
-use quorate_keyspace::levels::{LEVEL_OF_IMPLIED_SESSIONS, LEVEL_OF_ORDERED_RETRIES, LEVEL_OF_RELEASE};
 use quorate_keyspace::{self as keyspace, Flags, Spec};
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
@@ -13,7 +12,6 @@ use quorate_replica::machine::users::{Action, User};
 use super::table::Found;
 use super::{Call, CommandError, Outcome, find, integer, is_word, transaction};
 use crate::clients::session_shares::Origin;
-use crate::server::Server;
 
 /// The index of the wrapped command's first word in `ONCE <session> <sequence> <acknowledged> <command> …`.
 pub(super) const WRAPPED_AT: usize = 4;
@@ -26,14 +24,13 @@ const SESSION_OF_READERS: &str = "00000000000000000000000000000001-0-0";
 /// Whether a user may run this command without a rule for it, because relays send it on behalf of their
 /// clients. A command on the data must need no more permissions through a relay than directly.
 #[cold]
-pub(super) fn is_implied(server: &Server, user: &User, spec: &Spec, arguments: &[Bytes]) -> bool {
-    server.replica.level().is_some_and(|level| level >= LEVEL_OF_IMPLIED_SESSIONS)
-        && match spec.name {
-            "session|open" | "session|use" => true,
-            "session|close" | "session|extend" => arguments[2] == SESSION_OF_READERS || user.may_write(),
-            "once" => is_word(&arguments[WRAPPED_AT], "discard") && user.may_write(),
-            _ => false,
-        }
+pub(super) fn is_implied(user: &User, spec: &Spec, arguments: &[Bytes]) -> bool {
+    match spec.name {
+        "session|open" | "session|use" => true,
+        "session|close" | "session|extend" => arguments[2] == SESSION_OF_READERS || user.may_write(),
+        "once" => is_word(&arguments[WRAPPED_AT], "discard") && user.may_write(),
+        _ => false,
+    }
 }
 
 /// Whether the client's user may neither write nor open sessions.
@@ -116,10 +113,6 @@ pub(super) fn at(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Ask(ClientRequest::Continue(Box::new(numbering), false)))
 }
 
-/// A new cluster raises its format level within this number of log entries. Until then, a low format level
-/// may be temporary.
-const NEW_CLUSTER_ENTRIES: u64 = 16;
-
 /// `SESSION USE <session> <first> <latest> [WATCHED] [STORED]`: numbers the commands of this connection.
 pub(super) fn continue_on(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let mut words = call.arguments[5..].iter().peekable();
@@ -128,20 +121,9 @@ pub(super) fn continue_on(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
     if words.next().is_some() {
         return Err(CommandError::Syntax);
     }
-    let level = call.server.replica.level();
-    // The whole status is too expensive for a command that can precede each pipeline.
-    let is_current = level.is_some_and(|level| level >= LEVEL_OF_ORDERED_RETRIES);
-    let applied = if is_current { u64::MAX } else { call.server.replica.status().applied };
-    let is_old = level.is_some_and(|level| level < LEVEL_OF_RELEASE);
-    if applied == 0 || is_old && applied < NEW_CLUSTER_ENTRIES {
+    // Without its log, the child of a split would take the sessions of its parent for expired.
+    if !call.server.replica.is_founded() {
         return Err(CommandError::Text("TRYAGAIN this server does not know the data yet".to_owned()));
-    }
-    if is_old {
-        return Err(CommandError::Reply(ReplyError::NeedsUpgrade { command: "session|use", is_new: false }));
-    }
-    if stores_reads && !is_current {
-        let command = "session|use … stored";
-        return Err(CommandError::Reply(ReplyError::NeedsUpgrade { command, is_new: false }));
     }
     if stores_reads && call.argument(2) == SESSION_OF_READERS {
         return Err(CommandError::err("the session of a user who may only read stores no replies"));

@@ -16,7 +16,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use quorate_basis::log_output;
-use quorate_keyspace::levels::LEVEL_OF_DATA_BUDGETS;
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::write_marks::WriteMarks;
 use quorate_storage::process_record::PROCESS_FILE;
@@ -89,8 +88,8 @@ impl RecordFile {
 }
 
 impl WriteMarks for RunningWrite {
-    fn applies(&self, position: Position, level: u16) {
-        self.is_old.store(level < LEVEL_OF_DATA_BUDGETS, Ordering::Relaxed);
+    fn applies(&self, position: Position, has_budgets: bool) {
+        self.is_old.store(!has_budgets, Ordering::Relaxed);
         self.term.store(position.term.0, Ordering::Relaxed);
     }
 
@@ -348,8 +347,8 @@ mod tests {
         WritePlace { index: Index(index), ordinal: 2 }
     }
 
-    fn run(running: &RunningWrite, index: u64, level: u16) {
-        running.applies(Position::new(Term(1), Index(index)), level);
+    fn run(running: &RunningWrite, index: u64, has_budgets: bool) {
+        running.applies(Position::new(Term(1), Index(index)), has_budgets);
         running.runs(place(index));
     }
 
@@ -368,13 +367,13 @@ mod tests {
         running.settle(Index(4), true);
         let mut watchdog = Watchdog::default();
         assert!(!watchdog.look(&running, || Some(0)));
-        run(&running, 5, LEVEL_OF_DATA_BUDGETS);
+        run(&running, 5, true);
         assert!(!watchdog.look(&running, || Some(7)));
         assert!(!watchdog.look(&running, || Some(7)), "the machine was paused");
         let limit = 7 + WRITE_SECONDS_MAX * TICKS_PER_SECOND;
         assert!(!watchdog.look(&running, || Some(limit - 1)));
         assert!(watchdog.look(&running, || Some(limit)));
-        run(&running, 6, LEVEL_OF_DATA_BUDGETS);
+        run(&running, 6, true);
         assert!(!watchdog.look(&running, || Some(limit)), "another write has begun");
         assert!(processor_ticks().is_some());
     }
@@ -389,7 +388,7 @@ mod tests {
             let (running, past) = RunningWrite::begin(&disk, &member(boot_number)).unwrap();
             assert_eq!(past.suspicious, None);
             running.settle(Index(4), boot_number == 1);
-            run(&running, 5, LEVEL_OF_DATA_BUDGETS);
+            run(&running, 5, true);
             let mut watchdog = Watchdog::default();
             assert!(!watchdog.look(&running, || Some(0)));
             let limit = WRITE_SECONDS_MAX * TICKS_PER_SECOND;
@@ -400,7 +399,7 @@ mod tests {
         assert_eq!((past.seen, past.suspicious), (Some(Index(4)), Some(place(5))));
         // Versions without budgets have accepted writes that take longer, and all servers have run those
         // writes.
-        run(&running, 5, LEVEL_OF_DATA_BUDGETS - 1);
+        run(&running, 5, false);
         let mut watchdog = Watchdog::default();
         let times = [0, WRITE_SECONDS_MAX, OLD_WRITE_SECONDS_MAX];
         let ends = times.map(|seconds| watchdog.look(&running, || Some(seconds * TICKS_PER_SECOND)));
@@ -444,17 +443,17 @@ mod tests {
         let (running, past) = begin(1);
         assert_eq!(past, Past::default());
         running.settle(Index(4), true);
-        run(&running, 5, LEVEL_OF_DATA_BUDGETS);
+        run(&running, 5, true);
         running.note_slow(place(5));
         // The process is killed here, and so is the next one when it runs the same write.
         let (running, past) = begin(2);
         assert_eq!((past.seen, past.suspicious, past.is_careful), (Some(Index(4)), None, true));
         running.settle(Index(4), false);
-        run(&running, 5, LEVEL_OF_DATA_BUDGETS);
+        run(&running, 5, true);
         let (running, past) = begin(3);
         assert_eq!((past.seen, past.suspicious, past.is_careful), (Some(Index(4)), Some(place(5)), true));
         // This time the write finishes.
-        run(&running, 5, LEVEL_OF_DATA_BUDGETS);
+        run(&running, 5, true);
         running.has_run();
         running.settle(Index(5), true);
         let (running, past) = begin(4);

@@ -41,6 +41,7 @@ impl World {
     /// Runs from the end of the faults to the last check. Returns how long it took until the cluster served.
     pub fn recover(&mut self) -> Result<Micros, Violation> {
         self.heal();
+        self.await_raise()?;
         let healed = self.now();
         let operations = self.history.operations().len();
         self.healed_at = operations;

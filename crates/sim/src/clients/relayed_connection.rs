@@ -5,7 +5,7 @@
 use std::mem::take;
 
 use bytes::BytesMut;
-use quorate_client::relay::{Answer, Leave, Output, Relay, ReleasedSession, SESSION_TTL_MS};
+use quorate_client::relay::{Answer, Output, Relay, ReleasedSession, SESSION_TTL_MS};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::{
     CommandDecoder, CommandLimits, Frame, Incoming, ReplyDecoder, ReplyLimits, encode_command,

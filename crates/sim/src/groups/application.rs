@@ -8,7 +8,7 @@ use quorate_client::relay::UNSENT;
 use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::slot_of;
 use quorate_resp::Frame;
-use quorate_routing::{GroupSet, Output, ParallelGroups, Router};
+use quorate_routing::{GroupSet, Output, Router};
 
 use super::group::{Group, GroupConnection};
 use super::text;
@@ -62,7 +62,7 @@ pub(super) struct Application {
     /// The last answer says that a `SELECT` or a login was given up, so the router must disconnect the
     /// application.
     pub(super) has_lost_setting: bool,
-    parallel_groups: ParallelGroups,
+    is_parallel: bool,
     /// The numbers of the application's writes that have run, each with the number of keys that it has
     /// written.
     written: BTreeMap<u64, usize>,
@@ -75,14 +75,9 @@ pub(super) struct Application {
 }
 
 impl Application {
-    pub(super) fn new(
-        sharding: Sharding,
-        serving: GroupSet,
-        is_subscriber: bool,
-        parallel_groups: ParallelGroups,
-    ) -> Self {
+    pub(super) fn new(sharding: Sharding, serving: GroupSet, is_subscriber: bool, is_parallel: bool) -> Self {
         let mut router = Router::new(sharding, serving, "", None);
-        router.set_parallel_groups(parallel_groups);
+        router.set_parallel_groups(is_parallel);
         Self {
             router,
             out: Output::default(),
@@ -95,7 +90,7 @@ impl Application {
             listens: false,
             stays: false,
             has_lost_setting: false,
-            parallel_groups,
+            is_parallel,
             written: BTreeMap::new(),
             last_in_group: BTreeMap::new(),
             last_ordered: 0,
@@ -126,7 +121,7 @@ impl Application {
         group: usize,
         is_ordered: bool,
     ) -> Result<(), String> {
-        let is_ordered = is_ordered || self.parallel_groups == ParallelGroups::Off;
+        let is_ordered = is_ordered || !self.is_parallel;
         let newest = self.written.last_key_value().map_or(0, |(newest, _)| *newest);
         let before_in_group = self.last_in_group.insert(group, number).unwrap_or(0);
         if before_in_group >= number || self.last_ordered > number || is_ordered && newest > number {
@@ -151,19 +146,16 @@ impl Application {
     }
 
     /// Whether the proxy must refuse a command with these keys because of their slots.
-    fn is_cross_slot(&self, keys: &[String], is_write: bool) -> bool {
-        let splits = match self.parallel_groups {
-            ParallelGroups::Off => false,
-            ParallelGroups::BeforeUpgrade => !is_write,
-            ParallelGroups::On => true,
-        };
+    fn is_cross_slot(&self, keys: &[String]) -> bool {
         let slot = |key: &String| slot_of(key.as_bytes());
-        !splits && self.sharding.spreads(self.database) && keys.iter().any(|key| slot(key) != slot(&keys[0]))
+        !self.is_parallel
+            && self.sharding.spreads(self.database)
+            && keys.iter().any(|key| slot(key) != slot(&keys[0]))
     }
 
     /// Whether the answer to an `MSET` is true. `error` is empty if the answer is no error.
     fn is_stored_as_told(&self, number: u64, keys: &[String], error: &str) -> bool {
-        let (written, is_refused) = (self.written.get(&number).copied(), self.is_cross_slot(keys, true));
+        let (written, is_refused) = (self.written.get(&number).copied(), self.is_cross_slot(keys));
         match error.split(' ').next() {
             _ if error.contains("CROSSSLOT") => is_refused && written.is_none(),
             Some("") => !is_refused && written == Some(keys.len()),
@@ -177,7 +169,7 @@ impl Application {
         let is_of = |(value, key): (&Frame, &String)| {
             value.as_text().is_none_or(|value| text(value).ends_with(&format!(".{key}")))
         };
-        let is_refused = self.is_cross_slot(keys, false);
+        let is_refused = self.is_cross_slot(keys);
         if let Frame::Array(values) = answer {
             return !is_refused && values.len() == keys.len() && values.iter().zip(keys).all(is_of);
         }

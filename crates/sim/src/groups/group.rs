@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_frontend::{Page, Part};
-use quorate_keyspace::levels::{LEVEL_OF_DIVIDED_COMMANDS, LEVEL_OF_SCRIPT_SCOPES};
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, commands};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Protocol;
@@ -19,8 +19,6 @@ const QUEUED: &str = "+QUEUED\r\n";
 pub(super) struct Group {
     pub(super) keyspace: Keyspace,
     pub(super) is_up: bool,
-    /// The format level of the group lets `MSET` use several slots.
-    accepts_slots: bool,
     /// The numbers of the changes to users that this group has made.
     pub(super) users: BTreeSet<String>,
 }
@@ -67,10 +65,10 @@ impl GroupConnection {
 }
 
 impl Group {
-    pub(super) fn new(placement: Placement, accepts_slots: bool) -> Self {
+    pub(super) fn new(placement: Placement) -> Self {
         let mut keyspace = Keyspace::new(1);
         keyspace.set_placement(placement);
-        Self { keyspace, is_up: true, accepts_slots, users: BTreeSet::new() }
+        Self { keyspace, is_up: true, users: BTreeSet::new() }
     }
 
     /// Runs a command. Returns the answer, and the calls that have run. If `refuses` is set, `AUTH`,
@@ -119,11 +117,7 @@ impl Group {
         if is_on("declared-keys-only") && command.runs_script() {
             self.keyspace.set_placement(Placement::ALONE);
         }
-        let level = match command.calls().first().map(|call| call.spec.name) {
-            Some("mset") => LEVEL_OF_DIVIDED_COMMANDS - u16::from(!self.accepts_slots),
-            _ => LEVEL_OF_SCRIPT_SCOPES - u16::from(is_on("script-counts-one-group")),
-        };
-        let reply = self.keyspace.write(command, &Context::new(LIMITS, 0, 0).at_level(level));
+        let reply = self.keyspace.write(command, &Context::new(LIMITS, 0, 0).at_level(LEVEL_MAX));
         self.keyspace.set_placement(placement);
         let calls = if matches!(reply, Reply::Error(_)) { Vec::new() } else { command.calls().to_vec() };
         let mut page = Page::default();

@@ -96,7 +96,7 @@ struct Settings {
     /// `--parallel-groups` of the proxies.
     is_parallel: bool,
     /// The last group refuses `SESSION USE … STORED`, as it does until its upgrade is finished.
-    has_older_group: bool,
+    has_unshared_group: bool,
     /// The most bytes of replies that a router holds before it stops reading.
     held_bytes_max: usize,
 }
@@ -135,7 +135,7 @@ struct Scenario {
     end: Micros,
 }
 
-/// Each client of a proxy has its own connections to the servers, as with servers of version 0.3.
+/// Each client of a proxy has its own connections to the servers, as with a machine's proxy.
 pub(crate) fn run(seed: u64) -> Result<u64, String> {
     Scenario::new(seed, Setup::Default, false, false).run()
 }
@@ -208,16 +208,16 @@ impl Scenario {
             wait: prng.between(4, 12) * SECOND,
             retry_for: prng.between(5, 10) * SECOND,
             is_parallel,
-            has_older_group: prng.chance(0.15) && splits == 0,
+            has_unshared_group: prng.chance(0.15) && splits == 0,
             held_bytes_max: if is_shared { prng.index(300) } else { usize::MAX },
         };
         let servers =
             settings.sharding().placements().flat_map(|placement| [placement; GROUP_SIZE]).enumerate();
         let servers = servers
             .map(|(place, placement)| {
-                let is_older =
-                    settings.has_older_group && place / GROUP_SIZE + 1 == usize::from(settings.groups);
-                Server::new(place, placement.at_birth(), Incarnation(prng.draw()), (is_older, settings))
+                let is_unshared =
+                    settings.has_unshared_group && place / GROUP_SIZE + 1 == usize::from(settings.groups);
+                Server::new(place, placement.at_birth(), Incarnation(prng.draw()), (is_unshared, settings))
             })
             .collect();
         let mut network = Network::new(prng, is_traced);

@@ -17,7 +17,7 @@ use quorate_client::relay::{self, Answer, Relay, SESSION_TTL_MS, UNSENT};
 use quorate_keyspace::Sharding;
 use quorate_raft::sabotage::is_on;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
-use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, ToGroups};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, ToGroups};
 
 use super::commands_in;
 use crate::migrations::cluster::BEGIN_MS;
@@ -42,8 +42,8 @@ const OFFER: &str = ",parallel";
 enum Library {
     /// No proxy has the setting.
     WithoutSetting,
-    /// The library is from version 0.2. It is modelled by hiding the offer from the relay.
-    Released,
+    /// The client does not announce `PARALLEL`. It is modelled by hiding the offer from the relay.
+    Unannounced,
     Parallel,
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn run(seed: u64) -> Result<u64, String> {
 
 pub(crate) fn run_parallel(seed: u64) -> Result<u64, String> {
     let mut prng = Prng::new(seed);
-    let library = if prng.chance(0.2) { Library::Released } else { Library::Parallel };
+    let library = if prng.chance(0.2) { Library::Unannounced } else { Library::Parallel };
     run_with(prng, library)
 }
 
@@ -232,7 +232,7 @@ impl Scenario {
             let (mut router, connections) =
                 (Router::new(sharding, self.serving, "", None), Default::default());
             if *library != Library::WithoutSetting && self.prng.chance(0.8) {
-                router.set_parallel_groups(ParallelGroups::On);
+                router.set_parallel_groups(true);
             }
             *connection = Some(Connection {
                 router,
@@ -294,7 +294,7 @@ impl Scenario {
 /// The command as the proxy reads it. A released library sends the whole id of its session, but no
 /// announcement.
 fn as_sent(mut words: Vec<String>, library: Library) -> Vec<String> {
-    if library == Library::Released && words[0] == "session" && words[1] == "use" {
+    if library == Library::Unannounced && words[0] == "session" && words[1] == "use" {
         words[2] += OFFER;
     }
     words
@@ -302,7 +302,7 @@ fn as_sent(mut words: Vec<String>, library: Library) -> Vec<String> {
 
 /// The reply as the relay reads it.
 fn as_read(frame: Frame, library: Library) -> Frame {
-    if let (Frame::Bulk(id), Library::Released) = (&frame, library) {
+    if let (Frame::Bulk(id), Library::Unannounced) = (&frame, library) {
         return Frame::Bulk(id.slice_ref(id.strip_suffix(OFFER.as_bytes()).unwrap_or(id)));
     }
     let is_unsent = matches!(&frame, Frame::Error(text) if text.starts_with(UNSENT.as_bytes()));

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_keyspace::{Call, DATABASES, Sharding};
 use quorate_resp::{ReplyDecoder, ReplyLimits};
-use quorate_routing::{GroupSet, ParallelGroups, ToGroups};
+use quorate_routing::{GroupSet, ToGroups};
 
 use super::application::{Application, OF_TRANSACTIONS};
 use super::group::{Group, GroupConnection};
@@ -25,7 +25,7 @@ pub(super) struct Scenario {
     serving: [GroupSet; PROXIES],
     /// The applications alternate between the proxies.
     applications: Vec<Application>,
-    parallel_groups: ParallelGroups,
+    is_parallel: bool,
     events: u64,
     writes: u64,
 }
@@ -35,17 +35,11 @@ impl Scenario {
         let mut prng = Prng::new(seed);
         let (is_parallel, is_whole) = setup.choose(&mut prng);
         let count = prng.between(2, 4) as u8;
-        let accepts_slots = prng.chance(0.8);
-        let parallel_groups = match (is_parallel, accepts_slots) {
-            (false, _) => ParallelGroups::Off,
-            (true, false) => ParallelGroups::BeforeUpgrade,
-            (true, true) => ParallelGroups::On,
-        };
         let sharding = Sharding::new(count, is_whole).expect("few groups");
-        let groups = sharding.placements().map(|placement| Group::new(placement, accepts_slots)).collect();
+        let groups = sharding.placements().map(Group::new).collect();
         let serving = (1..=count).collect();
         let applications = (0..APPLICATIONS)
-            .map(|at| Application::new(sharding, serving, at < PROXIES, parallel_groups))
+            .map(|at| Application::new(sharding, serving, at < PROXIES, is_parallel))
             .collect();
         Self {
             prng,
@@ -53,7 +47,7 @@ impl Scenario {
             groups,
             serving: [serving; PROXIES],
             applications,
-            parallel_groups,
+            is_parallel,
             events: 0,
             writes: 0,
         }
@@ -218,12 +212,8 @@ impl Scenario {
             if !is_subscriber && !application.has_lost_setting {
                 return Err("a client without subscriptions is disconnected".to_owned());
             }
-            *application = Application::new(
-                self.sharding,
-                self.serving[at % PROXIES],
-                is_subscriber,
-                self.parallel_groups,
-            );
+            *application =
+                Application::new(self.sharding, self.serving[at % PROXIES], is_subscriber, self.is_parallel);
         } else if application.has_lost_setting {
             return Err("a client stays connected although its setting was given up".to_owned());
         }

@@ -16,6 +16,8 @@ pub fn check(host: HostIndex, ledger: &HostLedger, envelope: &PeerEnvelope) -> R
             let stands = durable.term > *term || durable.term == *term && durable.vote == Some(envelope.to);
             (!stands).then(|| format!("a vote in term {term} for {}", envelope.to))
         }
+        // This request only makes a leader step down. No server with a log can grant it.
+        Body::Vote { last: Position::ZERO, is_transfer: true } => None,
         Body::Vote { .. } => {
             let stands = durable.term > *term || durable.term == *term && durable.vote == Some(envelope.from);
             (!stands).then(|| format!("a vote for itself in term {term}"))

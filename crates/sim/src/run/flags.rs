@@ -56,6 +56,11 @@ pub struct Flags {
     /// Members restart with an older or a newer version. The upgrade is never finished.
     #[serde(default)]
     pub programs_differ: bool,
+    /// The previous release founds the cluster at this format level, and keeps it. In the second half of the
+    /// faults, servers restart with either release. All have the memory limit `memory_bytes_max` until the
+    /// faults end.
+    #[serde(default)]
+    pub old_level: Option<u16>,
     /// The servers with odd ids are in the zone in which the leader should be.
     #[serde(default)]
     pub leader_zone: bool,

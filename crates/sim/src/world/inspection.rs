@@ -6,6 +6,7 @@ use quorate_raft::{Index, Restored, Role};
 use quorate_replica::Standing;
 use quorate_replica::cluster::member_info::MemberInfo;
 use quorate_replica::replica::DiskWrite;
+use quorate_replica::wire::PeerEnvelope;
 use quorate_storage::DataDirectory;
 
 use crate::checks::effects::Effects;
@@ -13,7 +14,7 @@ use crate::invariants::format_level::{self, Level};
 use crate::invariants::{View, Violation, amnesia, false_alarm};
 use crate::world::host::{Host, node_id};
 use crate::world::network::HostIndex;
-use crate::world::{World, poison};
+use crate::world::{Phase, World, poison};
 
 impl World {
     /// Whether a server may wait to join: it has lost its data directory, the committed membership does not
@@ -53,7 +54,14 @@ impl World {
             effects
                 .apply(amended.as_ref().unwrap_or(entry))
                 .map_err(|details| Violation { invariant: "log is applicable", details })?;
-            format_level::check(before, Level::of(effects.machine()), LEVEL_MAX)?;
+            let flags = &self.options.faults.flags;
+            let limit = flags.memory_bytes_max.filter(|_| self.phase == Phase::Faulty);
+            format_level::check(
+                before,
+                Level::of(effects.machine()),
+                flags.old_level.unwrap_or(LEVEL_MAX),
+                limit,
+            )?;
             self.invariants.state_machine.committed(effects.machine().digest());
             if let Some(stamp_ms) = effects.stamp_ms() {
                 self.invariants.stamped(entry.position, stamp_ms)?;
@@ -91,6 +99,13 @@ impl World {
         let Restored { hard_state, snapshot, .. } = *restored;
         let whole = Restored { hard_state, base: restored.start(), entries, snapshot, ..Restored::default() };
         self.invariants.restarted(host, &whole)
+    }
+
+    /// Checks the messages of a step against the server's format level.
+    pub(super) fn check_sent(&self, host: HostIndex, sent: &[PeerEnvelope]) -> Result<(), Violation> {
+        let Host { process, level_max, .. } = &self.hosts[host];
+        let level = process.as_ref().and_then(|it| it.replica.level()).filter(|_| *level_max >= LEVEL_MAX);
+        level.map_or(Ok(()), |level| sent.iter().try_for_each(|it| format_level::check_sent(level, it)))
     }
 
     /// Checks everything that this step can have affected.

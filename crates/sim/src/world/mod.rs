@@ -13,6 +13,7 @@
 //! | `faults`, `damage`, `bad_memory`, `corruption` | crashes, partitions, lost data and wrong values |
 //! | `long_write`, `poison` | writes that take long, or that crash servers |
 //! | `operator`, `shutdown` | membership changes, leadership transfers and clean shutdowns |
+//! | `old_level` | the upgrade of a cluster whose data has an old format level |
 //! | `inspection`, `subscribers` | the checks after each step of a server |
 
 mod bad_memory;
@@ -29,6 +30,7 @@ mod links;
 mod long_write;
 mod neighbours;
 pub mod network;
+mod old_level;
 pub mod operator;
 pub mod poison;
 pub mod prng;

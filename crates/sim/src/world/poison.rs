@@ -78,7 +78,7 @@ pub(crate) struct Marks {
 }
 
 impl WriteMarks for Marks {
-    fn applies(&self, _: Position, _: u16) {}
+    fn applies(&self, _: Position, _: bool) {}
 
     fn runs(&self, place: WritePlace) {
         let is_hit = self.poison.and_then(|poison| poison.place_in(place.index)) == Some(place);

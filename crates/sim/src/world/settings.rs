@@ -93,6 +93,7 @@ impl World {
             config.level_max = LEVEL_MAX + u16::from(is_newer);
         }
         self.hosts[host].level_max = config.level_max;
+        self.choose_release(host, config);
         self.hosts[host].memory_bytes_max = config.memory_bytes_max;
     }
 

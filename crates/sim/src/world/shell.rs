@@ -15,7 +15,7 @@ use quorate_replica::event::{ChangedKey, Heard};
 use quorate_replica::replica::{Actions, Answer, Event, Notice, PeerReport, Replica, Request, TICK_MS};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
 use quorate_replica::transfer::snapshot_worker;
-use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage, ServiceMessage};
+use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
 use quorate_storage::identity::IDENTITY_FILE;
 use quorate_storage::{DataDirectory, Identity, Incarnation, KnownBoots, QuarantinedWrites, SnapshotReader};
 
@@ -376,6 +376,7 @@ impl World {
             }
         }
         self.check(host, &persist)?;
+        self.check_sent(host, &send)?;
         self.hear(host, &published)?;
         self.store_soon(host, store_identity, (store_boots, store_held), begin_again);
         // In the simulation every server can reach every other by its id.

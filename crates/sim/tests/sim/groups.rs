@@ -62,7 +62,7 @@ fn a_proxy_sends_the_last_command_of_a_client_that_has_left() {
 
 /// Its server shares no connections, and the proxy had no room for the commands behind `BLPOP`.
 #[test]
-fn a_worker_that_has_left_takes_no_job_from_an_older_server() {
+fn a_worker_that_has_left_takes_no_job_through_its_own_connection() {
     run(1_500_310_008, Setup::Default).unwrap();
 }
 

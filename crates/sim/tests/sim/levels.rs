@@ -21,3 +21,13 @@ fn an_interrupted_founding_ends_at_the_newest_level() {
 fn a_founded_cluster_keeps_its_level_when_its_servers_are_upgraded() {
     passes_under_conditions_of("founded-again");
 }
+
+#[test]
+fn one_upgraded_voter_raises_an_old_level() {
+    passes_under_conditions_of("old-leader-stays");
+}
+
+#[test]
+fn an_old_level_is_raised_only_when_the_data_fits() {
+    passes_under_conditions_of("raise-ignores-memory");
+}

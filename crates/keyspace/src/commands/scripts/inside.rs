@@ -235,6 +235,7 @@ impl Inside<'_, '_> {
             Data::View(view) => view.state()?.placement(),
         };
         let is_whole = !placement.sharding().spreads(self.database) && !spec.has(Flags::ALL_DATABASES);
+        sabotage!(check_scope());
         let is_exempt = self.context.is_import() || !self.context.has_level(LEVEL_OF_SCRIPT_SCOPES);
         if placement.is_alone() || is_whole || is_exempt {
             return Ok(());

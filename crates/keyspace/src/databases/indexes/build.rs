@@ -56,11 +56,15 @@ impl Index {
         self.revised == CURSOR_END
     }
 
+    /// A path without a dot has missed values below format level 14, so the entries are of no use.
+    pub(crate) fn is_rebuilt_by_revision(&self) -> bool {
+        self.definition().fields.iter().any(|field| field.source.lacks_dot())
+    }
+
     /// Follows the rise to format level 14.
     pub(crate) fn begin_revision(&mut self) {
         self.revised = 0;
-        // Such a path has missed values, so the entries are of no use.
-        if self.definition().fields.iter().any(|field| field.source.lacks_dot()) {
+        if self.is_rebuilt_by_revision() {
             let head =
                 IndexHead::parse(&borrowed(&self.head.names), &borrowed(&self.definition().words), true);
             *self = Self::new(head.expect("all format levels accept the same definitions"));

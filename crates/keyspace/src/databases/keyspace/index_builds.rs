@@ -8,6 +8,7 @@ use super::Keyspace;
 use super::indexing::measured;
 use crate::basics::limits::{FULL_DISK, Limits, WORK_NS};
 use crate::cluster::DATABASES;
+use crate::cluster::levels::LEVEL_OF_BOUNDED_INDEXES;
 use crate::databases::discarded::Discarded;
 use crate::databases::indexes::build::SliceSize;
 use crate::databases::indexes::index::Index;
@@ -96,6 +97,13 @@ impl Keyspace {
         let slice = index.plan_slice(self.source(database), size).expect("the budget is endless");
         self.indexes_mut(database).change(place, |index| index.apply_slice(slice));
         self.count_index_bytes();
+    }
+
+    /// The name of an index of this database that the rise to this format level would build again.
+    pub fn index_rebuilt_at(&self, database: u8, level: u16) -> Option<&[u8]> {
+        let is_revised = !self.bounds_indexes() && level >= LEVEL_OF_BOUNDED_INDEXES;
+        let mut all = self.database(database).all_indexes().iter();
+        all.find(|index| is_revised && index.is_rebuilt_by_revision()).map(|index| &index.head.names[0][..])
     }
 
     /// Lets all indexes follow the rise to format level 14.

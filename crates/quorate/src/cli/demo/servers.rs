@@ -237,7 +237,7 @@ impl Servers {
     async fn is_ready(&self, id: u16) -> bool {
         if self.site.is_temporary() {
             let needs_leader = self.has_majority();
-            // A server learns the format level when it has heard from all others.
+            // The leader founds the cluster when it has heard from all servers.
             let level = if self.running().len() == self.site.ports.len() { LEVEL_MAX } else { 0 };
             let check = move |server: &mut ServerConnection| {
                 Ok((!needs_leader || answers_reads(server)?)

@@ -30,8 +30,9 @@ fn assert_newest_level(cluster: &Cluster) {
 fn a_founding_that_was_interrupted_waits_for_all_servers() {
     // Two servers of three cannot elect a leader before they are members, and then need 250 ms.
     let is_member = |server: &Server| server.log().contains("is a member of cluster");
-    let mut cluster =
-        interrupted(|cluster| eventually("three members", || cluster.servers.iter().flatten().all(is_member)));
+    let mut cluster = interrupted(|cluster| {
+        eventually("three members", || cluster.servers.iter().flatten().all(is_member))
+    });
     cluster.restart(0);
     cluster.restart(1);
     // On a busy machine, the kill can come after the founding entry. Then two servers are enough.

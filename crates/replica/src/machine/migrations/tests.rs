@@ -5,7 +5,7 @@ use quorate_storage::ClusterId;
 use super::*;
 use crate::command::{Seq, SessionId};
 use crate::machine::entry::{self, LoggedWrite, UserWrite};
-use quorate_keyspace::levels::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_MIGRATIONS};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_MIGRATIONS};
 
 /// A cluster whose entries come one by one.
 struct Cluster {
@@ -244,7 +244,7 @@ fn a_move_leaves_the_position_of_another_one_alone() {
 
 #[test]
 fn only_the_current_run_writes_users_and_only_before_the_switch() {
-    let mut cluster = Cluster::new(LEVEL_OF_COPIED_USERS);
+    let mut cluster = Cluster::new(LEVEL_MAX);
     cluster.begin(1, 1, false).unwrap();
     assert_eq!(cluster.copy_user((1, 1, Phase::Copying), "bob", Some(7)), Reply::OK);
     assert_eq!(cluster.copy_user((1, 2, Phase::Copying), "eve", Some(7)), Reply::NIL);
@@ -259,7 +259,7 @@ fn only_the_current_run_writes_users_and_only_before_the_switch() {
 
 #[test]
 fn a_move_deletes_only_the_users_that_it_has_copied_last() {
-    let mut cluster = Cluster::new(LEVEL_OF_COPIED_USERS);
+    let mut cluster = Cluster::new(LEVEL_MAX);
     let [first, second] = [1, 2].map(|number| {
         let (session, run) =
             (cluster.open(), RunName { source: format!("old:{number}").into(), ..run(number) });

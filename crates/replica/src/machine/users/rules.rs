@@ -113,7 +113,7 @@ pub(crate) fn level_of_categories(rules: &[impl AsRef<[u8]>]) -> u16 {
 }
 
 /// The lowest format level at which a cluster accepts these rules.
-pub fn level_of_rules(rules: &[impl AsRef<[u8]>]) -> u16 {
+pub(crate) fn level_of_rules(rules: &[impl AsRef<[u8]>]) -> u16 {
     level_of_categories(rules).max(if has_database_rule(rules) { LEVEL_OF_EXTENSIONS } else { 0 })
 }
 
@@ -135,7 +135,7 @@ pub(super) fn databases(rule: &[u8]) -> Option<Result<DatabaseSet, RuleError>> {
 }
 
 /// Whether one of these rules is about databases, also inside a selector.
-pub(crate) fn has_database_rule(rules: &[impl AsRef<[u8]>]) -> bool {
+fn has_database_rule(rules: &[impl AsRef<[u8]>]) -> bool {
     let is_one = |rule: &[u8]| databases(rule).is_some();
     let mut rules = rules.iter().map(AsRef::as_ref);
     rules.any(|rule| is_one(rule) || inside(rule).is_some_and(|mut rules| rules.any(is_one)))

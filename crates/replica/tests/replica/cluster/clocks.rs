@@ -1,6 +1,5 @@
 //! Wrong wall clocks. A key expires when its TTL has passed, whatever the clocks show.
 
-
 use super::*;
 
 const SECOND_MS: u64 = 1_000;

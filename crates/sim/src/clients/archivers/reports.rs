@@ -38,8 +38,7 @@ impl Reports {
     /// Checks the state after the write of a round was acknowledged. `committed` is the state after all
     /// committed entries.
     pub(super) fn round_ended(&mut self, committed: &Machine) -> Result<(), Violation> {
-        let is_unknown =
-            |stored_ms| committed.remembers_archives() && committed.archive().is_behind(stored_ms);
+        let is_unknown = |stored_ms| committed.archive().is_behind(stored_ms);
         let (stored_ms, rounds) = match self.awaited {
             Some((stored_ms, rounds)) if is_unknown(stored_ms) => (stored_ms, rounds + 1),
             Some(_) | None => (self.stored_ms, 0),

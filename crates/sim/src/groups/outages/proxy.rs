@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::{Placement, Sharding};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
-use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, ParallelGroups, Router, SharedScripts, ToGroups};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, SharedScripts, ToGroups};
 
 use super::Settings;
 use super::dispatch::SESSION_FACTOR;
@@ -90,11 +90,7 @@ impl Proxy {
             if let Some(router) = &mut client.router {
                 router.await_sharding();
                 router.share_scripts(self.scripts.clone());
-                router.set_parallel_groups(if self.settings.is_parallel {
-                    ParallelGroups::On
-                } else {
-                    ParallelGroups::Off
-                });
+                router.set_parallel_groups(self.settings.is_parallel);
             }
             self.clients.push(client);
         }

@@ -51,8 +51,8 @@ pub(super) fn servers_of(group: u8) -> [Process; GROUP_SIZE] {
 pub(super) struct Server {
     place: usize,
     placement: Placement,
-    /// The server refuses `SESSION USE … STORED`, and shares no connections.
-    is_older: bool,
+    /// The server shares no connections, like a machine's proxy or a full server.
+    is_unshared: bool,
     settings: Settings,
     // These three fields stand for the disk, and survive a crash.
     identity: Identity,
@@ -74,7 +74,6 @@ struct Running {
     clients: Clients,
     connections: BTreeMap<ConnectionId, Connection>,
     accepted: u64,
-    is_older: bool,
 }
 
 struct Connection {
@@ -92,13 +91,13 @@ impl Server {
         place: usize,
         placement: Placement,
         incarnation: Incarnation,
-        (is_older, settings): (bool, Settings),
+        (is_unshared, settings): (bool, Settings),
     ) -> Self {
         let identity = Identity::new(node_id(place % GROUP_SIZE), incarnation);
         Self {
             place,
             placement,
-            is_older,
+            is_unshared,
             identity,
             boots: KnownBoots::default(),
             disk: Disk::default(),
@@ -202,10 +201,9 @@ impl Server {
             clients: Clients::default(),
             connections: BTreeMap::new(),
             accepted: 0,
-            is_older: self.is_older,
         });
         network.listen(Process::Server(self.place));
-        network.sharing.older.extend(self.is_older.then_some(Process::Server(self.place)));
+        network.sharing.unshared.extend(self.is_unshared.then_some(Process::Server(self.place)));
         self.perform(actions, network)
     }
 
@@ -379,9 +377,6 @@ impl Running {
     }
 
     fn execute(&mut self, from: ConnectionId, words: &[Bytes], arrived: Duration, network: &mut Network) {
-        if self.is_older && words.iter().any(|word| word == "STORED") {
-            return self.step_clients(Input::Refused(from, "ERR the upgrade is not finished"), network);
-        }
         if words[0] == "GROUP" {
             return self.answer_group(from, words.get(2), network);
         }

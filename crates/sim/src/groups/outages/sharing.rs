@@ -23,7 +23,7 @@ pub(super) struct Sharing {
     /// this run.
     pub(super) limits: Option<(usize, usize)>,
     /// The servers that treat the greeting as an unknown command.
-    pub(super) older: BTreeSet<Process>,
+    pub(super) unshared: BTreeSet<Process>,
     /// The multiplexers by the index of their TCP socket. One that is lost stays for its virtual connections.
     multiplexers: BTreeMap<usize, Multiplexer>,
     /// The open TCP sockets of each process.
@@ -73,7 +73,7 @@ impl Network {
         }
         let Some(Socket::Tcp(at)) = self.connect(proxy, server, false) else { return true };
         let mut ends = vec![(proxy, at, Side::Proxy)];
-        if !self.sharing.older.contains(&server) {
+        if !self.sharing.unshared.contains(&server) {
             self.withdraw(server);
             ends.push((server, at + 1, Side::Server));
         }

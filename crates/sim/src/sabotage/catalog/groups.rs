@@ -177,11 +177,9 @@ bugs! {
     "partial-called-refused": Groups(PARALLEL_ROUTING), seed 1;
     /// an MSET that may have run is reported as refused
     "first-error-counts": Groups(PARALLEL_ROUTING), seed 92;
-    /// during an upgrade, healthy groups run half of an MSET
-    "split-before-upgrade": Groups(PARALLEL_ROUTING), seed 4;
     /// a write that has not run gets the next answer
     "answers-after-a-gap": Groups(packages::run_parallel), seed 307;
-    /// the writes of an older client library run out of order
+    /// the writes of a client that does not announce parallel groups run out of order
     "parallel-unannounced": Groups(packages::run_parallel), seed 21;
     /// a DEL that has run gets CROSSSLOT from another proxy
     "retry-not-split": Groups(packages::run_parallel), seed 5;

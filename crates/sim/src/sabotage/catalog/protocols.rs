@@ -70,6 +70,12 @@ bugs! {
     "founded-at-lowest-level": Clusters(conditions::interrupted_founding), seed 1;
     /// a restarted leader repeats the founding with its newer format level, so that no server can go back
     "founded-again": Clusters(conditions::upgrade_after_founding), seed 1;
+    /// an old format level stays for as long as a server of the previous release leads
+    "old-leader-stays": Clusters(conditions::old_level), seed 1;
+    /// writes that were checked for a newer format level run at an old one
+    "old-level-takes-writes": Clusters(conditions::old_level), seed 1;
+    /// an old format level is raised although the data then exceeds the memory limit
+    "raise-ignores-memory": Clusters(conditions::old_level_with_full_memory), seed 1;
     /// entries count as stored although a follower has them only in memory
     "received-is-durable": Clusters(conditions::power_cuts);
     /// a resent command is skipped without a reply
@@ -195,7 +201,7 @@ bugs! {
     "spare-session-repeats-number": Clusters(conditions::passers_by), seed 1;
     /// a relay sends a write behind a read whose reply is not stored, and a retry of the read sees the write
     "write-overtakes-read": Clusters(conditions::relayed), seed 1;
-    /// a server runs the retried read of an older relay although a later write has run
+    /// a server runs the retried read of a client without stored reads although a later write has run
     "retried-read-runs-again": Clusters(conditions::known_replies), seed 2;
     /// a write runs before an earlier write that a server has refused for the moment
     "refused-command-overtaken": Clusters(conditions::relayed_without_leader), seed 1;

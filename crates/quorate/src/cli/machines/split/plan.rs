@@ -6,7 +6,6 @@ use std::collections::btree_map::Entry;
 use quorate::Kind;
 use quorate_basis::database_figures::DatabaseFigures;
 use quorate_basis::wording::{Bytes, list, plural};
-use quorate_keyspace::levels::LEVEL_OF_GROUP_SPLITS;
 use quorate_keyspace::slots::SLOTS;
 use quorate_keyspace::{Placement, Sharding};
 use quorate_layout::holding::Room;
@@ -78,10 +77,6 @@ fn faults(view: &View) -> Vec<String> {
     for (group, leader) in (1..=view.groups).filter_map(|group| Some((group, view.leader(group)?.report))) {
         let has = |kind: Kind| leader.problems.iter().any(|(name, _)| name == kind.name());
         let causes = [
-            (
-                leader.has_caught_up && leader.level < LEVEL_OF_GROUP_SPLITS,
-                "its upgrade is not finished. Run `quorate upgrade finish`",
-            ),
             (leader.is_importing, "an import is under way. Finish it, or cancel it"),
             (has(Kind::WriteHeld), "a write is in quarantine. See `quorate status`"),
             (
