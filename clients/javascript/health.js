@@ -143,7 +143,6 @@ class Health {
       if (!read || isTemporary(read)) return Condition.UNWELL;
       if (!errorOf(read)) return Condition.WELL;
       const verdict = await this.ask(VERDICT);
-      // A server of an older version does not know the command, and counts as healthy because it answers.
       const isUnwell = !verdict || isTemporary(verdict) || String(texts(verdict)[0]) === NOT_SERVING;
       return isUnwell ? Condition.UNWELL : Condition.WELL;
     } finally {

@@ -73,7 +73,7 @@ pub struct Top {
     /// Sentences about what stands out.
     pub causes: Vec<String>,
     pub servers: Vec<ServerLoad>,
-    /// The members without figures: they are down, have an older version, or have only begun to measure.
+    /// The members without figures: they are down, or have only begun to measure.
     pub missing: Vec<String>,
     pub databases: Vec<Row>,
     pub users: Vec<Row>,

@@ -184,8 +184,7 @@ impl Upstream {
             return Ok(Ok(answer));
         }
         // The user has no permission for `DBSIZE`. A server sends that refusal even without a majority, so
-        // the refusal shows nothing. `GROUP VERDICT` needs no permission. A server of an older version does
-        // not know that command, and counts as healthy because it answers.
+        // the refusal shows nothing. `GROUP VERDICT` needs no permission.
         loop {
             let verdict = call(&mut socket, &["GROUP", "VERDICT"]).await?;
             if !matches!(&verdict, Frame::Array(items) if items.first() == Some(&Frame::bulk(NOT_SERVING))) {

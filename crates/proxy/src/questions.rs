@@ -86,15 +86,10 @@ impl KnownGroup {
         socket: &mut dyn Socket,
         client: Option<SocketAddr>,
     ) -> io::Result<()> {
-        let mut reply = None;
-        if let Some(client) = client {
-            reply = GroupReply::parse(&call(socket, &["GROUP", "FOR", &client.to_string()]).await?);
-        }
-        let GroupReply { cluster: name, sharding, .. } = match reply {
-            Some(reply) => checked(reply, self.numbers)?,
-            // A server of version 0.4 does not know `FOR`.
-            None => said_by(socket, self.numbers).await?,
-        };
+        let client = client.map(|client| client.to_string());
+        let words = ["GROUP"].into_iter().chain(client.iter().flat_map(|client| ["FOR", client]));
+        let reply = group_reply(socket, &Vec::from_iter(words)).await?;
+        let GroupReply { cluster: name, sharding, .. } = checked(reply, self.numbers)?;
         if !self.claim.accepts(&name) {
             return Err(io::Error::other(
                 "it belongs to another cluster than before. If this group was restored, restart all proxies",
@@ -171,7 +166,11 @@ async fn said_by(socket: &mut dyn Socket, numbers: [u8; 2]) -> io::Result<GroupR
 
 /// Sends `GROUP`, and accepts the answer of any group.
 pub(crate) async fn description(socket: &mut dyn Socket) -> io::Result<GroupReply> {
-    let reply = GroupReply::parse(&Frame::Array(ask(socket, &["GROUP"]).await?));
+    group_reply(socket, &["GROUP"]).await
+}
+
+async fn group_reply(socket: &mut dyn Socket, words: &[&str]) -> io::Result<GroupReply> {
+    let reply = GroupReply::parse(&Frame::Array(ask(socket, words).await?));
     reply.ok_or_else(|| io::Error::other("its answer to GROUP is not that of Quorate"))
 }
 

@@ -1,5 +1,5 @@
 //! TCP connections that clients have left behind, kept for later clients. A client needs such a connection if
-//! the other end shares none: an older server, or the proxy of a machine. Each new connection would cost a
+//! the other end shares none: a full server, or the proxy of a machine. Each new connection would cost a
 //! TLS handshake. A virtual connection costs nothing, so it is never kept.
 
 use std::collections::VecDeque;

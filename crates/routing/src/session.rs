@@ -25,8 +25,8 @@ pub const EXTEND_EVERY_MS: u64 = 60_000;
 
 /// Separates the parts of the groups in the id of a session.
 pub(crate) const SEPARATOR: u8 = b',';
-/// The end of the id of a session in which the client may use parallel groups. To older proxies and client
-/// libraries, it looks like the part of a further group.
+/// The end of the id of a session in which the client may use parallel groups. To a client that does not
+/// know them, it looks like the part of a further group.
 pub(crate) const PARALLEL_OFFER: &[u8] = b",parallel";
 /// The most bytes of a session's id, with room to spare.
 const ID_BYTES_MAX: usize = 128 * GROUPS_MAX as usize;

@@ -33,13 +33,11 @@ function charts() {
   const now = Math.max(Date.now(), samples.at(-1).time_ms);
   const span = Math.min(HOUR_MS, Math.max(AXIS_MS_MIN, now - samples[0].time_ms));
   const x = (at) => ((at - (now - span)) / span) * width;
-  // A server of an older version measures less.
-  const known = CHARTS.filter(([, , [[field]]]) => field in samples.at(-1));
-  const total = top + known.length * (height + gap);
+  const total = top + CHARTS.length * (height + gap);
   const shown = events.filter(({ time_ms: at }) => at > now - span);
   const nearest = pointed === null ? samples.at(-1)
     : samples.reduce((best, sample) => (Math.abs(x(sample.time_ms) - pointed) < Math.abs(x(best.time_ms) - pointed) ? sample : best));
-  const drawn = known.map(([title, format, lines], number) => {
+  const drawn = CHARTS.map(([title, format, lines], number) => {
     const base = top + number * (height + gap) + height;
     const high = topOfScale(Math.max(2, ...samples.flatMap((sample) => lines.map(([field]) => sample[field] ?? 0))), format);
     const y = (value = 0) => base - (value / high) * height;
@@ -78,7 +76,7 @@ function charts() {
     pointed = null;
     render();
   };
-  const summary = known.map(([title, format, [[field]]]) => `${title}: ${format(samples.at(-1)[field])}`).join("; ");
+  const summary = CHARTS.map(([title, format, [[field]]]) => `${title}: ${format(samples.at(-1)[field])}`).join("; ");
   return h("div", { class: "charts" },
     h("svg", { viewBox: `0 0 ${width} ${bottom + 26}`, role: "img", "aria-label": summary, onpointermove: move, onpointerleave: leave },
       marks, drawn, ticks,

@@ -163,8 +163,7 @@ function verdict() {
   if (!cluster) return [headline("quiet", "Loading …")];
   // The first line already says everything about a problem without a command.
   const problems = allProblems().filter(({ text }) => !cluster.sentence.endsWith(text) || text.includes("`quorate"));
-  // A server of an older version sends no tone.
-  const kind = cluster.tone ?? (cluster.is_serving ? "quiet" : "bad");
+  const kind = cluster.tone;
   // Commands are in the list below.
   const sentence = cluster.is_serving ? cluster.sentence : cluster.sentence.replaceAll("`", "");
   return [

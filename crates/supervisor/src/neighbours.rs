@@ -57,9 +57,6 @@ impl Neighbours {
             return;
         }
         supervisor.learn(&report.map);
-        if report.is_old() {
-            succession::speak_for(supervisor, &report);
-        }
         let mut heard = self.0.borrow_mut();
         heard.retain(|_, (at, _)| at.elapsed() < SILENT_AFTER);
         if heard.len() < MACHINES_MAX || heard.contains_key(&report.address) {

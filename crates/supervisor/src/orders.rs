@@ -2,7 +2,6 @@
 //! request only changes the supervisor's state. The main loop then starts or stops the servers.
 
 mod inspection;
-mod restore;
 pub(crate) mod staging;
 
 use std::cell::RefCell;
@@ -137,7 +136,7 @@ async fn answer(
         Request::Leave(false) => promise(supervisor, |state| state.is_leaving = false)?,
         Request::Pause(group, is_paused) => pause(supervisor, check(group)?, is_paused)?,
         Request::Members(group, words) => members(supervisor, check(group)?, &words).await?,
-        Request::Found(founders) => found(supervisor, founders, false)?,
+        Request::Found(founders) => found(supervisor, founders)?,
         Request::Inspect(groups) => {
             let groups: Vec<u8> = groups.into_iter().map(check).collect::<Result<_, _>>()?;
             return Ok(Reply::Inspection(Box::new(inspection::inspect(supervisor, &groups).await)));
@@ -159,10 +158,6 @@ async fn answer(
             released.map_err(|error| Reply::Refused(error.to_string()))?;
         }
         Request::Clean(includes_set_aside) => staging::clean(supervisor, includes_set_aside).await?,
-        Request::Restore(group, bytes) => {
-            restore::restore(supervisor, check(group)?, bytes, connection).await?;
-        }
-        Request::FoundRestored(founders) => found(supervisor, founders, true)?,
     }
     Ok(Reply::Done)
 }
@@ -310,25 +305,22 @@ pub(crate) async fn members(supervisor: &Supervisor, group: u8, words: &[String]
 
 /// Stores who founds which group. A machine keeps to the first plan that it hears, so two commands at once
 /// cannot create a group twice.
-fn found(supervisor: &Supervisor, mut founders: Founders, is_restored: bool) -> Result<(), Reply> {
+fn found(supervisor: &Supervisor, mut founders: Founders) -> Result<(), Reply> {
     let state = supervisor.state().clone();
     founders.retain(|group, _| {
         (1..=supervisor.own.settings.groups).contains(group) && !state.map.groups.contains_key(group)
     });
     for (group, planned) in &founders {
         let found = Found::read(&supervisor.store, *group);
-        let is_repeated = state.founders.get(group) == Some(planned);
-        let is_founder = planned.contains_key(&supervisor.own.id);
-        let why = match is_restored {
-            _ if is_repeated => continue,
-            true if is_founder && !found.is_restored() => "has no restored data on it",
-            false if state.founders.contains_key(group) => "is being created on other machines",
-            false if !may_found_empty(&state.map, *group) => "has existed before, so it must be restored",
-            false if supervisor.store.former_name().is_some() => "has data of another machine on it",
-            false if found.cluster().is_some() || found.is_restored() || found == Found::Unreadable => {
+        let why = match state.founders.get(group) {
+            Some(known) if known == planned => continue,
+            Some(_) => "is being created on other machines",
+            None if !may_found_empty(&state.map, *group) => "has existed before, so it must be restored",
+            None if supervisor.store.former_name().is_some() => "has data of another machine on it",
+            None if found.cluster().is_some() || found.is_restored() || found == Found::Unreadable => {
                 "has data on it"
             }
-            true | false => continue,
+            None => continue,
         };
         warn!("refused to create group {group}, which {why}");
         return Err(Reply::Refused(format!("group {group} {why}")));

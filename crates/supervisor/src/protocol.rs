@@ -72,11 +72,6 @@ pub enum Request {
     Connect(u8, String),
     /// Like `Stage`, for the backup from which the child of this split is founded.
     StageChild(Split, Staging),
-    /// From version 0.3: create the directory of this group from a backup of this size. After the first
-    /// reply, the bytes of the backup follow, and a second reply reports the result.
-    Restore(u8, u64),
-    /// From version 0.3: create these groups from the directories that `Restore` has written.
-    FoundRestored(Founders),
 }
 
 /// The reply of a supervisor.
@@ -167,7 +162,7 @@ pub struct MachineReport {
     pub groups: u8,
     /// Its setting `--whole-database-0`.
     pub has_whole_database_0: bool,
-    /// Its port for clients belongs to a proxy. Version 0.3 does not report that.
+    /// Its port for clients belongs to a proxy.
     pub is_sharded: bool,
     /// Its setting `--memory-max`.
     pub memory_max: Option<u64>,
@@ -224,19 +219,9 @@ pub struct GroupServer {
 }
 
 impl MachineReport {
-    /// Whether its port for clients belongs to a proxy.
-    pub fn has_proxy(&self) -> bool {
-        self.is_sharded || self.groups > 1
-    }
-
     /// Whether the machine divides the keys among its groups as these settings do.
     pub fn has_sharding_of(&self, MachineSettings { sharding, .. }: &MachineSettings) -> bool {
         (self.groups, self.has_whole_database_0) == (sharding.groups(), sharding.has_whole_database_0())
-    }
-
-    /// Whether the machine runs version 0.3, which knows no successions, and cannot test its ports.
-    pub fn is_old(&self) -> bool {
-        self.version.starts_with("0.3.")
     }
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn assignments(supervisor: &Supervisor) -> BTreeMap<u8, Option<Assign
     let mut all = BTreeMap::new();
     for (group, slot) in &supervisor.slots {
         let mut slot = slot.borrow_mut();
-        let wanted = assignment(supervisor, *group, &slot.found).filter(|_| !slot.is_restoring);
+        let wanted = assignment(supervisor, *group, &slot.found);
         slot.is_wanted = wanted.is_some();
         all.insert(*group, wanted.filter(|_| !slot.is_paused));
     }
@@ -200,7 +200,7 @@ pub(crate) fn examine(supervisor: &Supervisor, group: u8) {
             named_at: state.named.get(&group).map(|named| named.index),
             is_removed: slot.report().is_some_and(|report| report.standing == ServerStanding::Removed),
         };
-        if !slot.is_paused && !slot.is_restoring && directory.must_release(&state.map, group) {
+        if !slot.is_paused && directory.must_release(&state.map, group) {
             state.discarding.entry(group).or_insert(Discard {
                 only: Some((incarnation, directory.cluster.is_some())),
                 time_ms: now_ms(),

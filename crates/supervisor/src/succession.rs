@@ -18,7 +18,6 @@ use quorate_storage::{ClusterId, Founder, Identity, Incarnation, identity};
 use tracing::{info, warn};
 
 use crate::neighbours;
-use crate::protocol::MachineReport;
 use crate::servers::Found;
 use crate::store::{Discard, State};
 use crate::supervisor::Supervisor;
@@ -68,26 +67,6 @@ pub(crate) fn witness(supervisor: &Supervisor, other: &Map) -> Witness {
     let clusters: BTreeMap<u8, String> =
         other.successions.iter().filter(is_news).filter_map(on_disk).collect();
     Witness { known_since_ms: state.known_since_ms.clone(), clusters }
-}
-
-/// Does for a machine of version 0.3 what a newer machine does by itself: retires its cluster if it has
-/// missed a succession, and notes when it has stopped.
-pub(crate) fn speak_for(supervisor: &Supervisor, report: &MachineReport) {
-    let name = report.name.to_ascii_lowercase();
-    supervisor.note(|State { map, .. }| {
-        for (group, members) in &report.map.groups {
-            if map.successions.get(group).is_some_and(|succession| succession.silent.contains(&name)) {
-                map.retire(*group, &members.cluster);
-            }
-        }
-        for (group, succession) in map.successions.iter_mut().filter(|(_, it)| !it.may_start) {
-            let has_retired = |members: &GroupMap| report.map.retired.contains_key(&members.cluster);
-            let has_data = report.servers.get(group).is_some_and(|server| server.report.cluster.is_some());
-            if !has_data && succession.predecessors.iter().all(has_retired) {
-                succession.note_stopped([report.id]);
-            }
-        }
-    });
 }
 
 /// The succession of this group, unless this machine has done its part in it.

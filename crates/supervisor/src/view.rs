@@ -104,11 +104,7 @@ impl View {
     /// Whether any server is in touch with a server on this machine.
     pub(crate) fn has_running_server(&self, id: u64) -> bool {
         let mut servers = self.machines.iter().flat_map(|machine| machine.servers.values());
-        // Of the servers of version 0.3, only a leader tells.
-        let is_up = |member: &MemberView| member.id == id && member.health == "up";
-        servers.any(|it| {
-            it.report.reaches.contains(&id) || it.members.iter().flat_map(|it| &it.members).any(is_up)
-        })
+        servers.any(|it| it.report.reaches.contains(&id))
     }
 
     /// Whether a proxy is served by this group, although none of the group's supervisors answers.

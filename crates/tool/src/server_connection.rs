@@ -37,8 +37,7 @@ impl Info {
     pub fn sharding(&self, groups: u8) -> Option<Sharding> {
         let is_whole = self.number("quorate_whole_database_0") == 1;
         match u8::try_from(self.number("quorate_founding_groups")).ok().filter(|_| groups > 1) {
-            // Versions before 0.4 know no splits.
-            None | Some(0) => Sharding::new(groups, is_whole),
+            None => Sharding::new(groups, is_whole),
             Some(1) => Sharding::chosen(is_whole).grown_to(groups),
             Some(founding) => Sharding::new(founding, is_whole)?.grown_to(groups),
         }
@@ -71,12 +70,12 @@ impl Info {
         self.0.iter().filter_map(move |(field, text)| Some((field.strip_prefix(begin)?, &**text)))
     }
 
-    /// The databases that are in use. A server before version 0.4 names none.
+    /// The databases that are in use.
     pub fn databases(&self) -> impl Iterator<Item = DatabaseFigures> {
         self.fields_after(INFO_PREFIX).filter_map(DatabaseFigures::of_info)
     }
 
-    /// The ages of the latest backup and verification. A server before version 0.5 knows none.
+    /// The ages of the latest backup and verification.
     pub fn backup_ages(&self) -> BackupAges {
         let [backup, verification] = ["backup", "verification"].map(|event| {
             let field = |name: &str| self.number(&format!("quorate_{event}_{name}"));

@@ -56,11 +56,7 @@ def condition_after_read(reply: bytes) -> Condition | None:
 
 
 def condition_after_verdict(reply: bytes) -> Condition:
-    """The condition that the reply to `VERDICT` shows.
-
-    A server of an older version does not know the command, and counts as healthy because it
-    answers.
-    """
+    """The condition that the reply to `VERDICT` shows."""
     if next(texts(reply), None) == NOT_SERVING or condition_after_read(reply) is Condition.UNWELL:
         return Condition.UNWELL
     return Condition.WELL

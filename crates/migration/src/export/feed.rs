@@ -59,8 +59,7 @@ pub(super) fn report_stops(target: &Target, is_stopped: &Sender<bool>) {
     loop {
         wait(PAUSE);
         if *is_stopped.borrow() {
-            // A proxy of several groups refuses the command. An older server, or one that is down, stays
-            // uninformed.
+            // A proxy of several groups refuses the command. A server that is down stays uninformed.
             let groups = target.named_groups().unwrap_or_default();
             for server in groups.iter().take(1).flat_map(|group| &group.access.servers) {
                 drop(ask(server, &["BACKUP", "NOTE", "EXPORT-STOPPED"], PAUSE));

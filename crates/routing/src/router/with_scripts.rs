@@ -84,8 +84,8 @@ impl Router {
         self.send_aside(group, command(&[&b"SCRIPT"[..], b"REMEMBER", text]), Some(text.clone()), out);
     }
 
-    /// Handles this group's reply to `SCRIPT REMEMBER`. The client does not get a refusal, because a server
-    /// of an older version does not know that command.
+    /// Handles this group's reply to `SCRIPT REMEMBER`. The client does not get a refusal, because it has
+    /// not sent that command.
     pub(super) fn remembered(&mut self, text: &Bytes, group: u8, reply: &[u8]) {
         if !is_error(reply) {
             self.scripts.confirmed(text, group);

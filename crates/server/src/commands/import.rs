@@ -13,21 +13,6 @@ use super::{Call, CommandError, Outcome, acl, identity, integer, is_word, table}
 /// `IMPORT MOVE` has this word instead of the name of the next phase when a migration ends.
 const END: &str = "end";
 
-/// `IMPORT JOIN <number> <databases>`: `databases` is a bit mask, with one bit for each database.
-pub(super) fn join(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let number = u64::try_from(integer(call.argument(2))?).map_err(|_| CommandError::NotAnInteger)?;
-    let databases = u16::try_from(integer(call.argument(3))?).map_err(|_| CommandError::NotAnInteger)?;
-    let session = session(call)?;
-    let join = LoggedWrite::JoinImport { session: session.key, number, databases };
-    Ok(Outcome::ask(Operation::InSession(session.cluster, join)))
-}
-
-/// `IMPORT END <number>`.
-pub(super) fn end(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let number = u64::try_from(integer(call.argument(2))?).map_err(|_| CommandError::NotAnInteger)?;
-    Ok(Outcome::ask(Operation::Write(LoggedWrite::EndImport { number })))
-}
-
 /// `IMPORT MOVE …`: performs one [`MigrationStep`].
 pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let words = &call.arguments[2..];

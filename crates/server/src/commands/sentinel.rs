@@ -234,9 +234,8 @@ fn no_majority() -> CommandError {
     CommandError::Text("TRYAGAIN this server reaches no majority of the cluster: ask another one".to_owned())
 }
 
-/// The address at which a server answers as a replica. A server of an older version does not answer as a
-/// replica on its Sentinel port, so this function returns its ordinary port for clients. Some clients accept
-/// that port.
+/// The address at which a server answers as a replica. For a server without a Sentinel port, that is its
+/// ordinary port for clients. Some clients accept that port.
 fn replica_address(server: &Server, id: NodeId) -> Option<Address> {
     let has_own = id == server.config.id || server.peers.reports.has_replica_port(id);
     let address = server.topology.address(id, if has_own { PortKind::Sentinel } else { PortKind::Plain });

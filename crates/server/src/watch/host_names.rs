@@ -11,8 +11,7 @@ pub(super) fn of(server: &Server) -> BTreeMap<u64, String> {
     others.chain([(own.id, own.name.clone())]).collect()
 }
 
-/// Replaces `server 1` by `host1`, and `servers 1, 2 and 3` by `host1, host2 and host3`. Also works for the
-/// texts of servers with an older version.
+/// Replaces `server 1` by `host1`, and `servers 1, 2 and 3` by `host1, host2 and host3`.
 pub fn with_host_names(text: &str, names: &BTreeMap<u64, String>) -> String {
     let words: Vec<&str> = text.split(' ').collect();
     let (mut result, mut at) = (Vec::new(), 0);

@@ -83,8 +83,6 @@ pub(crate) struct Slot {
     pub(crate) is_wanted: bool,
     /// `quorate machines stop` has stopped the server.
     pub(crate) is_paused: bool,
-    /// A backup is being written to the directory.
-    pub(crate) is_restoring: bool,
     /// Why the latest try to switch to restored data has failed.
     pub(crate) switch_failure: Option<String>,
     /// When the machine last admitted the group, or first started an empty server for it.

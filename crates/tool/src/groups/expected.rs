@@ -89,14 +89,12 @@ fn ask_group(connection: &mut ServerConnection, wait: Duration) -> io::Result<Fo
     if let Some(reply) = connection.group(wait)? {
         return Ok(Found { group: reply.group.into(), groups: reply.sharding.founding_groups().into() });
     }
-    // A server that has no state yet knows its group from its settings. A version that predates sharding
-    // reports no group.
+    // A server that has no state yet knows its group from its settings.
     let info = connection.info(wait)?;
-    let groups = ["quorate_founding_groups", "quorate_groups"]
-        .into_iter()
-        .map(|name| info.number(name))
-        .find(|it| *it > 0);
-    Ok(Found { group: info.number("quorate_group").max(1), groups: groups.unwrap_or(1) })
+    Ok(Found {
+        group: info.number("quorate_group").max(1),
+        groups: info.number("quorate_founding_groups").max(1),
+    })
 }
 
 /// Whether a connection has failed because the server belongs to another group. A retry does not help then.

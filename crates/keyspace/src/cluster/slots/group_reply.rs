@@ -5,8 +5,7 @@ use quorate_resp::Frame;
 
 use super::{Placement, Sharding};
 
-/// What a server or a proxy says about itself. The replies of older versions are shorter, so their last
-/// fields are empty.
+/// What a server or a proxy says about itself. The reply of a proxy is shorter, so its last fields are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReply {
     /// The number of the server's group; 0 for a proxy.
@@ -18,8 +17,6 @@ pub struct GroupReply {
     pub cluster: Bytes,
     /// Whether the server leads its group.
     pub leads: bool,
-    /// The format level of the group.
-    pub level: u16,
     /// The zone of the server.
     pub zone: Bytes,
 }
@@ -37,7 +34,6 @@ impl GroupReply {
             sharding: Sharding::of_code(number(1)?)?,
             cluster: text(2).unwrap_or_default(),
             leads: number(3) == Some(1),
-            level: number(4).and_then(|level| level.try_into().ok()).unwrap_or(0),
             zone: text(5).unwrap_or_default(),
         })
     }
@@ -58,14 +54,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_replies_of_all_versions_are_read() {
+    fn the_replies_of_servers_and_proxies_are_read() {
         let [group, code, leads, level] = [2, 1_002, 1, 13].map(Frame::Integer);
         let items = [group, code, Frame::bulk("c1"), leads, level, Frame::bulk("east")];
         let first = |count: usize| GroupReply::parse(&Frame::Array(items[..count].to_vec()));
         let whole = first(6).unwrap();
         assert_eq!(whole.placement().unwrap().to_string(), "group 2 of 3");
-        assert!(whole.cluster == "c1" && whole.leads && whole.level == 13 && whole.zone == "east");
-        assert_eq!(first(3), Some(GroupReply { leads: false, level: 0, zone: Bytes::new(), ..whole }));
+        assert!(whole.cluster == "c1" && whole.leads && whole.zone == "east");
+        assert_eq!(first(3), Some(GroupReply { leads: false, zone: Bytes::new(), ..whole }));
         assert_eq!(first(1), None);
     }
 }

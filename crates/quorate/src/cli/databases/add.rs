@@ -187,9 +187,6 @@ fn send(leader: &mut Leader, args: &AddArgs, plan: &Plan) -> Result<(), Failed> 
         let words = head.into_iter().chain(plan.hashes.iter().map(String::as_str)).chain(RULES.split(' '));
         match leader.ask(&Vec::from_iter(words)) {
             Ok(Frame::Integer(present)) => version = present,
-            Err(failed) if failed.text.starts_with("unknown subcommand") => {
-                return Err(Failed::not_executed("the servers are too old for this command: upgrade them"));
-            }
             result => return result.map(drop),
         }
     }

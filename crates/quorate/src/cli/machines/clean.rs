@@ -25,10 +25,6 @@ pub(super) async fn clean(cluster: &mut Cluster, args: &MachinesArgs) -> Result<
                      cluster first: see `quorate status`"
                 )));
             }
-            (None, Some(directory), None) if machine.is_old() => {
-                print(format!("{host} runs version {}: delete {directory} there\n", machine.version))?;
-                continue;
-            }
             (None, Some(directory), None) => print(format!("{host} deletes the data in {directory}\n"))?,
         }
         ids.push(machine.id);

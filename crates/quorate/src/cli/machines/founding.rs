@@ -172,12 +172,8 @@ pub(super) async fn wait_until_serving(
                 view.servers(*group).any(|(it, server)| it.id == *id && server.report.has_caught_up)
             };
             let is_expected = |id: &&u64| !absent.contains(&(*group, **id));
-            // Version 0.3 knows no undo, so for such a machine the cluster stays retired.
-            let is_lost = |machine: &&MachineReport| {
-                machine.is_old() && members.is_some_and(|it| machine.map.retired.contains_key(&it.cluster))
-            };
-            let is_known = view.machines.iter().filter(|it| !is_lost(it)).all(|machine| {
-                let has_proxy = machine.has_proxy() && !machine.is_proxy_down;
+            let is_known = view.machines.iter().all(|machine| {
+                let has_proxy = machine.is_sharded && !machine.is_proxy_down;
                 machine.map.groups.contains_key(group) && (!has_proxy || machine.proxy_serves.contains(group))
             });
             is_known

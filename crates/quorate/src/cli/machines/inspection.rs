@@ -30,7 +30,7 @@ pub(super) struct Holders {
     pub(super) may_be_full: bool,
 }
 
-/// What each machine that gets data has found, by its node id. A machine of version 0.3 is not tested.
+/// What each machine that gets data has found, by its node id.
 pub(super) type Inspections = BTreeMap<u64, Inspection>;
 
 /// Fails with all that is missing, if a machine cannot write its disk or use its ports.
@@ -79,7 +79,7 @@ pub(super) fn refusal(faults: impl IntoIterator<Item = String>) -> Failed {
 
 /// Describes a machine that cannot belong to a cluster with several groups.
 pub(super) fn lacking_proxy(machine: &MachineReport) -> Option<String> {
-    (!machine.has_proxy()).then(|| format!("{}: it runs no proxy. Write sharded = true into its settings, and restart it while the cluster is healthy", machine.name))
+    (!machine.is_sharded).then(|| format!("{}: it runs no proxy. Write sharded = true into its settings, and restart it while the cluster is healthy", machine.name))
 }
 
 /// Describes a disk that has less than `needed` bytes for new data.
@@ -110,8 +110,7 @@ async fn test(
     groups: &BTreeMap<u8, Holders>,
     faults: &mut Faults,
 ) -> Inspections {
-    let is_testable = |id: &u64| view.machine(*id).is_none_or(|machine| !machine.is_old());
-    let new: BTreeSet<u64> = groups.values().flat_map(|it| &it.new).copied().filter(is_testable).collect();
+    let new: BTreeSet<u64> = groups.values().flat_map(|it| &it.new).copied().collect();
     let mut inspections = Inspections::new();
     for id in new.iter().copied() {
         let own = groups.iter().filter(|(_, holders)| holders.new.contains(&id)).map(|(group, _)| *group);
@@ -127,7 +126,7 @@ async fn test(
             Err(Setback::NotYet(why) | Setback::Refused(why)) => drop(faults.severe.insert(why)),
         }
     }
-    let present = groups.values().flat_map(|it| &it.present).copied().filter(is_testable);
+    let present = groups.values().flat_map(|it| &it.present).copied();
     for from in present.chain(new).collect::<BTreeSet<u64>>() {
         let ports = ports_for(view, groups, &inspections, from);
         let request = Request::Reach(ports.keys().cloned().collect());
@@ -169,7 +168,7 @@ fn ports_for(
         let others = others.chain(present.iter().filter(|_| new.contains(&from))).filter(|id| **id != from);
         for machine in others.filter_map(|id| view.machine(*id)) {
             // Without sharding, there is no proxy on the machines.
-            let client = machine.client.parse::<Address>().ok().filter(|_| machine.has_proxy());
+            let client = machine.client.parse::<Address>().ok().filter(|_| machine.is_sharded);
             let peer = machine.peer.parse().ok().and_then(|it| in_group(&it, *group, view.founding));
             for (address, is_for_servers) in
                 [(peer, true), (client.and_then(|it| it.of_group(*group).ok()), false)]

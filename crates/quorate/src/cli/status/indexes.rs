@@ -5,7 +5,7 @@ use quorate_basis::wording::Bytes;
 
 use crate::cli::{Info, table};
 
-/// The indexes of a cluster, from the `INFO` of the servers of each group. Older servers report none.
+/// The indexes of a cluster, from the `INFO` of the servers of each group.
 pub(super) fn report<'a>(groups: impl Iterator<Item = Vec<&'a Info>>) -> IndexReport {
     IndexReport::of_groups(groups.filter_map(|mut servers| {
         servers.sort_by_key(|info| info.text("raft_role") != "leader");

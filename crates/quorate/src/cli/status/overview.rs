@@ -113,11 +113,7 @@ impl Overview<'_> {
             let sum = |of: fn(&Figures) -> u64| {
                 here.iter().map(|(_, server)| of(server)).fold(0, u64::saturating_add)
             };
-            // The proxy of an older version answers with an error.
-            let has_proxy = self
-                .proxies
-                .get(address)
-                .is_some_and(|map| map.as_ref().err().is_none_or(|it| it.to_string().starts_with("ERR")));
+            let has_proxy = self.proxies.get(address).is_some_and(Result::is_ok);
             Row {
                 address: address.clone(),
                 has_proxy,

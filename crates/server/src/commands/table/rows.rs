@@ -360,10 +360,6 @@ pub(super) static ROWS: &[Row] = &[
         .about("backup offset count", "Returns a piece of a backup."),
     row("server", ADMIN.and(NOT_IN_MULTI), "backup|state", 3, OURS, backup::state)
         .about("backup", "Returns whether a backup can be read."),
-    row("server", CHANGES, "import|end", 3, OURS, import::end)
-        .about("number", "Ends an import. Applications can change its databases, and keys expire there."),
-    row("server", CHANGES, "import|join", 4, OURS, import::join)
-        .about("number databases", "Lets this session write into databases that nothing else can change."),
     row("server", CHANGES, "import|move", -3, OURS, import::take_step).about(
         "LOOK | BEGIN run by source databases [REPLACE] | JOIN move after run by source | CHANGE move run phase next databases [note] | EXIT after run [OPEN | CLOSED] | USER move run phase name DELETE | USER move run phase name SET version [rule ...]",
         "Takes a step of a migration, and returns the state of all migrations.",

@@ -105,12 +105,6 @@ pub(super) fn place_groups(
         let sizes =
             [kept_on(&machine.id), here.map(|(group, _)| backups[group].memory_bytes).collect()].concat();
         let (host, room) = (&machine.name, Bytes(machine.room.bytes));
-        if machine.is_old() {
-            faults.push(format!(
-                "{host}: it runs version {}. Upgrade it, or run the restore there",
-                machine.version
-            ));
-        }
         if !args.ignore_size && !machine.room.fits(&sizes) {
             faults.push(format!(
                 "{host}: the groups do not fit into its memory, which has {room} for data. Start more machines, or \

@@ -64,10 +64,8 @@ pub(super) async fn wait_until_fit(
 }
 
 fn faults(view: &View) -> Vec<String> {
-    let old = view.machines.iter().filter(|machine| machine.is_old());
-    let mut faults: Vec<String> =
-        old.map(|it| format!("{}: it runs version {}. Upgrade it", it.name, it.version)).collect();
-    faults.extend(view.machines.iter().filter(|machine| !machine.is_leaving).filter_map(lacking_proxy));
+    let staying = view.machines.iter().filter(|machine| !machine.is_leaving);
+    let mut faults: Vec<String> = staying.filter_map(lacking_proxy).collect();
     // Such a machine may return without a proxy.
     let silent = view
         .rows()
@@ -269,7 +267,7 @@ pub(super) fn describe(view: &View, steps: &[Step]) -> String {
     };
     let zones = describe_zones(view, steps.iter().map(|step| (step.after.groups(), step.founders.clone())));
     format!(
-        "The plan has {}:\n{}{zones}The archiver, tools, and proxies with --groups must have version 0.4 or later.\n",
+        "The plan has {}:\n{}{zones}",
         plural(steps.len() as u64, "split"),
         Vec::from_iter(steps.iter().map(line)).concat()
     )
