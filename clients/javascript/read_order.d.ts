@@ -1,10 +1,9 @@
 // This module is internal. Applications use `index.d.ts`.
 
 export const RETRY_MS_MIN: number;
-export const Storing: Readonly<Record<string, string>>;
 
 export class ReadOrder {
-  storing: string;
+  isRefused: boolean;
   stores: boolean;
   skipsReply: boolean;
   isImpatient: boolean;
@@ -14,7 +13,5 @@ export class ReadOrder {
   holds(command: object): boolean;
   mustStop(relay: object, command: object): boolean;
   isWanted(relay: object): boolean;
-  mustTry(relay: object): boolean;
-  tried(error: string): void;
   mustRenew(relay: object, command: object): boolean;
 }

@@ -17,15 +17,6 @@ const KEPT_READS_MAX = 32;
  */
 const RETRY_MS_MIN = 1_000;
 
-/** Whether the server accepts `SESSION USE … STORED`. */
-const Storing = {
-  /** No server has answered that on this connection, so the relay must wait for the answer. */
-  UNKNOWN: "unknown",
-  ACCEPTED: "accepted",
-  /** A server has refused `STORED` or a read. The relay asks again in its next session. */
-  REFUSED: "refused",
-};
-
 /**
  * The storing of reads ends before these commands. The commands of a client that listens have no numbers, a
  * login ends the session, and a client that caches must not get an old reply.
@@ -44,7 +35,8 @@ const endsStoring = ({ role }) => role === Role.LISTEN || role === Role.SETTING 
  */
 class ReadOrder {
   constructor() {
-    this.storing = Storing.UNKNOWN;
+    /** A server has refused `STORED` or a read. The relay asks again in its next session. */
+    this.isRefused = false;
     /** The last `SESSION USE` had `STORED`. */
     this.stores = false;
     /** The next reply answers a `SESSION USE` for which the relay has not waited. */
@@ -102,7 +94,6 @@ class ReadOrder {
   connected(isRetry) {
     this.stores &&= isRetry;
     this.skipsReply = false;
-    if (this.storing === Storing.ACCEPTED) this.storing = Storing.UNKNOWN;
   }
 
   /** Records that a command with a number is sent. `isFirst` says that nothing else is in flight. */
@@ -132,24 +123,7 @@ class ReadOrder {
 
   /** In a saved session, another process must be able to count in the same way. */
   isAllowed(relay) {
-    return this.storing !== Storing.REFUSED && !this.isImpatient && !relay.isSaved && !relay.caches;
-  }
-
-  /**
-   * Whether the relay must find out whether the server accepts `STORED`, although it needs no stored reads
-   * yet. The relay waits for `SESSION USE` now in any case, and a later pipeline then need not wait.
-   */
-  mustTry(relay) {
-    return this.storing === Storing.UNKNOWN && this.isAllowed(relay) && !this.isWanted(relay);
-  }
-
-  /**
-   * Records the answer to that trial. Other errors than `ERR` concern the session, and the next reply repeats
-   * them.
-   */
-  tried(error) {
-    if (!error) this.storing = Storing.ACCEPTED;
-    else if (error.startsWith("ERR")) this.storing = Storing.REFUSED;
+    return !this.isRefused && !this.isImpatient && !relay.isSaved && !relay.caches;
   }
 
   /** Whether another `SESSION USE` must precede this command. Nothing is in flight. */
@@ -160,4 +134,4 @@ class ReadOrder {
   }
 }
 
-module.exports = { RETRY_MS_MIN, ReadOrder, Storing };
+module.exports = { RETRY_MS_MIN, ReadOrder };

@@ -6,7 +6,6 @@ const { Effect } = require("./effect.js");
 const { encode, texts } = require("./frames.js");
 const { acknowledge } = require("./leaving.js");
 const { onMessage } = require("./listening.js");
-const { Storing } = require("./read_order.js");
 const { NO_SESSIONS, REFUSED_LOGIN, errorOf, isNil, isNotSent, isTemporary, subscriptionsIn } = require("./reply.js");
 const { Role, changesSettings, isRead, namesSession, startAfter } = require("./request.js");
 const { send } = require("./sending.js");
@@ -25,7 +24,7 @@ const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
 const OVERTAKEN = "SESSIONEXPIRED later commands may have run";
 /** A server's error for a read that it cannot store. No later command has run. */
 const NOT_STORED = "TRYAGAIN the reply cannot be stored";
-/** The answer to `SESSION USE … PARALLEL` from a proxy whose version has no parallel groups. */
+/** The answer to `SESSION USE … PARALLEL` from a machine that runs no proxy yet. */
 const UNKNOWN_WORD = "ERR syntax error";
 const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
 
@@ -46,7 +45,7 @@ function receive(relay, reply) {
   const error = errorOf(reply);
   if (relay.reads.skipsReply && relay.state === ConnectionState.AWAITING_REPLIES) return onRenewal(relay, reply, error);
   if (error && triesAgain(relay, reply, error)) {
-    if (error.startsWith(NOT_STORED)) relay.reads.storing = Storing.REFUSED;
+    if (error.startsWith(NOT_STORED)) relay.reads.isRefused = true;
     noteTemporaryError(relay, error);
     return error;
   }
@@ -61,8 +60,6 @@ function receive(relay, reply) {
 function onConfirmation(relay, reply, count) {
   const command = relay.commands.at(relay.answered);
   relay.toClient.push(reply);
-  // After a change of the subscriptions, a proxy of version 0.4 or older needs `SESSION USE` again.
-  relay.isCounted = false;
   if (relay.subscriptions.confirm(command.frame, count)) {
     if (!command.isAnswered) relay.missing -= 1;
     relay.answered += 1;
@@ -76,7 +73,7 @@ function onConfirmation(relay, reply, count) {
 function onRenewal(relay, reply, error) {
   relay.reads.skipsReply = false;
   if (isTemporary(reply) || isNotSent(error)) return error;
-  if (error) relay.reads.storing = Storing.REFUSED;
+  if (error) relay.reads.isRefused = true;
   return undefined;
 }
 
@@ -84,15 +81,9 @@ function onRenewal(relay, reply, error) {
 function triesAgain(relay, reply, error) {
   if (relay.passesEverything) return false;
   if (!isNotSent(error)) return isTemporary(reply);
-  if (relay.state !== ConnectionState.AWAITING_REPLIES || relay.answered === relay.sent) return true;
-  const command = relay.commands.at(relay.answered);
-  // A proxy of version 0.2 still runs the later commands, so a retry of a write would change the order.
-  // Proxies of later versions answer with `CLUSTERDOWN`, and run nothing more. A transaction is always
-  // retried as a whole.
-  const isTransaction = relay.isQueueing || command.role === Role.MULTI;
-  if (relay.answered + 1 < relay.sent) return isTransaction || isRead(command.frame) || changesSettings(command);
+  const isLast = relay.state === ConnectionState.AWAITING_REPLIES && relay.answered + 1 === relay.sent;
   // This attempt has not reached a server.
-  if (relay.isCounted) command.sends -= 1;
+  if (isLast && relay.isCounted) relay.commands.at(relay.answered).sends -= 1;
   return true;
 }
 
@@ -118,12 +109,8 @@ function handle(relay, reply, error) {
       return onSessionOpen(relay, reply, error);
     case ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
       return NEEDS_ALL_GROUPS;
-    case ConnectionState.AWAITING_STORING:
-      relay.reads.tried(error);
-      relay.state = ConnectionState.AWAITING_SESSION_USE;
-      return undefined;
     case ConnectionState.AWAITING_SESSION_USE:
-      // Only another proxy can tell which parts of the unanswered commands have run.
+      // Only a proxy can tell which parts of the unanswered commands have run.
       if (relay.isParallel && !relay.reads.stores && error.startsWith(UNKNOWN_WORD)) return error;
       return onSessionUse(relay, reply, error);
     case ConnectionState.AWAITING_OUTCOME:
@@ -152,7 +139,7 @@ function onSessionOpen(relay, reply, error) {
     return;
   }
   relay.session = session;
-  relay.reads.storing = Storing.UNKNOWN;
+  relay.reads.isRefused = false;
   relay.latest = relay.latestElsewhere = relay.saved = 0;
 }
 
@@ -163,10 +150,9 @@ function onSessionUse(relay, reply, error) {
     relay.isBeginning = false;
     if (relay.watch === Watch.LOST) relay.watch = Watch.ACTIVE;
     relay.kept = 0;
-    if (relay.reads.stores) relay.reads.storing = Storing.ACCEPTED;
   } else if (relay.reads.stores && error.startsWith("ERR")) {
-    // The server or the proxy is older, or the upgrade is not finished. The relay asks again without `STORED`.
-    relay.reads.storing = Storing.REFUSED;
+    // The user may only read. The relay asks again without `STORED`.
+    relay.reads.isRefused = true;
     relay.reads.stores = relay.isCounted = false;
   } else if (!error.startsWith("SESSIONEXPIRED") || relay.latestElsewhere > 0 || hasPerhapsRun(relay)) {
     relay.answerNextWith(reply);

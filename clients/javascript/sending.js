@@ -3,7 +3,6 @@
 const { STOPPED, askForOutcome } = require("./crashes.js");
 const { encode } = require("./frames.js");
 const { beginListening } = require("./listening.js");
-const { Storing } = require("./read_order.js");
 const { line } = require("./reply.js");
 const { Role, isForRelay, isRead, unknownStart } = require("./request.js");
 const { ConnectionState, Watch } = require("./state.js");
@@ -86,8 +85,7 @@ function nextStep(relay) {
   if (mustLook) return whenQuiet(Step.ASK_FOR_LAST_ENTRY);
   const { reads } = relay;
   if (!isQuiet) return reads.holds(command) ? Step.WAIT : Step.SEND;
-  if (!reads.mustRenew(relay, command)) return Step.SEND;
-  return reads.storing === Storing.ACCEPTED || !reads.isWanted(relay) ? Step.RENEW : Step.ASK_FOR_SESSION;
+  return reads.mustRenew(relay, command) ? Step.RENEW : Step.SEND;
 }
 
 /**
@@ -150,10 +148,6 @@ function askForSession(relay) {
     return;
   }
   relay.state = ConnectionState.AWAITING_SESSION_USE;
-  if (relay.reads.mustTry(relay)) {
-    relay.toServer.push(sessionUse(relay, true));
-    relay.state = ConnectionState.AWAITING_STORING;
-  }
   useSession(relay);
 }
 
@@ -171,15 +165,12 @@ function renew(relay) {
 /** Sends `SESSION USE` for the next command. */
 function useSession(relay) {
   relay.reads.stores = relay.reads.isWanted(relay);
-  relay.toServer.push(sessionUse(relay, relay.reads.stores));
-}
-
-function sessionUse(relay, storesReads) {
   const first = relay.commands.at(relay.sent)?.number || relay.latest + 1;
   const options = relay.watch === Watch.LOST ? ["WATCHED"] : [];
-  if (storesReads) options.push("STORED");
+  if (relay.reads.stores) options.push("STORED");
   if (relay.isParallel) options.push("PARALLEL");
-  return encode(["SESSION", "USE", relay.session, first, Math.max(relay.latest, relay.latestElsewhere), ...options]);
+  const latest = Math.max(relay.latest, relay.latestElsewhere);
+  relay.toServer.push(encode(["SESSION", "USE", relay.session, first, latest, ...options]));
 }
 
 function askForLastEntry(relay) {

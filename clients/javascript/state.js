@@ -18,11 +18,6 @@ const ConnectionState = {
    * leaves the server.
    */
   AWAITING_PARTIAL_SESSION_CLOSE: "awaiting partial session close",
-  /**
-   * The reply to a `SESSION USE … STORED` that only finds out whether the server accepts `STORED`. The
-   * `SESSION USE` that counts is already sent.
-   */
-  AWAITING_STORING: "awaiting storing",
   /** The reply to `SESSION USE`. */
   AWAITING_SESSION_USE: "awaiting session use",
   /** The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`. */

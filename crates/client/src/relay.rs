@@ -48,9 +48,7 @@
 //!   ├─ finds an old session ─ SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │
 //!   │                                                  ▼ reply                              │
 //!   ├─ finds no session (3) ─ SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
-//!   ├─ needs counting (1) ─── … STORED, then USE ──► AwaitingStoring                        │
-//!   │                      │                           ▼ reply                              │
-//!   │                      └─ SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
+//!   ├─ needs counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
 //!   ├─ is XREAD BLOCK … $ ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤
 //!   ├─ was stopped (2) ────── one or two probes ───► AwaitingOutcome ────── last reply ─────┤
 //!   └─ listens (4) ────────── that command ────────► AwaitingMessages ───── refused ────────┘
@@ -58,8 +56,7 @@
 //!
 //! 1. The server does not yet count the commands on this connection. `SESSION USE` is also repeated after an
 //!    idle period, to let the server forget its stored replies, and to begin or end the storing of reads.
-//!    Only in the last case may the next command follow at once. That requires that the server has accepted
-//!    `STORED` before, so the relay tries the option when it begins to use a session on a connection.
+//!    Only in the last case may the next command follow at once.
 //! 2. Two servers have crashed during the command, so it is not sent to a third.
 //! 3. A relay with a pool first waits in `AwaitingPool` until its caller offers a spare session, or none.
 //! 4. `MONITOR`, or a `SESSION USE` of the client.

@@ -68,7 +68,8 @@ impl Cluster {
                 Replica::new(config, identity, KnownBoots::default(), log, None, cluster.now());
             let greeting =
                 |other| Event::Greeted(Greeted::simulated(id(other), Incarnation(other), LEVEL_MAX));
-            replica.step(cluster.now(), &mut (1..=SERVERS).map(greeting).collect());
+            // A greeting causes no actions before the founding.
+            _ = replica.step(cluster.now(), &mut (1..=SERVERS).map(greeting).collect());
             let (disk, frames, requests) = (VecDeque::new(), Vec::new(), Vec::new());
             cluster.servers.push(Server {
                 replica,

@@ -73,8 +73,6 @@ pub(crate) struct Session {
     renewable: GroupSet,
     /// The client has asked with `STORED` that the session stores the replies to its reads.
     pub(crate) stores_reads: bool,
-    /// The groups whose connections have accepted `STORED`. A group refuses it until its upgrade is finished.
-    storing: GroupSet,
 }
 
 impl Session {
@@ -100,7 +98,6 @@ impl Session {
             halt: None,
             renewable: GroupSet::default(),
             stores_reads,
-            storing: GroupSet::default(),
         })
     }
 
@@ -110,7 +107,6 @@ impl Session {
         if self.id != before.id || self.first <= self.latest.max(before.first - 1) {
             return;
         }
-        self.storing = before.storing;
         if !self.is_parallel && !self.stores_reads && !before.stores_reads {
             return;
         }
@@ -124,9 +120,7 @@ impl Session {
     /// Whether this group needs `SESSION USE`, but the next command need not wait for the reply. Even if the
     /// group refused, its connection would still be in this session.
     pub(crate) fn can_renew(&self, group: u8) -> bool {
-        self.renewable.contains(group)
-            && self.counted[usize::from(group - 1)].is_none()
-            && (!self.stores_reads || self.storing.contains(group))
+        self.renewable.contains(group) && self.counted[usize::from(group - 1)].is_none()
     }
 
     /// Records that this group has received `SESSION USE` again. The next command gets a `SESSION AT` in any
@@ -159,7 +153,6 @@ impl Session {
     /// Records that this group has accepted `SESSION USE`.
     pub(crate) fn continues_in(&mut self, group: u8) {
         self.counted[usize::from(group - 1)] = Some(self.first);
-        self.storing.set(group, self.stores_reads || self.storing.contains(group));
     }
 
     /// Whether this group has received a command since the client's last `SESSION USE`.
@@ -171,7 +164,6 @@ impl Session {
     pub(crate) fn forget_connection(&mut self, group: u8) {
         self.counted[usize::from(group - 1)] = None;
         self.renewable.set(group, false);
-        self.storing.set(group, false);
     }
 
     /// Counts a command that is sent to this group, as the group's server does.

@@ -40,8 +40,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_frontend::{Client as State, ClientRequest, Exec, Then};
+use quorate_keyspace::Flags;
 pub(crate) use quorate_keyspace::commands::is_word;
-use quorate_keyspace::{Flags, Spec};
 use quorate_replica::command::Operation;
 use quorate_replica::machine::users::Users;
 use quorate_resp::{Encoder, Protocol};

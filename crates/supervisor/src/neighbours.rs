@@ -20,7 +20,6 @@ use tracing::{info, warn};
 
 use crate::orders;
 use crate::protocol::{Connection, MachineReport, Reply, Request};
-use crate::succession;
 use crate::supervisor::Supervisor;
 
 /// Time between two exchanges with one machine.

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from .effect import NEVER_STORED, Effect, by_effect, effect_of
 from .frames import is_special, texts
 from .request import Command, Role, role_of
-from .state import ClientTransaction, RelayState, Storing
+from .state import ClientTransaction, RelayState
 
 # For how many milliseconds a client counts as mixing after it has sent a write behind an unanswered
 # read.
@@ -117,17 +117,7 @@ def wants_storing(relay: RelayState) -> bool:
 
 def _may_store(relay: RelayState) -> bool:
     """In a saved session, another process must be able to count in the same way."""
-    return not (
-        relay.storing is Storing.REFUSED or relay.is_impatient or relay.caches or relay.is_saved
-    )
-
-
-def must_try_storing(relay: RelayState) -> bool:
-    """Whether the relay must find out whether the server accepts `STORED`, although it needs no
-    stored reads yet. The relay waits for `SESSION USE` now in any case, and a later pipeline then
-    need not wait.
-    """
-    return relay.storing is Storing.UNKNOWN and _may_store(relay) and not wants_storing(relay)
+    return not (relay.is_storing_refused or relay.is_impatient or relay.caches or relay.is_saved)
 
 
 def must_renew(relay: RelayState, command: Command) -> bool:

@@ -23,7 +23,7 @@ from .reply import (
 )
 from .request import Command, Role
 from .sending import forget_session, send
-from .state import ClientTransaction, ConnectionState, RelayState, Storing, Watch
+from .state import ClientTransaction, ConnectionState, RelayState, Watch
 from .subscriptions import awaits_confirmation, confirm, is_message
 from .timeouts import begin_next_timeout, try_earlier_timeout
 
@@ -49,7 +49,7 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
         return _on_renewal(relay, reply, count, error)
     if error is not None and _tries_again(relay, error):
         if error.startswith(NOT_STORED):
-            relay.storing = Storing.REFUSED
+            relay.is_storing_refused = True
         note_temporary_error(relay, error)
         return error
     while count > 1 and relay.state is not ConnectionState.AWAITING_REPLIES:
@@ -74,8 +74,6 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
         _on_session_open(relay, reply, error)
     elif relay.state is ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
         return NEEDS_ALL_GROUPS
-    elif relay.state is ConnectionState.AWAITING_STORING:
-        _on_trial_of_storing(relay, error)
     elif relay.state is ConnectionState.AWAITING_SESSION_USE:
         reason = _on_session_use(relay, reply, error)
     elif relay.state is ConnectionState.AWAITING_LAST_ENTRY:
@@ -118,7 +116,7 @@ def _on_renewal(relay: RelayState, reply: bytes, count: int, error: bytes | None
     if error is not None and error.startswith((*TEMPORARY, NOT_SENT)):
         return error
     if error is not None:
-        relay.storing = Storing.REFUSED
+        relay.is_storing_refused = True
     return receive(relay, split_replies(reply, 1)[1], count - 1) if count > 1 else None
 
 
@@ -130,15 +128,10 @@ def _tries_again(relay: RelayState, error: bytes) -> bool:
         error.startswith(NOT_SENT)
         and relay.state is ConnectionState.AWAITING_REPLIES
         and relay.answered < relay.sent
+        and relay.is_counted
     ):
         command = _next_to_answer(relay)
-        if relay.answered + 1 < relay.sent:
-            # A proxy of version 0.2 still runs the later commands, so a retry of a write would
-            # change the order. Proxies of later versions answer with `CLUSTERDOWN`, and run nothing
-            # more. A transaction is always retried as a whole.
-            is_transaction = relay.is_queueing or command.role is Role.MULTI
-            return is_transaction or command.only_reads or command.changes_settings
-        if relay.is_counted:
+        if relay.answered + 1 == relay.sent:
             # This attempt has not reached a server.
             command.sends -= 1
     return True
@@ -167,16 +160,7 @@ def _on_session_open(relay: RelayState, reply: bytes, error: bytes | None) -> No
         relay.to_server.append(encoded(b"SESSION", b"CLOSE", session))
         relay.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE
     else:
-        relay.session, relay.latest, relay.storing = session, 0, Storing.UNKNOWN
-
-
-def _on_trial_of_storing(relay: RelayState, error: bytes | None) -> None:
-    """Other errors than `ERR` concern the session, and the next reply repeats them."""
-    relay.state = ConnectionState.AWAITING_SESSION_USE
-    if error is None:
-        relay.storing = Storing.ACCEPTED
-    elif error.startswith(b"ERR"):
-        relay.storing = Storing.REFUSED
+        relay.session, relay.latest, relay.is_storing_refused = session, 0, False
 
 
 def _on_session_use(relay: RelayState, reply: bytes, error: bytes | None) -> bytes | None:
@@ -186,14 +170,11 @@ def _on_session_use(relay: RelayState, reply: bytes, error: bytes | None) -> byt
         if relay.watch is Watch.LOST:
             relay.watch = Watch.ACTIVE
         relay.is_beginning = False
-        if relay.stores_reads:
-            relay.storing = Storing.ACCEPTED
     elif relay.stores_reads and error.startswith(b"ERR"):
-        # The server or the proxy is older, or the upgrade is not finished. The relay asks again
-        # without `STORED`.
-        relay.storing, relay.stores_reads, relay.is_counted = Storing.REFUSED, False, False
+        # The user may only read. The relay asks again without `STORED`.
+        relay.is_storing_refused, relay.stores_reads, relay.is_counted = True, False, False
     elif relay.is_parallel and error.startswith(UNKNOWN_WORD):
-        # Only another proxy can tell which parts of the unanswered commands have run.
+        # Only a proxy can tell which parts of the unanswered commands have run.
         return error
     elif not error.startswith(b"SESSIONEXPIRED") or _has_perhaps_run(relay, relay.sent):
         _answer_next_with(relay, reply)

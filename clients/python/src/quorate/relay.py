@@ -31,7 +31,7 @@ from .received import divide, may_have_run, receive
 from .reply import FORGET, NoReply
 from .request import REFUSALS, Command, Role, role_of
 from .sending import forget_session, send, send_next
-from .state import ClientTransaction, ConnectionState, RelayState, ReplyMode, Storing, Watch
+from .state import ClientTransaction, ConnectionState, RelayState, ReplyMode, Watch
 from .subscriptions import lose_subscriptions
 from .timeouts import shorten_timeout, timeout_of
 
@@ -283,8 +283,6 @@ class Relay(RelayState):
         self.stores_reads &= bool(self.commands and self.commands[0].number)
         self.skips_reply = self.awaits_acknowledgement = False
         shorten_timeout(self)
-        if self.storing is Storing.ACCEPTED:
-            self.storing = Storing.UNKNOWN
         self.setup_replies_missing = len(commands)
         self.state = (
             ConnectionState.AWAITING_SETUP if commands else ConnectionState.AWAITING_REPLIES

@@ -20,7 +20,7 @@ NEVER_RUN = b"SESSIONEXPIRED nothing has run from this command on"
 OVERTAKEN = b"SESSIONEXPIRED later commands may have run"
 # A server's error for a read that it cannot store. No later command has run.
 NOT_STORED = b"TRYAGAIN the reply cannot be stored"
-# The answer to `SESSION USE … PARALLEL` from a proxy whose version has no parallel groups.
+# The answer to `SESSION USE … PARALLEL` from a machine that runs no proxy yet.
 UNKNOWN_WORD = b"ERR syntax error"
 REFUSED_LOGIN = (b"WRONGPASS", b"NOAUTH", b"NOPERM")
 # The client caches keys and may have missed invalidations, so it must empty its cache.

@@ -10,13 +10,12 @@ from .listening import begin_listening
 from .read_order import (
     must_renew,
     must_stop_storing,
-    must_try_storing,
     note_sent,
     waits_for_reads,
     wants_storing,
 )
 from .request import FOR_RELAY, Command, Role, Settings
-from .state import ConnectionState, RelayState, Storing, Watch
+from .state import ConnectionState, RelayState, Watch
 from .subscriptions import forget_subscriptions
 
 # The TTL of a session that another process may continue: one day.
@@ -90,8 +89,10 @@ def send(relay: RelayState) -> None:
                     relay.kept += 1
                     relay.state = ConnectionState.AWAITING_LAST_ENTRY
                 return
-        if relay.is_counted and not _keeps_order(relay, command, is_quiet):
+        if relay.is_counted and not is_quiet and waits_for_reads(relay, command):
             return
+        if relay.is_counted and is_quiet and must_renew(relay, command):
+            _renew(relay)
         send_next(relay, command)
 
 
@@ -111,21 +112,13 @@ def waits_behind(relay: RelayState, previous: Command, command: Command) -> bool
     )
 
 
-def _keeps_order(relay: RelayState, command: Command, is_quiet: bool) -> bool:
-    """Whether the command may be sent now. Begins or ends the storing of reads first."""
-    if not is_quiet:
-        return not waits_for_reads(relay, command)
-    if not must_renew(relay, command):
-        return True
-    if relay.storing is not Storing.ACCEPTED and wants_storing(relay):
-        _ask_for_session(relay)
-        return False
+def _renew(relay: RelayState) -> None:
+    """Begins or ends the storing of reads, without waiting for the reply."""
     # If the server refuses `SESSION USE`, it counts that command. With one number left out, the
     # next command gets the same number in both cases.
     relay.latest += 1
     _use_session(relay)
     relay.kept, relay.skips_reply = 0, True
-    return True
 
 
 def _needs_session(relay: RelayState, command: Command) -> bool:
@@ -195,29 +188,23 @@ def _ask_for_session(relay: RelayState) -> None:
         relay.state, relay.session_since_ms = ConnectionState.AWAITING_SESSION_OPEN, relay.now_ms
         return
     relay.state = ConnectionState.AWAITING_SESSION_USE
-    if must_try_storing(relay):
-        relay.to_server.append(_session_use(relay, stores_reads=True))
-        relay.state = ConnectionState.AWAITING_STORING
     _use_session(relay)
 
 
 def _use_session(relay: RelayState) -> None:
     """Sends `SESSION USE` for the next command."""
     relay.stores_reads = wants_storing(relay)
-    relay.to_server.append(_session_use(relay, relay.stores_reads))
-
-
-def _session_use(relay: RelayState, stores_reads: bool) -> bytes:
     number = relay.commands[relay.sent].number if relay.sent < len(relay.commands) else 0
     first = number or relay.latest + 1
     latest = max(relay.latest, relay.latest_elsewhere)
     options = [b"WATCHED"] if relay.watch is Watch.LOST else []
-    if stores_reads:
+    if relay.stores_reads:
         options.append(b"STORED")
     if relay.is_parallel:
         options.append(b"PARALLEL")
     session = relay.session or b""
-    return encoded(b"SESSION", b"USE", session, b"%d" % first, b"%d" % latest, *options)
+    words = b"SESSION", b"USE", session, b"%d" % first, b"%d" % latest
+    relay.to_server.append(encoded(*words, *options))
 
 
 def forget_session(relay: RelayState) -> None:

@@ -40,9 +40,6 @@ class ConnectionState(Enum):
     # because that group is down. A session that the application saves for a restart needs all
     # groups, so the relay then leaves the server.
     AWAITING_PARTIAL_SESSION_CLOSE = auto()
-    # The reply to a `SESSION USE … STORED` that only finds out whether the server accepts `STORED`.
-    # The `SESSION USE` that counts is already sent.
-    AWAITING_STORING = auto()
     # The reply to `SESSION USE`.
     AWAITING_SESSION_USE = auto()
     # The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`.
@@ -88,16 +85,6 @@ class ReplyMode(Enum):
     OFF = b"off"
     # The client wants no reply to its next command only.
     SKIP = b"skip"
-
-
-class Storing(Enum):
-    """Whether the server accepts `SESSION USE … STORED`."""
-
-    # No server has answered that on this connection, so the relay must wait for the answer.
-    UNKNOWN = auto()
-    ACCEPTED = auto()
-    # A server has refused `STORED` or a read. The relay asks again in its next session.
-    REFUSED = auto()
 
 
 class Probe(Enum):
@@ -196,7 +183,8 @@ class RelayState:
         # The latest `PING` with which the relay has tested its connection.
         self.own_ping: Command | None = None
         # The remaining fields belong to `read_order`.
-        self.storing = Storing.UNKNOWN
+        # A server has refused `STORED` or a read. The relay asks again in its next session.
+        self.is_storing_refused = False
         # The last `SESSION USE` had `STORED`.
         self.stores_reads = False
         # The next reply answers a `SESSION USE` for which the relay has not waited.

@@ -50,8 +50,6 @@ def confirm(relay: RelayState, count: int) -> bool:
         left = relay.sharded_channels = max(count, 0)
     relay.is_subscribed = relay.channels + relay.patterns + relay.sharded_channels > 0
     relay.confirmations += 1
-    # After a change of the subscriptions, a proxy of version 0.4 or older needs `SESSION USE` again.
-    relay.is_counted = False
     # A command without names ends all subscriptions of its kind.
     is_complete = relay.confirmations == len(names) if names else left == 0
     if is_complete:

@@ -56,7 +56,6 @@ impl Relay {
             | ConnectionState::AwaitingSessionClose
             | ConnectionState::AwaitingPool
             | ConnectionState::AwaitingSessionOpen
-            | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
             | ConnectionState::AwaitingLastEntry
             | ConnectionState::AwaitingOutcome(_) => 0..0,

@@ -24,22 +24,12 @@ pub(super) const RETRY_MS_MIN: u64 = 1_000;
 /// A server's error for a read that it cannot store. No later command has run.
 const NOT_STORED: &[u8] = b"TRYAGAIN the reply cannot be stored";
 
-/// Whether the server accepts `STORED`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Storing {
-    /// No server has answered that on this connection, so the relay must wait for the answer.
-    #[default]
-    Unknown,
-    Accepted,
-    /// A server has refused `STORED` or a read. The relay asks again in its next session.
-    Refused,
-}
-
 /// What the relay knows about the reads of its client.
 #[derive(Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct ReadOrder {
-    pub(super) storing: Storing,
+    /// A server has refused `STORED` or a read. The relay asks again in its next session.
+    pub(super) is_refused: bool,
     /// The last `SESSION USE` had `STORED`.
     pub(super) stores: bool,
     /// The next reply answers a `SESSION USE` for which the relay has not waited.
@@ -109,13 +99,7 @@ impl Relay {
     }
 
     fn may_store(&self) -> bool {
-        self.reads.storing != Storing::Refused && !self.reads.is_impatient && !self.caches()
-    }
-
-    /// Whether the relay must find out whether the server accepts `STORED`, although it needs no stored reads
-    /// yet. The relay waits for `SESSION USE` now in any case, and a later pipeline then need not wait.
-    pub(super) fn must_try_storing(&self) -> bool {
-        self.reads.storing == Storing::Unknown && self.may_store() && !self.wants_storing()
+        !self.reads.is_refused && !self.reads.is_impatient && !self.caches()
     }
 
     /// Whether another `SESSION USE` must precede the next command. Nothing is in flight.
@@ -127,12 +111,8 @@ impl Relay {
             && (wants != self.reads.stores || wants && self.kept >= KEPT_READS_MAX)
     }
 
-    /// Whether the next command can follow that `SESSION USE` without waiting for its reply.
-    pub(super) fn can_renew_at_once(&self) -> bool {
-        self.reads.storing == Storing::Accepted || !self.wants_storing()
-    }
-
-    /// Sends `SESSION USE`, and the next command right behind it.
+    /// Sends `SESSION USE`, and the next command right behind it. Only the session of a user who may only read
+    /// refuses `STORED`, and no write can overtake a read in that session.
     pub(super) fn renew<R>(&mut self, out: &mut Output<R>) {
         // If the server refuses `SESSION USE`, it counts that command. With one number left out, the next
         // command gets the same number in both cases.
@@ -149,7 +129,7 @@ impl Relay {
         if Self::is_temporary(error) || error.starts_with(UNSENT.as_bytes()) {
             return Err(Leave(bytes::Bytes::copy_from_slice(error)));
         }
-        self.reads.storing = Storing::Refused;
+        self.reads.is_refused = true;
         Ok(())
     }
 }
@@ -159,9 +139,6 @@ impl ReadOrder {
     pub(super) fn connected(&mut self, is_retry: bool) {
         self.stores &= is_retry;
         self.skips_reply = false;
-        if self.storing == Storing::Accepted {
-            self.storing = Storing::Unknown;
-        }
     }
 
     /// Records that a command with a number is sent. `is_first` says that nothing else is in flight.
@@ -175,20 +152,8 @@ impl ReadOrder {
         self.has_unstored = self.has_unstored && !is_first || is_unstored;
     }
 
-    /// Records the answer to a trial of `STORED`. Other errors than `ERR` concern the session, and the next
-    /// reply repeats them.
-    pub(super) fn tried(&mut self, error: Option<&[u8]>) {
-        match error {
-            None => self.storing = Storing::Accepted,
-            Some(error) if error.starts_with(b"ERR") => self.storing = Storing::Refused,
-            Some(_) => {}
-        }
-    }
-
     /// Looks at an error after which the relay retries.
     pub(super) fn note(&mut self, error: &[u8]) {
-        if error.starts_with(NOT_STORED) {
-            self.storing = Storing::Refused;
-        }
+        self.is_refused |= error.starts_with(NOT_STORED);
     }
 }

@@ -14,7 +14,6 @@ use bytes::Bytes;
 
 use super::crashes::STOPPED;
 use super::effect::Effect;
-use super::read_order::Storing;
 use super::reply::Reply;
 use super::request::{Request, Role};
 use super::state::{ClientTransaction, ConnectionState, Watch};
@@ -25,7 +24,7 @@ const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
 /// A proxy's error if the session has ended in the command's group, after later commands have gone to other
 /// groups. In a new session, those commands would run again.
 const OVERTAKEN: &[u8] = b"SESSIONEXPIRED later commands may have run";
-/// The answer to `SESSION USE … PARALLEL` from a proxy whose version has no parallel groups.
+/// The answer to `SESSION USE … PARALLEL` from a machine that runs no proxy yet.
 const UNKNOWN_WORD: &[u8] = b"ERR syntax error";
 
 impl Relay {
@@ -110,10 +109,6 @@ impl Relay {
                 (self.replaced, self.state) = (None, ConnectionState::AwaitingSessionOpen);
             }
             ConnectionState::AwaitingSessionOpen => self.on_session_open(reply, out),
-            ConnectionState::AwaitingStoring => {
-                self.reads.tried(reply.error());
-                self.state = ConnectionState::AwaitingSessionUse;
-            }
             ConnectionState::AwaitingSessionUse => self.on_session_use(reply, out)?,
             ConnectionState::AwaitingLastEntry => {
                 self.commands[self.sent].request.start_after(&reply);
@@ -134,22 +129,7 @@ impl Relay {
 
     /// Whether the relay retries the command that gets this error.
     fn tries_again(&self, error: &[u8]) -> bool {
-        let is_unsent = error.starts_with(UNSENT.as_bytes());
-        !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
-    }
-
-    /// Whether the next reply belongs to a write after which more commands were sent. A proxy of version 0.2
-    /// runs those commands after answering with [`UNSENT`], so a retry of the write would change the order.
-    /// Proxies of later versions answer with `CLUSTERDOWN`, and run nothing more.
-    fn may_be_overtaken(&self) -> bool {
-        // A transaction is always retried, because its other commands must not run without this one.
-        let is_write = |request: &Request| {
-            !request.is_read() && !request.changes_settings() && request.role != Role::Multi
-        };
-        self.state == ConnectionState::AwaitingReplies
-            && !self.is_queueing
-            && self.answered + 1 < self.sent
-            && is_write(&self.commands[self.answered].request)
+        !self.is_listening() && (Self::is_temporary(error) || error.starts_with(UNSENT.as_bytes()))
     }
 
     fn on_session_open<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
@@ -157,7 +137,7 @@ impl Relay {
         if let Some(session) = reply.text() {
             // The id is copied, because a slice would keep the whole input in memory.
             self.session = Some(Bytes::copy_from_slice(&session));
-            (self.latest, self.reads.storing) = (0, Storing::Unknown);
+            (self.latest, self.reads.is_refused) = (0, false);
         } else {
             // Without a session, the command is not sent. The client gets this error as the answer.
             self.answer_next_with(reply, out);
@@ -172,16 +152,12 @@ impl Relay {
                 if self.watch == Watch::Lost {
                     self.watch = Watch::Active;
                 }
-                if self.reads.stores {
-                    self.reads.storing = Storing::Accepted;
-                }
             }
-            // The server or the proxy is older, or the upgrade is not finished. The relay asks again without
-            // `STORED`.
+            // The user may only read. The relay asks again without `STORED`.
             Some(error) if self.reads.stores && error.starts_with(b"ERR") => {
-                (self.reads.storing, self.reads.stores, self.is_counted) = (Storing::Refused, false, false);
+                (self.reads.is_refused, self.reads.stores, self.is_counted) = (true, false, false);
             }
-            // Only another proxy can tell which parts of the unanswered commands have run.
+            // Only a proxy can tell which parts of the unanswered commands have run.
             Some(error) if self.is_parallel() && error.starts_with(UNKNOWN_WORD) => {
                 return Err(Leave(Bytes::copy_from_slice(error)));
             }

@@ -83,7 +83,7 @@ impl Relay {
         } else if !is_quiet && self.waits_for_reads(command) {
             Step::Wait
         } else if is_quiet && self.must_renew() {
-            if self.can_renew_at_once() { Step::Renew } else { Step::AskForSession }
+            Step::Renew
         } else {
             Step::Send
         }
@@ -133,10 +133,6 @@ impl Relay {
             return self.open_session(out);
         }
         self.state = ConnectionState::AwaitingSessionUse;
-        if self.must_try_storing() {
-            self.encode_session_use(true, out);
-            self.state = ConnectionState::AwaitingStoring;
-        }
         self.use_session(out);
     }
 
@@ -148,10 +144,6 @@ impl Relay {
     /// Sends `SESSION USE` for the next command.
     pub(super) fn use_session<R>(&mut self, out: &mut Output<R>) {
         self.reads.stores = self.wants_storing();
-        self.encode_session_use(self.reads.stores, out);
-    }
-
-    fn encode_session_use<R>(&self, stores_reads: bool, out: &mut Output<R>) {
         let session = self.session.as_deref().unwrap_or_default();
         let numbered =
             self.commands.get(self.sent).map(|command| command.number).filter(|number| *number > 0);
@@ -161,7 +153,7 @@ impl Relay {
         if self.watch == Watch::Lost {
             words.push(b"WATCHED");
         }
-        if stores_reads {
+        if self.reads.stores {
             words.push(b"STORED");
         }
         if self.is_parallel() {

@@ -4,7 +4,6 @@
 //! A relay with a pool asks its caller before it opens a session. The caller gives each session that a relay
 //! has released to a later relay with the same login, or closes it.
 
-use super::read_order::Storing;
 use super::reply::Reply;
 use super::state::ConnectionState;
 use super::{Output, Relay, ReleasedSession};
@@ -39,7 +38,7 @@ impl Relay {
         assert!(self.wants_session(), "the relay has not asked for a session");
         let Some(spare) = spare else { return self.open_session(out) };
         self.continue_session_from((spare.id.clone(), spare.latest()), spare.since_ms);
-        self.reads.storing = Storing::Unknown;
+        self.reads.is_refused = false;
         self.state = ConnectionState::AwaitingReplies;
         self.send(out);
     }

@@ -16,9 +16,6 @@ pub(super) enum ConnectionState {
     AwaitingPool,
     /// The reply to `SESSION OPEN`.
     AwaitingSessionOpen,
-    /// The reply to a `SESSION USE … STORED` that only finds out whether the server accepts `STORED`. The
-    /// `SESSION USE` that counts is already sent.
-    AwaitingStoring,
     /// The reply to `SESSION USE`.
     AwaitingSessionUse,
     /// The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`.

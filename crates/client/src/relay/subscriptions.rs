@@ -71,8 +71,6 @@ impl Relay {
         own.confirmations += 1;
         // A command without names ends all subscriptions of its kind.
         let is_complete = if names == 0 { *left == 0 } else { own.confirmations == names };
-        // After a change of the subscriptions, a proxy of version 0.4 or older needs `SESSION USE` again.
-        self.is_counted = false;
         out.client.push(Answer::Reply(reply));
         if is_complete {
             self.subscriptions.confirmations = 0;

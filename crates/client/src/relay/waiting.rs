@@ -17,7 +17,6 @@ impl Relay {
             | ConnectionState::AwaitingSessionClose
             | ConnectionState::AwaitingPool
             | ConnectionState::AwaitingSessionOpen
-            | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
             | ConnectionState::AwaitingLastEntry
             | ConnectionState::AwaitingOutcome(_) => false,
@@ -44,7 +43,6 @@ impl Relay {
             | ConnectionState::AwaitingSessionClose
             | ConnectionState::AwaitingPool
             | ConnectionState::AwaitingSessionOpen
-            | ConnectionState::AwaitingStoring
             | ConnectionState::AwaitingSessionUse
             | ConnectionState::AwaitingLastEntry
             | ConnectionState::AwaitingOutcome(_) => true,

@@ -169,13 +169,13 @@ impl Connection {
                 let offer = if cluster.opened.is_multiple_of(3) { OFFER } else { "" };
                 return bulk(&format!("s{}{offer}", cluster.opened));
             }
-            // A server of version 0.3.
+            // A user who may only read.
             ["session", "use", ..]
                 if texts.contains(&"stored") && self.number.is_none() && dice.percent(10) =>
             {
-                return "-ERR syntax error^".to_owned();
+                return "-ERR the session of a user who may only read stores no replies^".to_owned();
             }
-            // A proxy of version 0.2.
+            // A machine that runs no proxy yet.
             ["session", "use", .., "parallel"] if dice.percent(10) => return "-ERR syntax error^".to_owned(),
             // Only a proxy notices an expired session as early as `SESSION USE`.
             ["session", _, id, ..] if cluster.has_ended(id) && dice.percent(50) => return EXPIRED.to_owned(),

@@ -6,12 +6,12 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use quorate_client::pipeline::Pipeline;
 use quorate_keyspace::long_strings::STRING_BYTES_MAX;
-use quorate_keyspace::{ErrorText, GroupReply, Placement, Sharding, dump};
+use quorate_keyspace::{GroupReply, Placement, Sharding, dump};
 use quorate_resp::{Frame, encode_command};
 
+use crate::Target;
 use crate::error_reply::ErrorReply;
 use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
-use crate::{Target, complain};
 
 /// The most bytes of one encoded reply. The longest string fits, and no `DUMP` returns more.
 const REPLY_BYTES_MAX: usize = STRING_BYTES_MAX as usize + (1 << 10);

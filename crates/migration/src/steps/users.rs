@@ -16,7 +16,6 @@ use quorate_resp::Frame;
 use super::live_migration::LiveMigration;
 use crate::cluster::writer::Writer;
 use crate::error_reply::Overtaken;
-use crate::server_connection::Info;
 use crate::source::server::{Questions, Source, text};
 use crate::{LOGIN, complain, print};
 

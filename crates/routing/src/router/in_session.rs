@@ -217,7 +217,7 @@ impl Router {
     pub(super) fn used(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         let stores_reads = self.session.as_ref().is_some_and(|session| session.stores_reads);
         if stores_reads && reply.starts_with(b"-ERR") && !is_unsent(&reply) {
-            // The group runs an older version, or its upgrade is not finished.
+            // The user may only read, and the session of such users stores no replies.
             self.cannot_use(group, error(NOT_STORED), out);
         } else if is_error(&reply) {
             self.cannot_use(group, reply, out);

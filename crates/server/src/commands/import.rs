@@ -8,7 +8,7 @@ use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::migrations::{MigrationStep, RunName, TEXT_BYTES_MAX, UserCopy};
 use quorate_replica::machine::users::DEFAULT_USER;
 
-use super::{Call, CommandError, Outcome, acl, identity, integer, is_word, table};
+use super::{Call, CommandError, Outcome, acl, identity, is_word, table};
 
 /// `IMPORT MOVE` has this word instead of the name of the next phase when a migration ends.
 const END: &str = "end";

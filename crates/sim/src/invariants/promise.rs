@@ -10,14 +10,16 @@ use crate::world::network::HostIndex;
 
 pub fn check(host: HostIndex, ledger: &HostLedger, envelope: &PeerEnvelope) -> Result<(), Violation> {
     let PeerMessage::Raft(Message { term, body }) = &envelope.message else { return Ok(()) };
+    // This request only makes a leader step down. No server with a log can grant it.
+    if matches!(body, Body::Vote { last: Position::ZERO, is_transfer: true }) {
+        return Ok(());
+    }
     let durable = ledger.durable_hard_state;
     let broken = match body {
         Body::VoteReply { granted: true } => {
             let stands = durable.term > *term || durable.term == *term && durable.vote == Some(envelope.to);
             (!stands).then(|| format!("a vote in term {term} for {}", envelope.to))
         }
-        // This request only makes a leader step down. No server with a log can grant it.
-        Body::Vote { last: Position::ZERO, is_transfer: true } => None,
         Body::Vote { .. } => {
             let stands = durable.term > *term || durable.term == *term && durable.vote == Some(envelope.from);
             (!stands).then(|| format!("a vote for itself in term {term}"))

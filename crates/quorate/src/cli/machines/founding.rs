@@ -8,7 +8,7 @@ use quorate_layout::COPIES;
 use quorate_layout::founding::{may_found_empty, place};
 use quorate_supervisor::diagnosis::Diagnosis;
 use quorate_supervisor::own::in_group;
-use quorate_supervisor::protocol::{Founders, MachineReport, Request};
+use quorate_supervisor::protocol::{Founders, Request};
 use quorate_supervisor::view::View;
 
 use super::MachinesArgs;

@@ -1,9 +1,9 @@
 //! A new cluster ends at the newest format level, whenever its servers are stopped.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use quorate_harness::{Cluster, Server, eventually, ok};
+use quorate_harness::{Cluster, Server, eventually, ok, wait_until};
 use quorate_keyspace::levels::LEVEL_MAX;
 
 /// Three servers need less than this time from their start to their founding entry, unless an election fails.
@@ -31,7 +31,7 @@ fn a_founding_that_was_interrupted_waits_for_all_servers() {
     // Two servers of three cannot elect a leader before they are members, and then need 250 ms.
     let is_member = |server: &Server| server.log().contains("is a member of cluster");
     let mut cluster = interrupted(|cluster| {
-        eventually("three members", || cluster.servers.iter().flatten().all(is_member))
+        eventually("three members", || cluster.servers.iter().flatten().all(is_member));
     });
     cluster.restart(0);
     cluster.restart(1);
@@ -49,7 +49,8 @@ fn a_founding_that_was_interrupted_waits_for_all_servers() {
 fn servers_that_are_killed_at_200_instants_of_their_founding_end_at_the_newest_level() {
     let found = |seed| {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut pause = || thread::sleep(Duration::from_micros(random.u64(..FOUNDING_MS * 1_000)));
+        let mut pause =
+            || wait_until(Instant::now() + Duration::from_micros(random.u64(..FOUNDING_MS * 1_000)));
         let mut cluster = interrupted(|_| pause());
         cluster.restart(0);
         cluster.restart(1);
