@@ -69,8 +69,7 @@ impl GroupWaits {
         let due = self.sample.lock().unwrap_or_else(PoisonError::into_inner).judge(self.metrics.waits(), now);
         if let Some(percent) = due {
             let advice = if self.has_setting {
-                "These clients have sessions that do not use parallel-groups: upgrade Quorate's client libraries, and \
-                 run `quorate upgrade finish`"
+                "These clients have sessions that do not use parallel-groups: let them connect again"
             } else {
                 "If the applications need no order between keys of different groups, set parallel-groups"
             };

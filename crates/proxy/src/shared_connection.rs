@@ -37,7 +37,7 @@ pub(crate) struct SharedConnection {
 
 impl SharedConnection {
     /// Greets the server on a new socket, and starts the task of the shared connection. `None` if the other
-    /// end does not share connections, for example because its version is older.
+    /// end does not share connections, for example because it is a proxy.
     pub(crate) async fn begin(
         group: &Arc<Group>,
         server: usize,

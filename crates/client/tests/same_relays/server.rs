@@ -200,8 +200,7 @@ impl Connection {
             ["blpop" | "brpop" | "bzmpop" | "xreadgroup", ..] if dice.percent(30) => {
                 return "-ERR it was used for another command^".to_owned();
             }
-            // A proxy of version 0.2 goes on after this error.
-            ["incr", _] if fails => return UNSENT.to_owned(),
+            ["incr", _] if fails => return (*self.halt.insert(UNSENT)).to_owned(),
             ["incr" | "set" | "del" | "mset" | "unlink" | "blpop" | "brpop" | "flushall", ..] => {
                 let reply = cluster.once(self.number.clone(), |cluster| cluster.execute(words));
                 let is_parallel = self.number.as_ref().is_some_and(|(id, _)| id.ends_with(OFFER));

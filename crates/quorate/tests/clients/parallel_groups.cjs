@@ -1,9 +1,8 @@
 // Pipelines and commands over three groups, until standard input ends. Each write must run once.
-// Arguments: the client library's directory, the addresses of proxies with --parallel-groups, and `released` if
-// the library is from version 0.2.
+// Arguments: the client library's directory, and the addresses of proxies with --parallel-groups.
 const assert = require("node:assert");
 
-const [, , folder, servers, version] = process.argv;
+const [, , folder, servers] = process.argv;
 const { Redis } = require(folder);
 // One in each group.
 const LISTS = ["b", "c", "a"].map((tag) => `{${tag}}javascript`);
@@ -23,14 +22,10 @@ async function main() {
     const answers = await pipeline.mset(keys.flatMap((key) => [key, key])).mget(keys).del(keys).exec();
     const split = answers.splice(-3);
     assert.deepEqual(answers, numbers.flatMap((number) => LISTS.map(() => [null, number + 1])));
-    if (version === "released") {
-      split.forEach(([error]) => assert.match(error.message, /^CROSSSLOT .*client library/));
-    } else {
-      // A retried MGET runs again, and can then see the DEL behind it.
-      const [stored, [error, values], deleted] = split;
-      assert.deepEqual([stored, error, deleted], [[null, "OK"], null, [null, PIPELINE]]);
-      assert(values.length === PIPELINE && values.every((value, at) => value === null || value === keys[at]), values);
-    }
+    // A retried MGET runs again, and can then see the DEL behind it.
+    const [stored, [error, values], deleted] = split;
+    assert.deepEqual([stored, error, deleted], [[null, "OK"], null, [null, PIPELINE]]);
+    assert(values.length === PIPELINE && values.every((value, at) => value === null || value === keys[at]), values);
     all.push(...numbers.map(String));
   }
   for (const name of LISTS) assert.deepEqual(await db.lrange(name, 0, -1), all);

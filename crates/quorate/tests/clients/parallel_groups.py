@@ -1,6 +1,6 @@
 """Pipelines and commands over three groups, until standard input ends. Each write must run once.
 
-Arguments: the addresses of proxies with --parallel-groups, and `released` if the library is from version 0.2.
+Arguments: the addresses of proxies with --parallel-groups.
 """
 
 import itertools
@@ -8,14 +8,12 @@ import sys
 import threading
 
 from quorate import Redis
-from redis import ResponseError
 
 # One in each group.
 LISTS = [f"{{{tag}}}python" for tag in "bca"]
 PIPELINE = 10
 
 db = Redis(sys.argv[1], decode_responses=True)
-is_released = sys.argv[2:] == ["released"]
 reader = threading.Thread(target=sys.stdin.read, daemon=True)
 reader.start()
 for turn in itertools.takewhile(lambda _: reader.is_alive(), itertools.count()):
@@ -27,10 +25,7 @@ for turn in itertools.takewhile(lambda _: reader.is_alive(), itertools.count()):
     pipeline.mset(values).delete(*values).mset(values)
     *lengths, stored, deleted, _ = pipeline.execute(raise_on_error=False)
     assert lengths == [number + 1 for number in numbers for _ in LISTS], (turn, lengths)
-    if is_released:
-        assert all(isinstance(it, ResponseError) and "client library" in str(it) for it in (stored, deleted)), (stored, deleted)
-    else:
-        assert (stored, deleted, db.mget(values)) == (True, PIPELINE, list(values.values())), (stored, deleted)
+    assert (stored, deleted, db.mget(values)) == (True, PIPELINE, list(values.values())), (stored, deleted)
 for name in LISTS:
     assert db.lrange(name, 0, -1) == [str(number) for number in range(numbers.stop)], name
 print("all applications ok")

@@ -22,8 +22,8 @@ impl SourceControl {
     /// Reads which run controls the source. Must be called before this run joins the migration in the
     /// destination cluster.
     pub(crate) fn meet_cluster(&mut self) -> anyhow::Result<()> {
-        let (after, _) = step(self, [NO_RUN; 2], None)
-            .context("the source cluster needs this version of Quorate, and `quorate upgrade finish`")?;
+        let (after, _) =
+            step(self, [NO_RUN; 2], None).context("the source cluster needs Quorate 0.5.0 or later")?;
         let run = getrandom::u64().context("no random numbers")? >> 1;
         (self.exit, self.closing, self.has_settings) = (Some(Exit { after, run }), Closing::Refuses, false);
         Ok(())

@@ -117,9 +117,9 @@ fn a_write_waits_for_a_read_that_is_too_long_for_the_log() {
     assert_eq!(application.connections, connections);
 }
 
-/// The relays of version 0.3 send these commands.
+/// A client that uses `SESSION USE` without `STORED` sends these commands.
 #[test]
-fn an_older_relay_gets_an_error_instead_of_a_wrong_reply() {
+fn a_client_without_stored_reads_gets_an_error_instead_of_a_wrong_reply() {
     let server = Server::alone(&[]);
     server.serving_at_newest_level();
     let mut client = server.client();

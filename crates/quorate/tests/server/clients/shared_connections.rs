@@ -19,7 +19,7 @@ const MIB: usize = 1 << 20;
 /// Forwards connections to a server, and disturbs the shared ones.
 #[derive(Default)]
 struct Network {
-    /// The greeting becomes an ordinary command, which is how a server of version 0.3 reads it.
+    /// The greeting becomes an ordinary command, which is how a proxy reads it.
     hides_greeting: AtomicBool,
     /// The number of shared connections so far.
     shared: AtomicUsize,

@@ -1,16 +1,12 @@
-//! The commands, options and ACL rules of Redis 8 and Valkey on real servers: waiting, key events,
-//! permissions, and a cluster that has not finished its upgrade. `crates/keyspace/tests/extensions.rs` has
-//! their replies.
+//! The commands, options and ACL rules of Redis 8 and Valkey on real servers: waiting, key events and
+//! permissions. `crates/keyspace/tests/extensions.rs` has their replies.
 
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Client, Cluster, Plan, text};
+use quorate_harness::{Client, Cluster, text};
 use quorate_resp::Frame;
 
 use super::blocking::are_blocked;
-use crate::cluster::compatibility::{finish_upgrade, unpacked};
-
-const UPGRADE: &str = "run `quorate upgrade finish`";
 const NO_DATABASE: &str = "-NOPERM No permissions to access database";
 
 /// The next answer as it was sent, in one line.
@@ -144,48 +140,6 @@ fn a_user_stays_in_its_databases() {
             ("get k", NO_DATABASE),
         ],
     );
-}
-
-#[test]
-fn extensions_begin_when_the_upgrade_is_finished() {
-    let (_directory, path) = unpacked("4d840e8c");
-    let plan = Plan::alone(&path.join("data"));
-    let server = plan.start_serving();
-    let mut client = server.client();
-    assert_eq!(server.info("quorate_level"), "11");
-    let extensions = "delex k; digest k; increx n; set k v ifne w; bitop diff d k k; bitcount text 1; \
-        zunion 1 sorted aggregate count; zunionstore d 1 sorted aggregate count; zscan sorted 0 noscores; \
-        hsetex h nx fields 1 a 1; xdelex stream ids 1 9; xackdel stream workers ids 1 9; \
-        xnack stream workers fail ids 1 9; xadd s acked * a 1; xtrim s maxlen 9 delref; \
-        xreadgroup group workers c block 1 claim 3600000 streams stream >; acl setuser u db=1; \
-        acl setuser u (+get alldbs)";
-    extensions.split("; ").for_each(|line| answers(&mut client, &[(line, UPGRADE)]));
-    let script = "eval \"pcall(function() redis.call('increx', 'count') end) \
-                  pcall(function() server.call('incr', 'count') end) \
-                  redis.pcall('set', 'flag', 1, 'ifne', 0) return redis.call('mget', 'count', 'flag')\" 0";
-    answers(
-        &mut client,
-        &[
-            // These words are not options here.
-            ("set k ifne ifeq ifne", "$-1"),
-            ("xadd s * acked 1", "$"),
-            (script, "*2 $-1 $-1"),
-            ("eval_ro 'return server' 0", "nonexistent global variable 'server'"),
-            ("multi", "+OK"),
-            ("set flag 1 ifne 0", "+QUEUED"),
-            ("exec", "*1 -ERR syntax error"),
-        ],
-    );
-    finish_upgrade(&server);
-    server.kill();
-    let server = plan.start_serving();
-    let mut client = server.client();
-    answers(&mut client, &[("mget count flag", "*2 $-1 $-1"), (script, "*2 $1 2 $1 1")]);
-    for line in extensions.split("; ") {
-        send(&mut client, line);
-        let answer = client.receive().unwrap();
-        assert!(!matches!(answer, Frame::Error(_)), "{line}: {answer:?}");
-    }
 }
 
 #[test]

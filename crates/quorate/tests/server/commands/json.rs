@@ -1,9 +1,7 @@
-//! JSON documents on real servers: both protocols, sessions, permissions, and a cluster that has not finished
-//! its upgrade. `crates/keyspace/tests/json.rs` has the replies of each command.
+//! JSON documents on real servers: both protocols, sessions and permissions.
+//! `crates/keyspace/tests/json.rs` has the replies of each command.
 
-use quorate_harness::{Client, Cluster, Plan, eventually, text};
-
-use crate::cluster::compatibility::{finish_upgrade, unpacked};
+use quorate_harness::{Client, Cluster, eventually, text};
 
 /// Sends each line, and expects an answer that contains the text, with spaces for its line ends.
 #[track_caller]
@@ -57,25 +55,5 @@ fn the_category_json_allows_documents_and_nothing_else() {
             ("json.mset app:1 $ 1 other $ 1", "-NOPERM"),
             ("get app:1", "-NOPERM"),
         ],
-    );
-}
-
-#[test]
-fn documents_begin_when_the_upgrade_is_finished() {
-    let (_directory, path) = unpacked("4d840e8c");
-    let plan = Plan::alone(&path.join("data"));
-    let server = plan.start_serving();
-    let script = "eval return(redis.call('json.set','document','$','1')) 0";
-    answers(
-        &mut server.client(),
-        &[("json.set document $ 1", "unknown command 'json.set'"), (script, "Unknown Redis command")],
-    );
-    finish_upgrade(&server);
-    // The restarted server replays the script, which must fail again.
-    server.kill();
-    let server = plan.start_serving();
-    answers(
-        &mut server.client(),
-        &[("exists document", ":0"), (script, "+OK"), ("json.get document", "$1 1 ")],
     );
 }

@@ -8,7 +8,6 @@ use quorate_harness::{
     Client, Cluster, Dialogue, Fleet, Outcome, assert_says, eventually, free_ports, host, ok, succeeds, text,
     wait_for,
 };
-use quorate_keyspace::levels::LEVEL_OF_MIGRATIONS;
 use quorate_resp::Frame;
 use quorate_supervisor::protocol::MachineReport;
 use quorate_supervisor::view::View;
@@ -36,7 +35,7 @@ fn has_fields(object: &Value, fields: &[(&str, Type)]) {
     }
 }
 
-/// The fields of version 0.3 for one group.
+/// The fields for one group.
 #[track_caller]
 fn has_fields_of_group(group: &Value) {
     has_fields(group, &[("serving", Value::is_boolean), ("verdict", Value::is_string)]);
@@ -51,7 +50,7 @@ fn has_fields_of_group(group: &Value) {
     }
 }
 
-/// Checks the exit codes and the fields of version 0.3. `code` is the exit code of `status`.
+/// Checks the exit codes and the fields. `code` is the exit code of `status`.
 #[track_caller]
 fn keeps_its_interface(fleet: &Fleet, groups: usize, code: i32) {
     let status = json(fleet, "status", code);
@@ -86,7 +85,7 @@ fn keeps_its_interface(fleet: &Fleet, groups: usize, code: i32) {
     );
 }
 
-/// Checks the interface of version 0.3 while one machine is down, and while all machines are down.
+/// Checks `status` while one machine is down, and while all machines are down.
 #[track_caller]
 fn keeps_its_interface_during_failures(mut fleet: Fleet, groups: usize) {
     fleet.kill(3);
@@ -146,7 +145,7 @@ fn one_group_has_the_same_diagnosis_and_its_servers_speak_of_machines() {
 
     keeps_its_interface(&fleet, 1, 0);
 
-    // The permissions of version 0.3 are enough.
+    // These permissions are enough.
     let user = ["ACL", "SETUSER", "watcher", "on", "nopass", "+info", "+dbsize", "+members|list"];
     assert_eq!(fleet.client(1).call(&user), ok());
     fleet.wipe(3);
@@ -221,8 +220,7 @@ fn a_server_reports_no_problem_of_the_past_before_it_has_applied_its_log() {
     let mut cluster = Cluster::plan(2, &[]);
     (0..2).for_each(|at| cluster.restart(at));
     (0..2).for_each(|at| cluster.server(at).serving());
-    let level = u64::from(LEVEL_OF_MIGRATIONS);
-    eventually("the format level", || (0..2).all(|at| cluster.server(at).number("quorate_level") >= level));
+    cluster.server(0).serving_at_newest_level();
     let mut client = cluster.server(0).client();
     let session = text(&client.call(&["SESSION", "OPEN"]));
     assert_eq!(client.call(&["SESSION", "USE", &session, "1", "0"]), ok());

@@ -132,7 +132,7 @@ fn a_session_is_parallel_only_if_its_client_says_so_and_then_at_every_proxy() {
 }
 
 #[test]
-fn writes_are_split_only_after_the_upgrade_is_finished() {
+fn groups_with_old_data_accept_split_writes_without_an_upgrade() {
     let (_directory, path) = unpacked("4d840e8c-groups");
     let mut machines = Machines::plan(1, 2, &[]);
     machines.plans[0].data = path.join("data");
@@ -143,12 +143,8 @@ fn writes_are_split_only_after_the_upgrade_is_finished() {
     }
     let proxy = machines.proxy(&[PARALLEL]);
     let mut client = proxy.client();
-    assert!(text(&call(&mut client, "mset a 1 d 1 b 1")).ends_with("after `quorate upgrade finish`"));
-    answers(&mut client, &[("mget a d b", "*3 $6 size 1 $-1 $6 size 1")]);
-    assert!(!text(&call(&mut client, "session open")).ends_with("parallel"));
-    answers(&mut servers[1].client(), &[("del a d", "-CROSSSLOT")]);
-    machines.succeeds(&["upgrade", "finish"]);
-    eventually("the new level", || call(&mut client, "mset a 1 d 1 b 1") == ok());
+    answers(&mut client, &[("mget a d b", "*3 $6 size 1 $-1 $6 size 1"), ("mset a 1 d 1 b 1", "+OK")]);
+    assert!(text(&call(&mut client, "session open")).ends_with("parallel"));
 }
 
 #[test]

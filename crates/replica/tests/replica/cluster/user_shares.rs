@@ -51,6 +51,6 @@ fn stored_replies_leave_room_for_other_databases_and_none_is_dropped() {
 #[test]
 fn without_limits_or_at_an_older_level_replies_may_take_all_memory() {
     assert!(store_large_replies(&mut founded(1), "0").len() > 60);
-    let older = &mut founded_with(1, |config| config.level_max = LEVEL_OF_USER_SHARES - 1);
+    let older = &mut founded_with(1, upgrades::older::<{ LEVEL_OF_USER_SHARES - 1 }>);
     assert!(store_large_replies(older, "2mb").len() > 60);
 }
