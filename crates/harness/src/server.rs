@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 
-use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN};
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_SERVED_MIN};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -118,11 +118,12 @@ impl Plan {
         self.start_as(&mut self.command())
     }
 
-    /// Starts the server and waits until it answers reads.
+    /// Starts the server and waits until it answers reads, and has raised an old format level.
     #[track_caller]
     pub fn start_serving(&self) -> Server {
         let server = self.start();
         server.serving();
+        eventually("a served level", || server.number("quorate_level") >= u64::from(LEVEL_SERVED_MIN));
         server
     }
 
@@ -262,9 +263,9 @@ impl Server {
     #[track_caller]
     pub fn serving_at_newest_level(&self) {
         self.serving();
-        // A test of a fault is tried with an older binary, which leaves its lowest level for its own newest.
+        // A test of a fault is tried with the previous release.
         let is_older = self.info("quorate_version") != env!("CARGO_PKG_VERSION");
-        let least = if is_older { LEVEL_MIN + 1 } else { LEVEL_MAX };
+        let least = if is_older { LEVEL_SERVED_MIN } else { LEVEL_MAX };
         eventually("the newest level", || self.number("quorate_level") >= u64::from(least));
     }
 

@@ -1,4 +1,5 @@
-//! Data of every released version opens in this version. `tests/data/make.sh` wrote it.
+//! What happens to the data of older versions when this version goes on with it. `tests/data/make.sh` wrote
+//! it. That it opens whole is the subject of `fixtures`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,7 +39,7 @@ fn check(client: &mut Client, text_value: &str) {
 
 /// Runs `quorate upgrade finish`, and waits for the newest format level.
 #[track_caller]
-pub(crate) fn finish_upgrade(server: &Server) {
+fn finish_upgrade(server: &Server) {
     succeeds(&["upgrade", "finish", "--servers", &server.address()]);
     server.serving_at_newest_level();
 }
@@ -63,11 +64,7 @@ fn a_directory_and_a_backup_of_766b211_open() {
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
-    assert_eq!(server.info("quorate_level"), "1", "the older program can still come back");
-    // An older version could not read a script in the log.
-    let refusal = server.client().call(&["SCRIPT", "LOAD", "return 1"]);
-    assert!(text(&refusal).contains("run `quorate upgrade finish`"), "{refusal:?}");
-    finish_upgrade(&server);
+    assert_eq!(server.info("quorate_level"), "14", "the previous release can still come back");
     let name = text(&server.client().call(&["SCRIPT", "LOAD", "return 1"]));
     server.kill();
     let server = plan.start_serving();
@@ -98,7 +95,6 @@ fn a_directory_and_a_backup_of_186eaae_open() {
     let server = plan.start_serving();
     check(&mut server.client(), "hello after the snapshot");
     check_newer_types(&mut server.client());
-    assert_eq!(server.info("quorate_level"), "9", "the older program can still come back");
     finish_upgrade(&server);
     assert_eq!(server.client().call(&["INCR", "counter"]), Frame::Integer(2));
     server.kill();
@@ -112,94 +108,46 @@ fn a_directory_and_a_backup_of_186eaae_open() {
 }
 
 #[test]
-fn a_directory_and_a_backup_of_bcc8f6d5_open() {
-    opens_with_its_archive("bcc8f6d5", "10");
-}
-
-#[test]
-fn a_directory_and_a_backup_of_4d840e8c_open() {
-    opens_with_its_archive("4d840e8c", "11");
+fn data_that_would_exceed_the_memory_at_level_14_can_be_read_and_deleted() {
+    let (_directory, path) = unpacked("bcc8f6d5");
+    let server = Plan::alone(&path.join("data")).with_flags(&["--memory-max", "2KiB"]).start();
+    server.serving();
+    let proxy = Server::proxy(&server.address(), &[]);
+    for (mut client, key) in [(server.client(), "list"), (proxy.client(), "hash")] {
+        assert_eq!(client.call(&["GET", "text"]), bulk("hello after the snapshot"));
+        assert_eq!(client.call(&["DEL", key]), Frame::Integer(1));
+    }
+    let refusal = text(&server.client().call(&["SET", "a", "b"]));
+    assert!(refusal.starts_with("TRYAGAIN ") && refusal.contains("CONFIG SET maxmemory"), "{refusal}");
+    server.has_problem("data-refused", "the data has format level 10");
+    assert_eq!(server.client().call(&["CONFIG", "SET", "maxmemory", "1mb"]), ok());
+    eventually("the raise", || server.info("quorate_level") == "14");
+    assert_eq!(proxy.client().call(&["SET", "a", "b"]), ok());
+    check_newer_types(&mut server.client());
 }
 
 /// The last entry of its log is a script that reads a deleted pending entry again, and stores the entry's
 /// number of deliveries. At format level 14, that number would be 1.
 #[test]
-fn a_directory_a_backup_and_an_archive_of_01815a7e_open() {
+fn a_script_of_01815a7e_keeps_its_result() {
     let (_directory, path) = unpacked("01815a7e");
     let plan = Plan::alone(&path.join("data"));
-    let server = plan.start_serving();
-    assert_eq!(server.info("quorate_level"), "13", "the older program can still come back");
-    finish_upgrade(&server);
-    server.kill();
-    let server = plan.start_serving();
-    check(&mut server.client(), "hello after the snapshot");
-    check_newer_types(&mut server.client());
-    assert_eq!(server.client().call(&["GET", "deliveries"]), bulk("2"));
-    restores_backup_and_archive(&path);
-}
-
-/// Opens the directory, the backup and the archive that the binary of this commit wrote at this format level.
-fn opens_with_its_archive(commit: &str, level: &str) {
-    let (_directory, path) = unpacked(commit);
-    let plan = Plan::alone(&path.join("data"));
-    let server = plan.start_serving();
-    check(&mut server.client(), "hello after the snapshot");
-    check_newer_types(&mut server.client());
-    assert_eq!(server.info("quorate_level"), level, "the older program can still come back");
-    for name in ["BF.ADD", "BF.EXISTS"] {
-        let unknown = format!("ERR unknown command '{name}', with args beginning with: 'f' 'x' ");
-        assert_eq!(server.client().call(&[name, "f", "x"]), Frame::Error(unknown.into()));
-    }
-    assert!(matches!(server.client().call(&["ACL", "SETUSER", "u", "+@bloom"]), Frame::Error(_)));
-    finish_upgrade(&server);
-    server.kill();
-    let server = plan.start_serving();
-    check(&mut server.client(), "hello after the snapshot");
-    restores_backup_and_archive(&path);
-}
-
-fn restores_backup_and_archive(path: &Path) {
-    let [archive, last] = ["archive", "last.snap"].map(|name| path.join(name).display().to_string());
-    succeeds(&["restore", "--from", &archive, "--out", &last]);
-    for (source, text_value) in [("backup.snap", "hello"), ("last.snap", "hello after the snapshot")] {
-        let server = restored(&path.join(source));
-        check(&mut server.client(), text_value);
-        check_newer_types(&mut server.client());
-    }
+    plan.start_serving().kill();
+    assert_eq!(plan.start_serving().client().call(&["GET", "deliveries"]), bulk("2"));
 }
 
 /// The log after the snapshot has JSON writes with filters, whose results format level 13 has changed.
 #[test]
-fn the_json_filters_of_0c807959_keep_their_results_until_the_upgrade_is_finished() {
-    let has = |server: &Server, numbers: &str| {
-        let mut client = server.client();
-        check(&mut client, "hello after the snapshot");
-        assert_eq!(client.call(&["JSON.GET", "tagged"]), bulk(r#"[{"id":2,"tags":["red"]}]"#));
-        assert_eq!(client.call(&["JSON.GET", "numbers", "a"]), bulk(numbers));
-    };
-    let filters = |server: &Server, read: &str, written: &str| {
-        let mut client = server.client();
-        assert_eq!(client.call(&["JSON.GET", "numbers", "$[?(@[*]>0)][0]"]), bulk(read));
-        assert_eq!(client.call(&["JSON.NUMINCRBY", "numbers", "$..[?(@>0)]", "10"]), bulk(written));
-    };
+fn only_the_stored_json_filters_of_0c807959_keep_their_old_results() {
+    let numbers = |server: &Server| server.client().call(&["JSON.GET", "numbers", "a"]);
     let (_directory, path) = unpacked("0c807959");
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start_serving();
-    has(&server, "[24,25]");
-    check_newer_types(&mut server.client());
-    assert_eq!(server.info("quorate_level"), "12", "the older program can still come back");
-    filters(&server, "[]", "[34,35,44,45]");
-    finish_upgrade(&server);
-    filters(&server, "[44]", "[54,55]");
+    assert_eq!(numbers(&server), bulk("[24,25]"));
+    assert_eq!(server.client().call(&["JSON.NUMINCRBY", "numbers", "$..[?(@>0)]", "10"]), bulk("[34,35]"));
     // The restarted server replays each write at its own level.
     server.kill();
-    has(&plan.start_serving(), "[54,55]");
-
-    let [archive, last] = ["archive", "last.snap"].map(|name| path.join(name).display().to_string());
-    succeeds(&["verify", &archive]);
-    succeeds(&["restore", "--from", &archive, "--out", &last]);
-    has(&restored(Path::new(&last)), "[24,25]");
-    check(&mut restored(&path.join("backup.snap")).client(), "hello");
+    assert_eq!(numbers(&plan.start_serving()), bulk("[34,35]"));
 }
 
 /// `tests/data/make_groups.sh` wrote it. Group 1 has the key `b`, and group 2 has `a`. The last entry of each
@@ -242,32 +190,12 @@ fn an_import_that_bcc8f6d5_has_begun_starts_again() {
         ours.is_refused(&["SET", "a", "b"], "READONLY ");
         let address = plan.address();
         let import = ["import", command, &source, "--servers", &address];
-        run(&import, b"").failed_with("quorate upgrade finish");
-        succeeds(&["upgrade", "finish", "--servers", &address]);
         eventually("the move", || server.info("quorate_moves") == "another server=given-back");
         assert_eq!(ours.call(&["GET", "followed"]), bulk("1"));
         succeeds(&import);
         assert_eq!(ours.call(&["SET", "a", "b"]), ok());
         let (copied, is_open) = (ours.call(&["GET", "copied"]), theirs.call(&["SET", "a", "1"]) == ok());
         assert_eq!((copied == bulk("1"), is_open), (command == "--switch", command == "--abort"));
-    }
-}
-
-/// A server of that commit wrote the backup after `SET greeting hello`, `SET empty ""`, three times
-/// `APPEND list "item N;"`, and `quorate put clerk wrote`.
-#[test]
-fn a_backup_of_8ad3ecf_is_restored() {
-    let directory = TempDir::new().unwrap();
-    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/8ad3ecf.snap");
-    let plan = Plan::alone(&directory.path().join("data"));
-    let data = directory.path().join("data").display().to_string();
-    run(&["restore", "--from", backup, "--data", &data, "--id", "1"], b"").succeeded_with("4 keys");
-    let server = plan.start_serving();
-    let mut client = server.client();
-    for (key, value) in
-        [("greeting", "hello"), ("empty", ""), ("list", "item 1;item 2;item 3;"), ("clerk", "wrote")]
-    {
-        assert_eq!(client.call(&["GET", key]), bulk(value), "{key}");
     }
 }
 

@@ -4,7 +4,6 @@
 use std::time::{Duration, Instant};
 
 use quorate_harness::{Client, Cluster, text};
-use quorate_resp::Frame;
 
 use super::blocking::are_blocked;
 const NO_DATABASE: &str = "-NOPERM No permissions to access database";
