@@ -5,5 +5,6 @@
 mod cluster;
 mod flipped_bits;
 mod formats;
+mod level_14;
 mod snapshot_worker;
 mod worker;
