@@ -179,19 +179,29 @@ fn random_commands(paths: &[&str], values: &[&str]) -> Vec<Command> {
     commands
 }
 
-/// The expected number is that of version 0.3.0.
-#[test]
-fn an_older_log_has_the_same_replies_costs_and_digests() {
+/// A digest of all replies, costs and states of random commands at this format level.
+fn replay(level: u16) -> u64 {
     let (mut keyspace, mut digest) = (Keyspace::new(7), 0);
     for command in random_commands(&PATHS, &[&VALUES[..], &["1e400", r#""\ude00""#]].concat()) {
-        let context = at_level(LEVEL_OF_MODULE_TYPES);
+        let context = at_level(level);
         let reply = keyspace.write(&command, &context);
-        let ((work, bytes), [data, overhead]) =
-            (context.charged(), keyspace.used_bytes(LEVEL_OF_MODULE_TYPES));
+        let ((work, bytes), [data, overhead]) = (context.charged(), keyspace.used_bytes(level));
         let facts = [reply.digest(), work, bytes, data, overhead, keyspace.digest()];
         digest = facts.into_iter().fold(digest, |digest, fact| mix(digest ^ fact));
     }
-    assert_eq!(digest, 11_534_138_446_635_038_403);
+    digest
+}
+
+/// The expected number is that of version 0.3.0.
+#[test]
+fn an_older_log_has_the_same_replies_costs_and_digests() {
+    assert_eq!(replay(LEVEL_OF_MODULE_TYPES), 11_534_138_446_635_038_403);
+}
+
+/// The expected numbers are those of version 0.5.0.
+#[test]
+fn logs_of_the_format_levels_13_and_14_have_the_same_replies_costs_and_digests() {
+    assert_eq!([13, 14].map(replay), [18_404_127_610_657_051_358; 2]);
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod database_limits;
 mod extensions;
 mod feeds;
 mod fields;
+mod frozen_commands;
 mod groups;
 mod growth;
 mod json;

@@ -374,3 +374,41 @@ fn work_that_became_cheaper_keeps_its_old_costs() {
         ]
     );
 }
+
+/// The numbers are those of this file in commit 491173f4.
+#[test]
+fn logs_of_the_format_levels_11_13_and_14_at_the_memory_limit_replay_as_they_were_written() {
+    let written = [
+        (6_928_660_881_134_290_062, 14_814),
+        (10_679_815_397_340_942_914, 14_814),
+        (10_679_815_397_340_942_914, 14_814),
+    ];
+    assert_eq!([11, 13, 14].map(|level| replay(level, &LINES, LIMITS, COMMANDS)), written);
+}
+
+/// The numbers are those of this file in commit 491173f4.
+#[test]
+fn logs_of_the_format_levels_13_and_14_replay_as_they_were_written() {
+    let limits = Limits { memory_bytes_max: 0, ..LIMITS };
+    let digests = [
+        replay(13, &LARGE_LINES, limits, 3_000).0,
+        replay(13, &EXTENSION_LINES, limits, 1_200).0,
+        replay(13, &CHEAPER_LINES, limits, 1_500).0,
+        replay(14, &LARGE_LINES, limits, 3_000).0,
+        replay(14, &EXTENSION_LINES, limits, 1_200).0,
+        replay(14, &CHEAPER_LINES, limits, 1_500).0,
+        replay(14, &TUNED_LINES, limits, 1_500).0,
+    ];
+    assert_eq!(
+        digests,
+        [
+            1_807_841_985_570_737_889,
+            12_327_907_309_139_904_326,
+            6_928_035_018_070_680_712,
+            1_807_841_985_570_737_889,
+            12_327_907_309_139_904_326,
+            6_928_035_018_070_680_712,
+            10_118_572_828_868_562_531
+        ]
+    );
+}
