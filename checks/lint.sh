@@ -17,6 +17,7 @@ lint_python() {
     local typed=(scripts/comparison/{applications,everyday_commands,large}.py scripts/{disks,distance,documents,everyday,fixtures,footprint,groups,guide,harness,idle,instructions})
     typed+=(scripts/{large_values,machines,manual,memory,migrating,migration,outages,pipelines,pods,proxy,queues,refusals,s3,size,small})
     typed+=(scripts/{crowding,daily,databases,day,neighbours,search,searching,split,splitting,tenants,test-deploy,test-release,threads,upgrade})
+    typed+=(crates/quorate/tests/data/*.py)
     step "lint the Python files"
     "$python_linters/bin/ruff" check --no-cache crates/quorate/tests/clients clients/python clients/testing "${typed[@]}"
     PYTHONPATH=$python_linters MYPYPATH=scripts python3 -m mypy --cache-dir=/dev/null --config-file clients/python/pyproject.toml \

@@ -1,6 +1,7 @@
 //! Servers that join, leave, restart and are upgraded, and the connections between them.
 
 pub(crate) mod compatibility;
+pub(crate) mod fixtures;
 pub(crate) mod founding;
 pub(crate) mod joining;
 pub(crate) mod leaving;
