@@ -8,6 +8,7 @@
 //! | `reference` | the reference names every setting, metric, `INFO` field and error class |
 //! | `determinism` | every deterministic crate has a `clippy.toml` that rejects clocks and random orders |
 //! | `layers` | the modules of the server, the migration and the keyspace use only those below them |
+//! | `fixtures` | each released version has stored data that the tests open |
 //! | `levels` | only the state machine names the format levels of earlier releases |
 //! | `checks` | `./check` installs nothing unasked, and never a service |
 //! | this file | the length of source files, and version numbers |
@@ -72,6 +73,8 @@ mod checks;
 #[cfg(test)]
 mod determinism;
 #[cfg(test)]
+mod fixtures;
+#[cfg(test)]
 mod layers;
 #[cfg(test)]
 mod levels;
@@ -101,7 +104,7 @@ mod tests {
     /// Each version with the newest format level that it writes. A row never changes after its version is
     /// released. (Two different binaries were released as 0.2.0, with the format levels 10 and 11. That also
     /// happened with 0.1.0.)
-    const LEVELS_OF_VERSIONS: [(&str, u16); 6] =
+    pub(crate) const LEVELS_OF_VERSIONS: [(&str, u16); 6] =
         [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12), ("0.4.0", 13), ("0.5.0", 14), ("0.6.0", 15)];
 
     #[test]
