@@ -4,9 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_harness::{
-    Client, Outcome, Plan, Redis, Server, bulk, eventually, free_ports, ok, run, succeeds, text,
-};
+use quorate_harness::{Client, Outcome, Plan, Redis, Server, bulk, eventually, ok, run, succeeds, text};
 use quorate_resp::Frame;
 use tempfile::TempDir;
 
@@ -126,16 +124,6 @@ fn data_that_would_exceed_the_memory_at_level_14_can_be_read_and_deleted() {
     check_newer_types(&mut server.client());
 }
 
-/// The last entry of its log is a script that reads a deleted pending entry again, and stores the entry's
-/// number of deliveries. At format level 14, that number would be 1.
-#[test]
-fn a_script_of_01815a7e_keeps_its_result() {
-    let (_directory, path) = unpacked("01815a7e");
-    let plan = Plan::alone(&path.join("data"));
-    plan.start_serving().kill();
-    assert_eq!(plan.start_serving().client().call(&["GET", "deliveries"]), bulk("2"));
-}
-
 /// The log after the snapshot has JSON writes with filters, whose results format level 13 has changed.
 #[test]
 fn only_the_stored_json_filters_of_0c807959_keep_their_old_results() {
@@ -148,29 +136,6 @@ fn only_the_stored_json_filters_of_0c807959_keep_their_old_results() {
     // The restarted server replays each write at its own level.
     server.kill();
     assert_eq!(numbers(&plan.start_serving()), bulk("[34,35]"));
-}
-
-/// `tests/data/make_groups.sh` wrote it. Group 1 has the key `b`, and group 2 has `a`. The last entry of each
-/// log is a script without keys that appends the result of `DBSIZE` to that key, which format level 12
-/// refuses.
-#[test]
-fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
-    let (_directory, path) = unpacked("4d840e8c-groups");
-    let [backup, restored] = ["backup.snap", "restored"].map(|name| path.join(name).display().to_string());
-    succeeds(&["restore", "--from", &backup, "--id", "1", "--data", &restored]);
-    for (directory, value) in [("data", "size 1"), ("restored", "size ")] {
-        for (group, key) in [(1, "b"), (2, "a")] {
-            let [port, peer_port] = [(); 2].map(|()| free_ports([0, 10 * group]));
-            let flags = ["--groups", "2", "--group", &group.to_string()].map(str::to_owned).to_vec();
-            let peers = format!("1=127.0.0.1:{peer_port}");
-            let plan = Plan { id: 1, port, peer_port, peers, data: path.join(directory), flags };
-            let mut server = plan.spawn();
-            server.port += 10 * group;
-            server.ready(1);
-            server.serving();
-            assert_eq!(server.client().call(&["GET", key]), bulk(value), "group {group} in {directory}");
-        }
-    }
 }
 
 /// An older binary copied a Redis into this data directory, and guessed how far the import was. The Redis

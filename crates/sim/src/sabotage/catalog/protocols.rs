@@ -67,15 +67,15 @@ bugs! {
     /// new formats are used as soon as all servers support them, so that no server can go back
     "level-without-request": Clusters(conditions::upgrades);
     /// a cluster that is stopped during its founding begins at the lowest format level
-    "founded-at-lowest-level": Clusters(conditions::interrupted_founding), seed 1;
+    "founded-at-lowest-level": Clusters(conditions::interrupted_founding), seed 3;
     /// a restarted leader repeats the founding with its newer format level, so that no server can go back
-    "founded-again": Clusters(conditions::upgrade_after_founding), seed 1;
+    "founded-again": Clusters(conditions::upgrade_after_founding), seed 4;
     /// an old format level stays for as long as a server of the previous release leads
     "old-leader-stays": Clusters(conditions::old_level), seed 1;
     /// writes that were checked for a newer format level run at an old one
     "old-level-takes-writes": Clusters(conditions::old_level), seed 1;
     /// an old format level is raised although the data then exceeds the memory limit
-    "raise-ignores-memory": Clusters(conditions::old_level_with_full_memory), seed 1;
+    "raise-ignores-memory": Clusters(conditions::old_level_with_full_memory), seed 35;
     /// entries count as stored although a follower has them only in memory
     "received-is-durable": Clusters(conditions::power_cuts);
     /// a resent command is skipped without a reply
