@@ -29,15 +29,6 @@ def revision() -> int:
     return int(json.loads(run("helm", "status", "quorate", "--output=json"))["version"])
 
 
-def check_earlier_chart(cluster: Cluster) -> None:
-    """A chart before 0.5 has the number of groups in an annotation, and no ConfigMap for it."""
-    run("kubectl", "delete", "configmap/quorate-groups")
-    run("kubectl", "annotate", "configmap/quorate", "quorate/groups=3")
-    cluster.follow_guide(UPGRADE, "--set=splitTo=0,copies=auto")
-    require(cluster.get("configmap/quorate-groups")["data"] == {"groups": "3"}, "the number of groups is forgotten")
-    check_copies(cluster, [3] * 3)
-
-
 def check_rollback(cluster: Cluster, earlier: int, *repair: str) -> None:
     """Does what the guide warns of. An upgrade must repair that."""
     run("helm", "rollback", "quorate", earlier)
@@ -67,7 +58,6 @@ def test(cluster: Cluster) -> None:
         with_proxies = revision()
         cluster.wait_until_healthy(5)
     with cluster.step("the first split keeps five copies, and warns of rollbacks"):
-        refused("instead of --reuse-values", *shlex.split(UPGRADE), "--set=splitTo=3,copies=3,tls.clients=null")
         require("Do not roll this release back" in cluster.follow_guide(UPGRADE, "--set=splitTo=3"), "Helm prints no warning")
         check_copies(cluster, [5] * 3)
     with cluster.step("a lower splitTo changes nothing, and an empty database0 is refused"):
@@ -80,9 +70,11 @@ def test(cluster: Cluster) -> None:
         check_rollback(cluster, with_proxies)
     with cluster.step("an upgrade repairs a rollback to a revision without database0"):
         check_rollback(cluster, without_proxies, "--set=database0=spread")
-    with cluster.step("copies lowers the number, and a release of an earlier chart keeps that number"):
+    with cluster.step("copies lowers the number, and auto keeps that number"):
         cluster.follow_guide(UPGRADE, "--set=copies=3")
         check_copies(cluster, [3] * 3)
-        check_earlier_chart(cluster)
+        cluster.follow_guide(UPGRADE, "--set=splitTo=0,copies=auto")
+        require(cluster.get("configmap/quorate-groups")["data"] == {"groups": "3"}, "the number of groups is forgotten")
+        check_copies(cluster, [3] * 3)
     writer.stop()
     print(f"          {writer.check(cluster.connect())} writes, none lost or duplicated")

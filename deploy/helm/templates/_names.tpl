@@ -18,14 +18,12 @@
 {{- toJson $names -}}
 {{- end -}}
 
-{{/* The highest number of groups that an earlier command has asked for; 0 if Helm sees no cluster. Charts before 0.5
-have that number in an annotation of the settings. */}}
+{{/* The highest number of groups that an earlier command has asked for; 0 if Helm sees no cluster. */}}
 {{- define "quorate.groupsBefore" -}}
 {{- $name := include "quorate.name" . -}}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-identity" $name) -}}
 {{- $recorded := lookup "v1" "ConfigMap" $.Release.Namespace (printf "%s-groups" $name) | dig "data" "groups" "1" -}}
-{{- $annotated := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "metadata" "annotations" "quorate/groups" "1" -}}
-{{- max (int .data.groups) (int $recorded) (int $annotated) -}}
+{{- max (int .data.groups) (int $recorded) -}}
 {{- else -}}0
 {{- end -}}
 {{- end -}}
@@ -70,10 +68,9 @@ Empty: the commands keep the number that the cluster has, which a template canno
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if the machines refuse clients without a certificate. After `helm upgrade --reuse-values` from an older
-chart, tls.clients is missing. */}}
+{{/* Not empty if the machines refuse clients without a certificate. */}}
 {{- define "quorate.demandsCertificates" -}}
-{{- if and (.Values.tls.clients).existingSecret (not (.Values.tls.clients).optional) -}}yes{{- end -}}
+{{- if and .Values.tls.clients.existingSecret (not .Values.tls.clients.optional) -}}yes{{- end -}}
 {{- end -}}
 
 {{- define "quorate.passwordSecret" -}}

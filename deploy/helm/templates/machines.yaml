@@ -1,5 +1,5 @@
 {{- $name := include "quorate.name" . -}}
-{{- $clients := .Values.tls.clients | default dict -}}
+{{- $clients := .Values.tls.clients -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -13,7 +13,7 @@ spec:
   podManagementPolicy: Parallel
   # The node id of a machine is the number of its pod, and there is no node id 0.
   ordinals: { start: 1 }
-  # A margin for the caches of clients, and for images of 0.3, which can be ready before they hear the other machines.
+  # A margin for the caches of clients.
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -58,7 +58,6 @@ spec:
             # Empty, and so without effect, unless Kubernetes copies this label from the node to the pod.
             - name: QUORATE_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            {{- /* An earlier image ignores this variable, but would refuse the key in its file. */}}
             {{- if and (include "quorate.isSharded" .) (not (hasKey .Values.settings "proxy-threads")) }}
             - { name: QUORATE_PROXY_THREADS, value: {{ include "quorate.proxyThreads" . | quote }} }
             {{- end }}

@@ -2,7 +2,7 @@
 {{- $name := include "quorate.name" . -}}
 {{- $machines := int .Values.machines -}}
 {{- $groupsBefore := include "quorate.groupsBefore" . | int -}}
-{{- $clients := .Values.tls.clients | default dict -}}
+{{- $clients := .Values.tls.clients -}}
 
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" $name) -}}
 {{- fail (printf "The name %s does not fit into the host names of the pods. Choose a release name of at most 32 letters, digits and hyphens that begins with a letter." $name) -}}
@@ -26,10 +26,6 @@
 {{- $copiesBefore := include "quorate.machinesBefore" . | int -}}
 {{- if and (has $copiesBefore (list 4 6)) (not (include "quorate.copies" .)) -}}
 {{- fail (printf "The only group has %d copies, which tolerate no more failures than %d. Choose the number for the groups after the split: set copies to 3, 5 or 7." $copiesBefore (sub $copiesBefore 1)) -}}
-{{- end -}}
-{{- /* Only the values of a chart before 0.5 lack tls.clients, and they have the default `copies: 3`. */ -}}
-{{- if and (gt $copiesBefore 3) (eq (include "quorate.copies" .) "3") (not $clients) -}}
-{{- fail (printf "The split would lower the copies from %d to 3, which may only be the default of an earlier chart. Use --reset-then-reuse-values instead of --reuse-values." $copiesBefore) -}}
 {{- end -}}
 {{- end -}}
 

@@ -1,5 +1,4 @@
-{{- /* After `helm upgrade --reuse-values` from an older chart, these values are missing. */ -}}
-{{- $own := .Values.verification | default dict -}}
+{{- $own := .Values.verification -}}
 {{- if $own.schedule -}}
 {{- $to := required "verification.schedule needs an archive: set archive.to" .Values.archive.to -}}
 {{- $isBucket := hasPrefix "s3://" $to -}}
@@ -46,7 +45,7 @@ spec:
                 - {{ $isBucket | ternary $to "/archive" | quote }}
                 - --latest
                 - --record
-                - --max-age={{ $own.maxAge | default "8d" }}
+                - --max-age={{ $own.maxAge }}
               {{- include "quorate.container" (list . .Values.memory "100m") | nindent 14 }}
               env:
                 {{- include "quorate.clientVariables" . | nindent 16 }}
