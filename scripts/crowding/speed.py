@@ -1,4 +1,4 @@
-"""What admission control costs busy applications, and pipelines that cause no overload."""
+"""The speed of busy applications, and of pipelines that cause no overload, in pairs with an older binary."""
 
 import argparse
 import statistics

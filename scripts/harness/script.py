@@ -22,12 +22,9 @@ BENCH = os.path.abspath(GIVEN.get("QUORATE_TEST_BENCH", Path(BINARY).with_name("
 PYTHON = ["env", f"QUORATE_TEST_BINARY={BINARY}", f"QUORATE_TEST_BENCH={BENCH}", sys.executable]
 # The programs that use other projects' client libraries. The server tests run them, too.
 CLIENTS = ROOT / "crates/quorate/tests/clients"
-# The last commit of the last release.
-RELEASED = "01815a7e"
-# The last release without splits, shared connections and logins by certificate: version 0.3, with format level 12.
-RELEASED_0_3 = "0c807959"
-# The last release without large values and without parallel groups: version 0.2, with format level 11.
-RELEASED_0_2 = "4d840e8c"
+# The last commit of the last release, and its format level.
+RELEASED = "491173f4"
+RELEASED_LEVEL = 14
 # A script that cannot run here begins its last line with this, and ends with 0.
 SKIPPED = "skipped: "
 

@@ -10,7 +10,7 @@ from harness import builds
 from harness.client import Client, Refused, encode
 from harness.load import Writer
 from harness.processes import BLOCK, Scope
-from harness.script import CLIENTS, RELEASED_0_3, ROOT, row
+from harness.script import CLIENTS, RELEASED, ROOT, row
 from harness.servers import Server
 from harness.steps import require, wait_until
 
@@ -59,7 +59,7 @@ def working(entrance: Server) -> Iterator[None]:
 
 def open_shops(fleet: Fleet) -> list[Shop]:
     scope, shops = fleet.scope, []
-    builds.unpack(RELEASED_0_3, released := scope.directory / "released", "clients", str(CLIENTS.relative_to(ROOT)))
+    builds.unpack(RELEASED, released := scope.directory / "released", "clients", str(CLIENTS.relative_to(ROOT)))
     for language in PROGRAMS:
         for name, kind, offset, source in [("library", "library", 0, ROOT), ("released-library", "library", 0, released), ("cluster", "cluster", CLUSTER_OFFSET, ROOT)]:
             machines = [f"{it.host}:{it.port + offset}" for it in fleet.servers[:3]]

@@ -53,12 +53,11 @@ class Fleet(Cluster):
         wait_until("a healthy cluster", lambda: attempt(BINARY, "status", env=self.environment).stdout.startswith("Healthy"), every=0.3)
 
     def restart(self, *lines: str) -> None:
-        """Restarts one machine after the other with today's binary, and with these further settings."""
+        """Restarts one machine after the other with these further settings."""
         for machine in self.servers:
             with open(str(machine.command[-1]), "a") as settings:
                 settings.writelines("\n" + line.format(cluster=f"{machine.host}:{machine.port + CLUSTER_OFFSET}") for line in lines)
             machine.stop()
-            machine.command[0] = BINARY
             machine.start().await_reply()
             self.await_health()
 
