@@ -76,6 +76,11 @@ impl MemoryLimit {
     }
 }
 
+/// A limit in the form for comparisons: 0 means no limit, so it must sort highest.
+fn shifted(limit: u64) -> u64 {
+    limit.wrapping_sub(1)
+}
+
 fn is_recent(age_ms: u64) -> bool {
     sabotage!(is_recent_ceiling());
     age_ms < CEILING_LASTS_MS
@@ -146,19 +151,18 @@ impl Group {
         recent.map(|(node, ceiling)| (*node, ceiling.bytes(used))).min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Whether this leader knows enough to judge [`Self::memory_refuses_level`]. Just after a start, the other
-    /// servers have not reported their limits yet.
+    /// Whether this leader knows enough to judge [`Self::memory_refuses_level`]. Just after a start, the
+    /// other servers have not reported their limits yet.
     pub(super) fn knows_limits_for(&self, level: u16) -> bool {
         let needs_more = self.machine.memory_at(level).total() > self.machine.memory().total()
             || self.rebuilt_indexes(level).next().is_some();
-        let is_known = |id| id == self.node.id() || self.memory_limit.others.contains_key(&id);
-        !needs_more || self.node.membership().reached(is_known)
+        !needs_more || self.assured_limit().is_some()
     }
 
     /// Why the cluster must not go to this format level: at that format level, the same data would exceed the
     /// limit.
     pub(crate) fn memory_refuses_level(&self, level: u16) -> Option<String> {
-        let limit = self.configured_limit();
+        let limit = self.assured_limit().unwrap_or_else(|| self.configured_limit());
         self.count_refuses_level(level, limit).or_else(|| self.index_refuses_level(level, limit))
     }
 
@@ -210,13 +214,20 @@ impl Group {
         if is_set { self.memory_limit.own } else { self.limit_of_majority() }
     }
 
+    /// The limit that holds whatever the servers report that have not reported yet. `None` if those servers
+    /// are a majority.
+    fn assured_limit(&self) -> Option<u64> {
+        let MemoryLimit { own, set_in, ref others, .. } = self.memory_limit;
+        let limit_of = |node| if node == self.node.id() { Some(own) } else { others.get(&node).copied() };
+        let of_majority = self.node.membership().reached(|node| limit_of(node).map(shifted));
+        if set_in == Some(self.node.term()) { Some(own) } else { of_majority.map(|it| it.wrapping_add(1)) }
+    }
+
     /// The highest limit that a majority of the servers has. An unknown limit is assumed to be at least the
     /// limit in the log.
     fn limit_of_majority(&self) -> u64 {
         let MemoryLimit { own, in_log, ref others, .. } = self.memory_limit;
         sabotage!(limit_of_majority(own));
-        // 0 means no limit, so it must sort highest.
-        let shifted = |limit: u64| limit.wrapping_sub(1);
         let unknown = in_log.map_or(shifted(own), |in_log| shifted(in_log).max(shifted(own)));
         let limit_of = |node: NodeId| match others.get(&node) {
             _ if node == self.node.id() => shifted(own),
