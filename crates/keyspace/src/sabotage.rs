@@ -2,6 +2,7 @@
 
 use quorate_raft::sabotage::is_on;
 
+use crate::basics::error::CommandError;
 use crate::databases::indexes::entry::Stamp;
 use crate::databases::indexes::extraction::{Cause, Extraction};
 use crate::databases::indexes::index::Update;
@@ -18,7 +19,7 @@ pub(crate) fn stamp(cause: Cause, of_version: Stamp) -> Option<Stamp> {
     (is_on("ttl-reorders-hits") && cause == Cause::Deadlines).then_some(of_version)
 }
 
-pub(crate) fn check_scope() -> Option<Result<(), crate::CommandError>> {
+pub(crate) fn check_scope() -> Option<Result<(), CommandError>> {
     is_on("script-counts-one-group").then_some(Ok(()))
 }
 

@@ -111,8 +111,8 @@ impl Relay {
             && (wants != self.reads.stores || wants && self.kept >= KEPT_READS_MAX)
     }
 
-    /// Sends `SESSION USE`, and the next command right behind it. Only the session of a user who may only read
-    /// refuses `STORED`, and no write can overtake a read in that session.
+    /// Sends `SESSION USE`, and the next command right behind it. Only the session of a user who may only
+    /// read refuses `STORED`, and no write can overtake a read in that session.
     pub(super) fn renew<R>(&mut self, out: &mut Output<R>) {
         // If the server refuses `SESSION USE`, it counts that command. With one number left out, the next
         // command gets the same number in both cases.

@@ -5,7 +5,8 @@
 //!
 //! A new cluster begins at the newest format level that all its members support. After that, the level rises
 //! beyond that of the previous release only if the operator asks for it
-//! ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a server can go back to that release.
+//! ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a server can go back to that
+//! release.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! A cluster serves only from [`Config::level_served_min`] on. If its data has an older format level, it raises
-//! itself to that level, and never further, so that the servers can still go back to the previous release.
+//! A cluster serves only from [`Config::level_served_min`] on. If its data has an older format level, it
+//! raises itself to that level, and never further, so that the servers can still go back to the previous
+//! release.
 //!
 //! - A leader proposes the level before any write. It does not if the data would exceed the memory limit
 //!   afterwards, because keys would be evicted.

@@ -117,7 +117,7 @@ impl Versions {
     }
 }
 
-/// What is wrong with a server from before the previous release, and what to do.
+/// The reason and the advice with which a server from before the previous release is refused.
 pub(super) fn too_old_to_meet() -> String {
     format!(
         "too old for this server: upgrade all servers to {PREVIOUS_RELEASE} first, or stop all servers, and \

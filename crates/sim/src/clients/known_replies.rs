@@ -42,7 +42,8 @@ enum Library {
     Plain,
     /// The application has switched on client-side caching.
     Caching,
-    /// Like a client that uses `SESSION USE` without `STORED`, the relay sends writes behind reads that are not stored.
+    /// Like a client that uses `SESSION USE` without `STORED`, the relay sends writes behind reads that are
+    /// not stored.
     Released,
 }
 

@@ -28,8 +28,8 @@ impl World {
         self.hosts[host].level_max = if self.is_founded() { config.level_max } else { old_level };
     }
 
-    /// After the faults, the operator removes the memory limit. Then one upgraded voter is enough for the raise,
-    /// whichever server leads.
+    /// After the faults, the operator removes the memory limit. Then one upgraded voter is enough for the
+    /// raise, whichever server leads.
     pub(crate) fn await_raise(&mut self) -> Result<(), Violation> {
         if self.options.faults.flags.old_level.is_none() {
             return Ok(());

@@ -210,8 +210,8 @@ impl World {
     }
 
     /// Acts as the operator when the servers cannot agree to skip a poison write, because one of them is
-    /// gone, or cannot tell whether it has run the write. If no server can run the write, skipping it is safe,
-    /// so the operator sends `quorate skip` to one server.
+    /// gone, or cannot tell whether it has run the write. If no server can run the write, skipping it is
+    /// safe, so the operator sends `quorate skip` to one server.
     pub(crate) fn decide_to_skip(&mut self, host: HostIndex) {
         let Some(poison) = self.options.faults.flags.poison else { return };
         let Some(place) = self.held_write(host).filter(|_| self.phase != Phase::Faulty) else { return };

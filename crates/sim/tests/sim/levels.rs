@@ -1,5 +1,5 @@
-//! Format levels. Each test runs the correct code under the conditions of a deliberate bug. That the simulator
-//! finds the bug shows that these conditions reach the case.
+//! Format levels. Each test runs the correct code under the conditions of a deliberate bug. That the
+//! simulator finds the bug shows that these conditions reach the case.
 
 use quorate_sim::sabotage::Sabotage;
 

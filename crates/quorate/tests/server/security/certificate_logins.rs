@@ -1,5 +1,4 @@
 //! Clients that log in with their certificates, at a server and through the proxy of a machine.
-//! `scripts/databases logins` also tests the proxy of the last release.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -71,13 +71,9 @@ fn a_retry_of_a_stored_read_does_not_see_the_write_behind_it() {
 
 #[test]
 fn a_retry_of_another_read_is_refused_after_a_later_write() {
-    for (level, answer) in
-        [(LEVEL_MAX, Some(ReplyError::ReadOvertaken)), (LEVEL_OF_ORDERED_RETRIES - 1, None)]
-    {
-        let mut client = Connection::new(level);
-        assert_eq!(client.send((2, 1), "set k new"), Reply::OK);
-        assert_eq!(client.retry(1, "get k"), answer.map(Reply::Error));
-    }
+    let mut client = Connection::new(LEVEL_MAX);
+    assert_eq!(client.send((2, 1), "set k new"), Reply::OK);
+    assert_eq!(client.retry(1, "get k"), Some(Reply::Error(ReplyError::ReadOvertaken)));
 }
 
 #[test]

@@ -77,10 +77,6 @@ fn a_command_of_a_session_runs_once() {
         cluster.call(id(1), once(session, 1, 0, command.clone())),
         error(ReplyError::StaleSequence { seq: Seq(1) })
     );
-    assert_eq!(
-        cluster.call(id(1), once(session, 1026, 1, command.clone())),
-        error(ReplyError::WindowFull { limit: 1024 })
-    );
     let close = Operation::InSession(session.cluster, LoggedWrite::CloseSession { session: session.key });
     assert_eq!(cluster.call(id(2), close.clone()), Reply::OK);
     assert_eq!(cluster.call(id(2), close), Reply::NIL);

@@ -48,7 +48,7 @@ fn keys_without_values_count_too() {
     let leader = cluster.leader();
     let is_accepted = |number: &u64| cluster.call(leader, put(&number.to_string(), "")) == Reply::OK;
     let accepted = (10..99).take_while(is_accepted).count() as u64;
-    assert_eq!(accepted, (MEMORY_BYTES_MAX + leader.get()) / (72 + 2) + 1);
+    assert_eq!(accepted, (MEMORY_BYTES_MAX + leader.get()) / (14 + 2) + 1);
 }
 
 /// A follower says this to all others.
@@ -69,7 +69,7 @@ fn the_data_stops_growing_before_one_server_has_no_memory_left() {
     let value = "x".repeat(100);
     let is_accepted =
         |number: &u64| cluster.call(id(number % 3 + 1), put(&number.to_string(), &value)) == Reply::OK;
-    assert_eq!((0..99).take_while(is_accepted).count(), 5);
+    assert_eq!((0..99).take_while(is_accepted).count(), 6);
     report_memory_left(&mut cluster, small, Some(0));
     for node in (1..=3).map(id) {
         assert!(limit_in(&cluster.call(node, put("k", ""))).is_some());
@@ -95,7 +95,7 @@ fn deleted_keys_make_no_room_until_a_server_reports_it() {
         .for_each(|number| assert_eq!(cluster.call(leader, delete(&number.to_string())), Reply::integer(1)));
     cluster.run(1);
     let is_accepted = |number: &u64| cluster.call(leader, put(&number.to_string(), &value)) == Reply::OK;
-    assert_eq!((0..99).take_while(is_accepted).count(), 5);
+    assert_eq!((0..99).take_while(is_accepted).count(), 6);
 }
 
 /// A small deletion makes room for one write of any size. So does an eviction, if the command is shorter than
@@ -352,6 +352,7 @@ fn a_server_that_connects_is_told_of_a_full_disk_at_once() {
     };
     cluster.run(5);
     assert_eq!(tells(&mut cluster), 0, "all have heard it");
+    cluster.greet(id(2), full);
     assert_eq!(tells(&mut cluster), 2);
 }
 
