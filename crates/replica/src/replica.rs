@@ -373,6 +373,11 @@ impl Replica {
         self.group().is_some_and(Group::has_caught_up)
     }
 
+    /// Whether this member has nothing to catch up with, because its leader has not founded the cluster yet.
+    pub fn awaits_founding(&self) -> bool {
+        self.group().is_some_and(Group::awaits_founding)
+    }
+
     /// Whether this server's state agrees with that of the others, if it is a member.
     pub fn agreement(&self) -> Option<&Agreement> {
         self.group().map(|group| group.checks.agreement())

@@ -80,6 +80,11 @@ impl OwnReplica {
         self.get().as_ref().is_some_and(Replica::knows_users)
     }
 
+    /// See [`Replica::awaits_founding`].
+    pub(crate) fn awaits_founding(&self) -> bool {
+        self.get().as_ref().is_some_and(Replica::awaits_founding)
+    }
+
     /// Whether this server has applied its log since its start.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.get().as_ref().is_some_and(Replica::has_caught_up)

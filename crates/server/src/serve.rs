@@ -354,7 +354,8 @@ fn is_without_leader(server: &Server) -> bool {
 /// Whether the server follows a leader, and has not yet applied its log.
 fn is_catching_up(server: &Server) -> bool {
     let status = server.replica.status();
-    status.standing == Standing::Member && status.leader.is_some() && !server.replica.has_caught_up()
+    let is_behind = !server.replica.has_caught_up() && !server.replica.awaits_founding();
+    status.standing == Standing::Member && status.leader.is_some() && is_behind
 }
 
 /// Whether the server wants to join a cluster, and no member has answered yet.

@@ -83,6 +83,12 @@ impl Group {
         self.leads_with_whole_state()
     }
 
+    /// Whether this server has applied all that its leader has sent, and the founding entry was not among it.
+    pub(crate) fn awaits_founding(&self) -> bool {
+        let last = self.node.last();
+        !self.machine.is_founded() && self.node.applied() == last.index && last.term == self.node.term()
+    }
+
     /// Why this leader cannot found the cluster.
     pub(crate) fn founding_obstacle(&self) -> Option<String> {
         let unknown = self.founding.unknown.filter(|_| self.is_leader() && !self.has_founding_entry())?;
