@@ -147,11 +147,6 @@ pub(crate) fn are_prepared(groups: GroupSet) -> Option<bool> {
     (is_on("part-without-settings") && groups.iter().count() > 1).then_some(true)
 }
 
-/// A write to all groups begins before each group has accepted `STORED`.
-pub(crate) fn may_be_refused() -> Option<bool> {
-    is_on("flush-before-stored").then_some(false)
-}
-
 /// A write that has run in some groups gets the error of another group.
 pub(crate) fn has_changed() -> Option<bool> {
     is_on("partial-called-refused").then_some(false)

@@ -134,7 +134,7 @@ impl Router {
     /// Whether all these groups have the settings and the session. If not, begins to set up the first group
     /// that lacks something. No part of a command is sent before that, so a refusal concerns the whole
     /// command.
-    pub(super) fn are_prepared(&mut self, groups: GroupSet, out: &mut Output) -> bool {
+    fn are_prepared(&mut self, groups: GroupSet, out: &mut Output) -> bool {
         sabotage!(are_prepared(groups));
         groups.iter().all(|group| {
             self.has_settings(group, out)

@@ -61,22 +61,12 @@ impl Router {
         let groups = Some(concerned.without(down))
             .filter(|groups| !groups.is_empty())
             .unwrap_or(self.serving_or_any());
-        if merge == Merge::Written && self.may_be_refused() && !self.are_prepared(groups, out) {
-            return false;
-        }
         let number = self.session.as_ref().map_or(0, |session| session.next);
         let (words, is_silent) = self.take_next();
         // The client has sent `CLIENT TRACKING ON BCAST`.
         self.settings.tracks |= is_word(&words[0], "client");
         self.round = Some(Round::new(merge, words, (is_silent, number), groups));
         true
-    }
-
-    /// Whether a group that serves may refuse the client's session: until its upgrade is finished, it refuses
-    /// `STORED`. That must happen before any group has run a write to all groups.
-    fn may_be_refused(&self) -> bool {
-        sabotage!(may_be_refused());
-        self.session.as_ref().is_some_and(|session| session.stores_reads)
     }
 
     pub(super) fn begin_subscription(&mut self, kind: Kind, begins: bool) -> bool {
