@@ -105,14 +105,17 @@ fn a_directory_and_a_backup_of_186eaae_open() {
     check_newer_types(&mut server.client());
 }
 
+/// That commit has run `SETRANGE k0 4199 x` for the keys `k0` to `k39`. They need 167 KiB by its formula, and
+/// 208 KiB from format level 11 on.
 #[test]
 fn data_that_would_exceed_the_memory_at_level_14_can_be_read_and_deleted() {
-    let (_directory, path) = unpacked("bcc8f6d5");
-    let server = Plan::alone(&path.join("data")).with_flags(&["--memory-max", "2KiB"]).start();
+    let (_directory, path) = unpacked("bcc8f6d5-cache");
+    let flags = ["--memory-max", "180KiB", "--memory-policy", "allkeys-lru"];
+    let server = Plan::alone(&path.join("data")).with_flags(&flags).start();
     server.serving();
     let proxy = Server::proxy(&server.address(), &[]);
-    for (mut client, key) in [(server.client(), "list"), (proxy.client(), "hash")] {
-        assert_eq!(client.call(&["GET", "text"]), bulk("hello after the snapshot"));
+    for (mut client, key) in [(server.client(), "k1"), (proxy.client(), "k2")] {
+        assert_eq!(client.call(&["STRLEN", key]), Frame::Integer(4_200));
         assert_eq!(client.call(&["DEL", key]), Frame::Integer(1));
     }
     let refusal = text(&server.client().call(&["SET", "a", "b"]));
@@ -120,8 +123,8 @@ fn data_that_would_exceed_the_memory_at_level_14_can_be_read_and_deleted() {
     server.has_problem("data-refused", "the data has format level 10");
     assert_eq!(server.client().call(&["CONFIG", "SET", "maxmemory", "1mb"]), ok());
     eventually("the raise", || server.info("quorate_level") == "14");
+    assert_eq!(proxy.client().call(&["DBSIZE"]), Frame::Integer(38));
     assert_eq!(proxy.client().call(&["SET", "a", "b"]), ok());
-    check_newer_types(&mut server.client());
 }
 
 /// The log after the snapshot has JSON writes with filters, whose results format level 13 has changed.

@@ -140,6 +140,11 @@ fn the_open_import_of_bcc8f6d5_is_whole_needs_preloading() {
 }
 
 #[test]
+fn the_cache_of_bcc8f6d5_is_whole_needs_preloading() {
+    check("bcc8f6d5-cache");
+}
+
+#[test]
 fn the_data_of_4d840e8c_is_whole_needs_preloading() {
     check("4d840e8c");
 }

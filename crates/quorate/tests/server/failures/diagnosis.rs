@@ -266,7 +266,7 @@ fn a_server_runs_a_program_that_is_too_old() {
             }
         }
     });
-    site.shows(0, "servers-missing", "too old for this server: start it with the binary");
+    site.shows(0, "servers-missing", "too old for this server: upgrade all servers to");
     is_over.store(true, Ordering::Relaxed);
     old_server.join().unwrap();
     site.cluster.restart(2);

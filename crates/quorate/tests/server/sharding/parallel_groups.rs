@@ -101,9 +101,9 @@ fn a_session_is_parallel_only_if_its_client_says_so_and_then_at_every_proxy() {
     let machines = Machines::start(1, 2, &[]);
     let (with, without) = (machines.proxy(&[PARALLEL]), machines.proxy(&[]));
     let open = |proxy: &Server| text(&call(&mut proxy.client(), "session open"));
-    let mut released = with.client();
-    answers(&mut released, &[(&format!("session use {} 1 0", open(&with)), "+OK")]);
-    assert!(text(&call(&mut released, "mset a 1 b 1")).contains("upgrade Quorate's client library"));
+    let mut unannounced = with.client();
+    answers(&mut unannounced, &[(&format!("session use {} 1 0", open(&with)), "+OK")]);
+    assert!(text(&call(&mut unannounced, "mset a 1 b 1")).contains("this session does not use it"));
     let unoffered = format!("session use {} 1 0 parallel", open(&without));
     answers(&mut without.client(), &[(&unoffered, "+OK"), ("mget a b", "-CROSSSLOT")]);
 
