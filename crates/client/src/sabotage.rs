@@ -82,6 +82,12 @@ pub(crate) fn is_restricted(is_subscribed: bool) -> Option<bool> {
     is_on("subscriber-writes-unnumbered").then_some(is_subscribed)
 }
 
+/// Belongs to the same bug: the relay stops numbering when the subscriptions change.
+pub(crate) fn on_confirmation(is_counted: &mut bool) -> Option<()> {
+    *is_counted &= !is_on("subscriber-writes-unnumbered");
+    None
+}
+
 /// The relay does not ask for the element that an attempt with a longer timeout has taken.
 pub(crate) fn try_earlier_timeout() -> Option<bool> {
     is_on("earlier-timeouts-forgotten").then_some(false)

@@ -59,6 +59,7 @@ impl Relay {
     /// Handles a confirmation, which says that the client has `count` subscriptions now. Channels and
     /// patterns are counted together, and sharded channels by themselves.
     pub(super) fn on_confirmation<R>(&mut self, reply: R, count: i64, out: &mut Output<R>) {
+        sabotage!(on_confirmation(&mut self.is_counted));
         let mut words = words(&self.commands[self.answered].request.bytes);
         let name = words.next().unwrap_or_default().to_ascii_lowercase();
         let (names, own) = (words.count(), &mut self.subscriptions);

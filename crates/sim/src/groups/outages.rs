@@ -95,7 +95,7 @@ struct Settings {
     retry_for: Micros,
     /// `--parallel-groups` of the proxies.
     is_parallel: bool,
-    /// The last group refuses `SESSION USE … STORED`, as it does until its upgrade is finished.
+    /// The servers of the last group share no connections.
     has_unshared_group: bool,
     /// The most bytes of replies that a router holds before it stops reading.
     held_bytes_max: usize,

@@ -291,7 +291,7 @@ impl Scenario {
     }
 }
 
-/// The command as the proxy reads it. A released library sends the whole id of its session, but no
+/// The command as the proxy reads it. A client without `PARALLEL` sends the whole id of its session, but no
 /// announcement.
 fn as_sent(mut words: Vec<String>, library: Library) -> Vec<String> {
     if library == Library::Unannounced && words[0] == "session" && words[1] == "use" {

@@ -4,7 +4,7 @@ use crate::groups::{PARALLEL_ROUTING, ROUTING, import, outages, packages, restor
 
 bugs! {
     /// SUBSCRIBE and SUNSUBSCRIBE hang the connection
-    "subscription-kinds-mixed": Groups(outages::run), seed 2;
+    "subscription-kinds-mixed": Groups(outages::run), seed 15;
     /// a time limit never ends while servers are frozen
     "silence-is-no-failure": Groups(outages::run), seed 1;
     /// --wait never ends while servers are frozen
@@ -14,17 +14,17 @@ bugs! {
     /// behind a load balancer, a client library waits forever for a frozen server
     "balancer-hides-frozen-server": Groups(outages::run_balanced), seed 1;
     /// a write gets SESSIONEXPIRED although it was never sent
-    "idle-connection-trusted": Groups(outages::run), seed 10;
+    "idle-connection-trusted": Groups(outages::run), seed 14;
     /// a retry finds that its session had expired before the first attempt
-    "old-session-kept": Groups(outages::run), seed 86;
+    "old-session-kept": Groups(outages::run), seed 566;
     /// a session stays until its TTL, because its relay has given up a command
     "doubtful-session-forgotten": Groups(outages::run), seed 1;
     /// one failed group makes all proxies look dead
-    "health-check-names-key": Groups(outages::run), seed 149;
+    "health-check-names-key": Groups(outages::run), seed 296;
     /// after an outage, a write is answered with QUEUED
-    "once-exec-ends-nothing": Groups(outages::run), seed 4;
+    "once-exec-ends-nothing": Groups(outages::run), seed 13;
     /// ONCE with a closed session is sent until the time ends
-    "closed-session-resent": Groups(outages::run), seed 2;
+    "closed-session-resent": Groups(outages::run), seed 1;
     /// after an outage, writes land in database 0
     "given-up-setting-forgotten": Groups(outages::run), seed 5;
     /// a write for a healthy group waits behind SESSION OPEN
@@ -36,9 +36,7 @@ bugs! {
     /// EVALSHA fails in a group that was down during EVAL
     "script-missed-for-good": Groups(outages::run), seed 8;
     /// a retried read of a client library sees the write behind it
-    "stored-not-passed-on": Groups(outages::run), seed 63;
-    /// a write to all groups runs only in those whose upgrade is finished
-    "flush-before-stored": Groups(outages::run), seed 15;
+    "stored-not-passed-on": Groups(outages::run), seed 16;
     /// commands hang on a shared connection that a firewall has forgotten
     "stall-unnoticed": Groups(outages::run_shared), seed 2;
     /// a client is disconnected because a shared connection has broken three times
@@ -50,19 +48,19 @@ bugs! {
     /// a worker that has left takes a job, because the server has not read all its commands
     "present-while-unread": Groups(outages::run_shared), seed 1;
     /// a virtual connection hangs after some time
-    "credit-leaks": Groups(outages::run_shared), seed 1;
+    "credit-leaks": Groups(outages::run_shared), seed 3;
     /// a pipeline hangs, because the proxy does not read the reply that it waits for
     "held-replies-stop-all-groups": Groups(outages::run_parallel_and_shared), seed 1;
     /// a command that a proxy gets while no group serves goes to the wrong group
     "sharding-guessed": Groups(outages::run_whole), seed 7;
     /// the failure of the group with a whole database 0 makes all proxies look dead
-    "health-check-waits-for-database-0": Groups(outages::run_whole), seed 187;
+    "health-check-waits-for-database-0": Groups(outages::run_whole), seed 49;
     /// parent and child of a split answer for the same keys
     "child-serves-early": Groups(outages::run_splits), seed 5;
     /// a late step gives half of the keys to a child that was discarded
-    "late-step-counts": Groups(outages::run_splits), seed 1;
+    "late-step-counts": Groups(outages::run_splits), seed 5;
     /// the child of a split is discarded although it owns keys
-    "cancel-after-commit": Groups(outages::run_splits), seed 3;
+    "cancel-after-commit": Groups(outages::run_splits), seed 2;
     /// the child of a split can never take over
     "log-dropped-before-release": Groups(outages::run_splits), seed 1;
     /// a session has another key in the child than in its parent
@@ -74,37 +72,37 @@ bugs! {
     /// keys and sessions expire early in the child of a split
     "child-time-from-wall-clocks": Groups(outages::run_splits), seed 6;
     /// a write runs in the parent, and again in the child
-    "fence-before-stored-reply": Groups(outages::run_splits), seed 63;
+    "fence-before-stored-reply": Groups(outages::run_splits), seed 1;
     /// a proxy that has not heard of a split writes only to the parent
-    "fence-only-for-moved-keys": Groups(outages::run_splits), seed 82;
+    "fence-only-for-moved-keys": Groups(outages::run_splits), seed 16;
     /// a new session does not exist in the child of a split
-    "session-opened-behind-fence": Groups(outages::run_splits), seed 6;
+    "session-opened-behind-fence": Groups(outages::run_splits), seed 23;
     /// a proxy that has not heard of a split misses keys
     "reads-pass-the-fence": Groups(outages::run_splits), seed 6;
     /// a blocked client waits in a group that no longer has its key
     "blocked-through-split": Groups(outages::run_splits), seed 6;
     /// a blocked reader of a stream misses an entry in a split
-    "stream-start-forgotten": Groups(outages::run_splits), seed 36;
+    "stream-start-forgotten": Groups(outages::run_splits), seed 6;
     /// a client that leaves just after a split leaves its session behind
-    "refused-closing-dropped": Groups(outages::run_splits), seed 9;
+    "refused-closing-dropped": Groups(outages::run_splits), seed 119;
     /// KEYS misses the keys that have just moved
     "round-without-child": Groups(outages::run_splits), seed 16;
     /// a session with parallel groups ends in the child of a split
     "offer-taken-for-part": Groups(outages::run_splits), seed 55;
     /// a part of DEL runs twice in a split
-    "all-parts-resent": Groups(outages::run_splits), seed 82;
+    "all-parts-resent": Groups(outages::run_splits), seed 501;
     /// a write that is sent again runs in the next database
-    "setting-overtakes-refused": Groups(outages::run_splits), seed 18;
+    "setting-overtakes-refused": Groups(outages::run_splits), seed 43;
     /// the commands of a transaction run one by one after a split
-    "resent-without-multi": Groups(outages::run_splits), seed 46;
+    "resent-without-multi": Groups(outages::run_splits), seed 21;
     /// a transaction runs after a split although a watched key has changed
     "watch-forgotten-in-split": Groups(outages::run_splits), seed 6;
     /// a transaction runs although its key has changed since a WATCH that was retried
-    "retried-watch-counts": Groups(outages::run_splits), seed 46;
+    "retried-watch-counts": Groups(outages::run_splits), seed 62;
     /// a group is split by another rule than its keys were counted by
-    "choice-during-split": Groups(outages::run_splits), seed 30;
+    "choice-during-split": Groups(outages::run_splits), seed 10;
     /// KEYS returns the keys that have moved twice
-    "foreign-keys-visible": Groups(outages::run_splits), seed 7;
+    "foreign-keys-visible": Groups(outages::run_splits), seed 39;
     /// after a restore, parent and child have the same keys
     "parent-restored-unsplit": Groups(outages::run_splits), seed 1;
     /// a server that is behind makes a machine delete the child of a split
@@ -136,7 +134,7 @@ bugs! {
     /// the commands of a transaction run one by one
     "transaction-without-multi": Groups(ROUTING), seed 1;
     /// after an outage, commands run in another database
-    "on-after-given-up-setting": Groups(ROUTING), seed 4;
+    "on-after-given-up-setting": Groups(ROUTING), seed 3;
     /// a retried write has another number, and runs twice
     "numbers-of-one-group": Groups(packages::run), seed 1;
     /// a later write runs, and again in the next session
@@ -150,11 +148,11 @@ bugs! {
     /// a write runs on a connection that has missed its login
     "unsent-is-an-answer": Groups(packages::run), seed 10;
     /// a write that has run is reported as not sent
-    "repeat-called-unsent": Groups(packages::run), seed 9;
+    "repeat-called-unsent": Groups(packages::run), seed 11;
     /// a write that has run gets WRONGPASS
     "retry-called-refused": Groups(packages::run), seed 10;
     /// a subscriber misses the messages of a group
-    "first-subscription-counts": Groups(ROUTING), seed 1;
+    "first-subscription-counts": Groups(ROUTING), seed 4;
     /// a subscriber misses the messages of a group that was down
     "returned-group-unheard": Groups(ROUTING), seed 1;
     /// a revoked user still writes in another group
@@ -162,7 +160,7 @@ bugs! {
     /// a revoked user still writes in a group that was down
     "change-without-a-group": Groups(ROUTING), seed 1;
     /// MSET works or fails depending on the number of groups
-    "slots-left-to-the-group": Groups(ROUTING), seed 1;
+    "slots-left-to-the-group": Groups(ROUTING), seed 2;
     /// a message is published before the write that it announces
     "publish-overtakes": Groups(PARALLEL_ROUTING), seed 1;
     /// a write runs before the transaction that was sent first
@@ -176,7 +174,7 @@ bugs! {
     /// an MSET that has run in one group is reported as refused
     "partial-called-refused": Groups(PARALLEL_ROUTING), seed 1;
     /// an MSET that may have run is reported as refused
-    "first-error-counts": Groups(PARALLEL_ROUTING), seed 92;
+    "first-error-counts": Groups(PARALLEL_ROUTING), seed 11;
     /// a write that has not run gets the next answer
     "answers-after-a-gap": Groups(packages::run_parallel), seed 307;
     /// the writes of a client that does not announce parallel groups run out of order

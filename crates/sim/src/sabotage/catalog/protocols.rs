@@ -45,7 +45,7 @@ bugs! {
     "old-process-reply": Clusters(conditions::short_lives);
     /// rivals do not give way, and the election timeout is randomized only once (openraft#1838,
     /// fluree/db#1845)
-    "timeout-drawn-once": Clusters(conditions::same_start), seed 4;
+    "timeout-drawn-once": Clusters(conditions::same_start), seed 2;
     /// a rejected pre-vote does not report the newer term (openraft#1796)
     "silent-pre-vote": Clusters(conditions::lost_servers);
     /// candidates with slow disks never wait longer for votes
@@ -102,7 +102,7 @@ bugs! {
     /// knows it
     "time-leaves-with-member": Clusters(conditions::short_memberships);
     /// a leader leaves although the others have restarted and do not know how much time has passed
-    "time-leaves-with-leader": Clusters(conditions::leaving_leaders), seed 2;
+    "time-leaves-with-leader": Clusters(conditions::leaving_leaders), seed 5;
     /// the only server of a cluster votes again at each tick, so that it never leads if its disk is slower
     "impatient-alone": Clusters(conditions::alone);
     /// a server that was frozen tells a new leader what its clocks showed before the freeze
@@ -120,7 +120,7 @@ bugs! {
     /// the data grows although a server has no memory left
     "memory-left-ignored": Clusters(conditions::no_memory_left), seed 1;
     /// a server that had no memory left stops writes after its death
-    "memory-left-of-the-dead": Clusters(conditions::no_memory_left), seed 1;
+    "memory-left-of-the-dead": Clusters(conditions::no_memory_left), seed 5;
     /// the limit follows the writes that exceed it, although a server has no memory left
     "memory-limit-creeps": Clusters(conditions::no_memory_left), seed 1;
     /// a server without room for a snapshot starts again before it has stored it
@@ -192,9 +192,9 @@ bugs! {
     /// a relay sends the writes of a subscriber without sequence numbers
     "subscriber-writes-unnumbered": Clusters(conditions::passers_by), seed 1;
     /// a relay loses the element that a blocking command has taken before its timeout was shortened
-    "earlier-timeouts-forgotten": Clusters(conditions::passers_by), seed 2;
+    "earlier-timeouts-forgotten": Clusters(conditions::passers_by), seed 4;
     /// a relay passes on the refusal of a retry, although the first attempt has run
-    "refused-retry-is-final": Clusters(conditions::passers_by), seed 3;
+    "refused-retry-is-final": Clusters(conditions::passers_by), seed 2;
     /// a relay sends ONCE behind a write that must be retried
     "once-overtakes-retry": Clusters(conditions::passers_by), seed 50;
     /// the next client of a spare session begins with the last number of the previous client
@@ -218,15 +218,15 @@ bugs! {
     /// a relay sends XREAD with $ again, and misses what was added before
     "new-entries-from-now": Clusters(conditions::relayed), seed 2;
     /// a relay does not tell a client that caches keys that its connection has ended
-    "missed-changes-forgiven": Clusters(conditions::relayed), seed 15;
+    "missed-changes-forgiven": Clusters(conditions::relayed), seed 13;
     /// a relay subscribes again by itself, and the client does not know that it has missed messages
     "missed-messages-forgiven": Clusters(conditions::relayed), seed 2;
     /// a relay says that a command has not run, although it has not made sure of that
     "stopped-commands-not-settled": Clusters(conditions::relayed), seed 3;
     /// after two crashes, a relay stops a WATCH, and retries its transaction without it
-    "watch-stopped-alone": Clusters(conditions::short_connections), seed 4;
+    "watch-stopped-alone": Clusters(conditions::short_connections), seed 31;
     /// a relay believes that a command has made servers close the connection, although they have died
-    "dead-servers-blamed": Clusters(conditions::relayed), seed 3;
+    "dead-servers-blamed": Clusters(conditions::relayed), seed 11;
     /// a client that has sent a command is believed to have all earlier answers
     "answers-presumed": Clusters(conditions::regulars);
     /// a server leaves out the items of a reply that it does not send, although a session stores the reply
@@ -240,7 +240,7 @@ bugs! {
     /// a deleted entry counts as delivered when its consumer reads its pending entries
     "deleted-entry-delivered": Clusters(conditions::known_replies), seed 1;
     /// a consumer waits on although an entry has become idle
-    "claim-without-timer": Clusters(conditions::few_claimers), seed 4;
+    "claim-without-timer": Clusters(conditions::few_claimers), seed 14;
     /// XADD ACKED removes entries that are not acknowledged
     "trim-before-ack": Clusters(conditions::extensions), seed 1;
     /// a change of two values in a JSON document sometimes keeps only one
@@ -259,16 +259,16 @@ bugs! {
     /// an archive gets all entries that a server has received, committed or not
     "archive-of-received-entries": Clusters(conditions::archives);
     /// only the server that an archiver asks knows the archive, so no one misses it after a restart
-    "archive-only-in-memory": Clusters(conditions::archives), seed 3;
+    "archive-only-in-memory": Clusters(conditions::archives), seed 4;
     /// a report of an archiver that was still on its way brings back an archive that the operator has ended
-    "late-report-revives-archive": Clusters(conditions::archives), seed 2;
+    "late-report-revives-archive": Clusters(conditions::archives), seed 5;
     /// a command that was refused for lack of memory or disk space may still run, because another copy of it
     /// is on its way
     "refusal-not-final": Clusters(conditions::refusals);
     /// the last command of a client that had to wait runs first
     "last-command-first": Clusters(conditions::relayed);
     /// a waiting client that has gone gets an element, because its socket thread has not reported the end yet
-    "element-for-the-gone": Clusters(conditions::socket_threads), seed 1;
+    "element-for-the-gone": Clusters(conditions::socket_threads), seed 6;
     /// EXEC does not know which keys its client has watched
     "watch-forgotten": Clusters(conditions::visitors);
     /// keys expire by the clock of the server that is asked (RedisRaft)
@@ -276,7 +276,7 @@ bugs! {
     /// WATCH compares log indexes, although an entry holds commands of many clients
     "watch-by-index": Clusters(conditions::crowded_entries);
     /// scripts of many clients run without a pause between them, and the leader is silent meanwhile
-    "long-writes-together": Clusters(costly_writes::long_scripts), seed 88;
+    "long-writes-together": Clusters(costly_writes::long_scripts), seed 263;
     /// a server sends no keepalives during a long write, so it loses its leadership
     "silent-while-busy": Clusters(costly_writes::very_long_scripts), seed 2;
     /// the bytes of a large entry on a slow link are no keepalive, so an election begins
@@ -296,13 +296,13 @@ bugs! {
     /// the leader announces the commit of a slow write before a majority has it
     "commit-announced-early": Clusters(costly_writes::slow_scripts), seed 1;
     /// the leader slows down writers for a server that has gone silent
-    "paced-for-the-silent": Clusters(costly_writes::slow_starters), seed 3;
+    "paced-for-the-silent": Clusters(costly_writes::slow_starters), seed 5;
     /// writers are not slowed down for a restarted server whose backlog is small, but slow to apply
     "slow-backlog-not-paced": Clusters(costly_writes::restarts_at_full_load), seed 1;
     /// pacing delays writers for only 100 ms after an entry that takes longer than that
-    "slow-entry-outruns-pace": Clusters(costly_writes::restarts_with_large_batches), seed 45;
+    "slow-entry-outruns-pace": Clusters(costly_writes::restarts_with_large_batches), seed 25;
     /// the leader gives up on a restarted server before it has tried the lowest speed for writers
-    "stalled-pace-not-lowered": Clusters(costly_writes::restarts_with_large_batches), seed 21;
+    "stalled-pace-not-lowered": Clusters(costly_writes::restarts_with_large_batches), seed 14;
     /// pacing also holds back the leader's own entries
     "checks-paced": Clusters(costly_writes::slow_starters), seed 3;
     /// a resent transaction ignores its WATCH
@@ -340,12 +340,12 @@ bugs! {
     /// a learner counts as a voter
     "learner-counts": Clusters(conditions::members), seed 1;
     /// a new leader does not complete a membership change
-    "change-left-to-others": Clusters(conditions::members), seed 1;
+    "change-left-to-others": Clusters(conditions::members), seed 3;
     /// a server that is losing its vote never becomes a candidate, even if it is needed (figure 4.6 of the
     /// thesis)
     "silent-without-vote": Clusters(conditions::few_members);
     /// leadership is transferred to a server that lacks entries
-    "transfer-to-laggard": Clusters(conditions::members), seed 1;
+    "transfer-to-laggard": Clusters(conditions::members), seed 2;
     /// a snapshot lacks the membership
     "snapshot-without-members": Clusters(conditions::members_in_snapshots);
 }
