@@ -172,7 +172,7 @@ pub enum Lacks {
 }
 
 /// Takes the place of a [`password_id`] in the login of a client whose certificate names its user. It may be
-/// in the log from [`LEVEL_OF_CERTIFICATE_LOGINS`](quorate_keyspace::levels::LEVEL_OF_CERTIFICATE_LOGINS) on.
+/// in the log from format level 13 on.
 pub const BY_CERTIFICATE: u64 = u64::MAX;
 
 /// Identifies a stored password; never 0.
