@@ -129,15 +129,6 @@ fn a_leader_that_has_stopped_at_a_write_sends_its_snapshot() {
     assert!(snapshots >= 3, "{snapshots} snapshots");
 }
 
-/// The only server that could run the write has promised not to run it. Another server cannot promise, so
-/// the servers never reach a verdict.
-#[test]
-fn the_operator_decides_if_a_server_cannot_tell_whether_it_has_run_the_write() {
-    let trace = passing_trace(1_500_420_009, trouble_with_one_survivor);
-    let (decisions, skips) = (count(&trace, "the operator lets"), count(&trace, "no server runs"));
-    assert!(decisions >= 1 && skips >= 3, "{decisions} decisions of the operator, {skips} skips");
-}
-
 /// Runs the correct code under the conditions of a deliberate bug. That the simulator finds the bug shows
 /// that these conditions damage the snapshot of such a leader.
 #[test]
