@@ -3,16 +3,16 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_harness::{Cluster, Server, eventually, ok, wait_until};
+use quorate_harness::{Cluster, Server, eventually, ok, text, wait_until};
 use quorate_keyspace::levels::LEVEL_MAX;
 
 /// Three servers need less than this time from their start to their founding entry, unless an election fails.
 const FOUNDING_MS: u64 = 800;
 
-/// Starts three empty servers, and kills all of them when `wait` returns.
-fn interrupted(wait: impl FnOnce(&Cluster)) -> Cluster {
+/// Starts three empty servers with these flags, and kills all of them when `wait` returns.
+fn interrupted(flags: &[&str], wait: impl FnOnce(&Cluster)) -> Cluster {
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.spawn())).collect();
+    cluster.servers = cluster.plans.iter().map(|plan| Some(plan.clone().with_flags(flags).spawn())).collect();
     wait(&cluster);
     cluster.kill_all();
     cluster
@@ -28,16 +28,16 @@ fn assert_newest_level(cluster: &Cluster) {
 
 #[test]
 fn a_founding_that_was_interrupted_waits_for_all_servers() {
-    // Two servers of three cannot elect a leader before they are members, and then need 250 ms.
+    // Two servers of three cannot elect a leader before they are members, and then wait for this timeout.
     let is_member = |server: &Server| server.log().contains("is a member of cluster");
-    let mut cluster = interrupted(|cluster| {
+    let mut cluster = interrupted(&["--election-timeout=2s"], |cluster| {
         eventually("three members", || cluster.servers.iter().flatten().all(is_member));
     });
     cluster.restart(0);
     cluster.restart(1);
     // On a busy machine, the kill can come after the founding entry. Then two servers are enough.
     let waits_or_serves = |server: &Server| {
-        server.info("quorate_problem_data-refused").contains("not founded yet, and waits for server 3")
+        text(&server.client().call(&["INFO"])).contains("not founded yet, and waits for server 3")
             || server.number("quorate_level") == u64::from(LEVEL_MAX)
     };
     eventually("a leader", || cluster.servers.iter().flatten().any(waits_or_serves));
@@ -51,7 +51,7 @@ fn servers_that_are_killed_at_200_instants_of_their_founding_end_at_the_newest_l
         let mut random = fastrand::Rng::with_seed(seed);
         let mut pause =
             || wait_until(Instant::now() + Duration::from_micros(random.u64(..FOUNDING_MS * 1_000)));
-        let mut cluster = interrupted(|_| pause());
+        let mut cluster = interrupted(&[], |_| pause());
         cluster.restart(0);
         cluster.restart(1);
         // The first two servers may elect a leader before the third one returns.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use quorate_harness::{
-    Client, Cluster, Outcome, Process, Redis, Server, bulk, eventually, free_port, ok, pause, quorate, run,
-    succeeds, text, wait_long,
+    Client, Cluster, Outcome, Process, Redis, bulk, eventually, free_port, ok, pause, quorate, run, succeeds,
+    text, wait_long,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -163,8 +163,7 @@ fn an_import_that_is_aborted_leaves_both_sides_as_they_were() {
         .failed_with("database 0 of the cluster has 1 keys already");
     ours.call(&["FLUSHALL"]);
     let import = start_import(&arguments);
-    let problem = |server: &Server| server.info("quorate_problem_import-open");
-    eventually("the problem", || problem(cluster.server(0)).contains("into database 0,"));
+    cluster.server(0).has_problem("import-open", "into database 0,");
     succeeds(&[&["import", "--abort"], &arguments[..]].concat());
     drop(import);
     assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(0));
