@@ -2,6 +2,7 @@
 
 pub(crate) mod denials;
 pub(crate) mod first_user;
+pub(crate) mod guessers;
 pub(crate) mod identity;
 pub(crate) mod passwords;
 

@@ -17,7 +17,7 @@ use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::users::DEFAULT_USER;
 use quorate_replica::replica::ConnectionId;
 
-use crate::users::passwords::network;
+use crate::users::guessers::network;
 
 /// Through one server, one address or one user can open at most this fraction (1/n) of all sessions.
 const PART: u64 = 4;

@@ -26,8 +26,9 @@ use super::{Call, CommandError, Outcome, Wait, integer, is_word, unsupported};
 use crate::server::Server;
 use crate::users::denials::Reason;
 use crate::users::first_user::ADMIN;
+use crate::users::guessers::Guesser;
 use crate::users::identity::Identity;
-use crate::users::passwords::{self, Guesser, HashJob};
+use crate::users::passwords::{self, HashJob};
 
 /// The default length of a password from `ACL GENPASS`, in bits.
 const PASSWORD_BITS: i64 = 256;

@@ -5,7 +5,8 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_replica::command::ReplyError;
 
-use crate::users::passwords::{Guesser, HashJob};
+use crate::users::guessers::Guesser;
+use crate::users::passwords::HashJob;
 
 /// Why a command was not run. Displays as the error reply, which begins with the error class.
 #[derive(Debug)]

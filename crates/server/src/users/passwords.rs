@@ -13,13 +13,14 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
-use std::net::{IpAddr, Ipv6Addr};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use argon2::password_hash::{PasswordHash, SaltString};
 use argon2::{Argon2, Params};
+
+use super::guessers::{Guesser, Guessers};
 
 /// The memory for one hash in KiB, and the passes over it, as OWASP recommends. A hash takes about 60 ms.
 const MEMORY_KIB: u32 = 19 << 10;
@@ -30,18 +31,11 @@ const PASSES_MAX: u32 = 4;
 /// The bytes of a new salt, and of the shortest salt that Argon2 accepts.
 const SALT_BYTES: usize = 16;
 const SALT_BYTES_MIN: usize = 8;
-/// The maximum number of wrong passwords for one user that one address may send without a pause.
-const FAILURES_FREE: u32 = 10;
-/// After [`FAILURES_FREE`] wrong passwords, the passwords of that address for that user are checked at this
-/// interval. The throttling ends after ten seconds without a wrong password.
-const PAUSE: Duration = Duration::from_secs(1);
 /// The most logins of one throttled guesser that may wait. More are refused, so that they do not use up the
 /// connections of other clients.
 const SLOWED_MAX: usize = 10;
 /// The maximum number of correct passwords that are cached.
 const KNOWN_MAX: usize = 10_000;
-/// The most guessers that are remembered.
-const GUESSERS_MAX: usize = 10_000;
 
 /// A password to hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,20 +52,6 @@ impl HashJob {
         let is_whole = hash.matches('$').count() == 5;
         let salt = hash.rsplit_once('$').filter(|_| is_whole).map(|(salt, _)| salt.into());
         Self { secret, salt: salt.unwrap_or_else(|| Arc::clone(hash)) }
-    }
-}
-
-/// A possible attacker: the network from which a login comes, and the user that it names.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Guesser {
-    network: IpAddr,
-    /// `None` stands for all names that no user has.
-    user: Option<Arc<[u8]>>,
-}
-
-impl Guesser {
-    pub(crate) fn new(address: IpAddr, user: Option<&[u8]>) -> Self {
-        Self { network: network(address), user: user.map(Into::into) }
     }
 }
 
@@ -201,18 +181,6 @@ pub(crate) fn is_hash(text: &str) -> bool {
     hash.algorithm == argon2::ARGON2ID_IDENT && hash.hash.is_some() && is_salted && is_affordable
 }
 
-/// Reduces an address to the part that usually identifies one machine: the whole IPv4 address, or the /64
-/// prefix of an IPv6 address.
-pub(crate) fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => {
-            let [a, b, c, d, ..] = address.segments();
-            Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
-        }
-        address @ IpAddr::V4(_) => address,
-    }
-}
-
 /// Computes the hash. An invalid salt gives an empty text, which matches no stored hash.
 fn compute(HashJob { secret, salt }: &HashJob) -> Arc<str> {
     let hashed = || {
@@ -229,54 +197,6 @@ fn compute(HashJob { secret, salt }: &HashJob) -> Arc<str> {
         Some(whole.to_string().into())
     };
     hashed().unwrap_or_default()
-}
-
-/// Wrong passwords of one guesser.
-struct Failures {
-    count: u32,
-    last: Instant,
-    /// When one of its passwords was last hashed.
-    hashed: Instant,
-    /// The guesser is throttled. One failure is forgiven each second, and the throttling ends when no failure
-    /// is left.
-    is_slowed: bool,
-}
-
-impl Failures {
-    fn count(&self, now: Instant) -> u32 {
-        let forgiven = now.saturating_duration_since(self.last).as_secs() / PAUSE.as_secs();
-        self.count.saturating_sub(u32::try_from(forgiven).unwrap_or(u32::MAX))
-    }
-
-    /// When the next password may be hashed, if the guesser must wait.
-    fn pause_ends(&self, now: Instant) -> Option<Instant> {
-        (self.is_slowed && self.count(now) > 0).then(|| self.last.max(self.hashed) + PAUSE)
-    }
-}
-
-/// The guessers that have sent wrong passwords.
-#[derive(Default)]
-struct Guessers(HashMap<Guesser, Failures>);
-
-impl Guessers {
-    fn note(&mut self, guesser: &Guesser, now: Instant) {
-        if self.0.len() >= GUESSERS_MAX {
-            self.0.retain(|_, failures| failures.count(now) > 0);
-        }
-        if self.0.len() >= GUESSERS_MAX {
-            self.0.clear();
-        }
-        let new = Failures { count: 0, last: now, hashed: now, is_slowed: false };
-        let failures = self.0.entry(guesser.clone()).or_insert(new);
-        let before = failures.count(now);
-        failures.count = (before + 1).min(FAILURES_FREE);
-        failures.last = now;
-        failures.is_slowed = failures.count >= FAILURES_FREE || failures.is_slowed && before > 0;
-    }
-
-    fn pause_ends(&self, guesser: &Guesser, now: Instant) -> Option<Instant> {
-        self.0.get(guesser).and_then(|failures| failures.pause_ends(now))
-    }
 }
 
 fn lock(guessers: &Mutex<Guessers>) -> MutexGuard<'_, Guessers> {
@@ -339,9 +259,7 @@ impl Queues {
             }
         }
         let (guesser, waiting) = found.and_then(|at| self.by_guesser.remove(at)).ok_or(first_end)?;
-        if let Some(failures) = guesser.as_ref().and_then(|guesser| guessers.0.get_mut(guesser)) {
-            failures.hashed = now;
-        }
+        guesser.iter().for_each(|guesser| guessers.check_begins(guesser, now));
         drop(guessers);
         let job = waiting.front().ok_or(first_end)?.0.clone();
         self.by_guesser.push_back((guesser, waiting));
@@ -368,6 +286,7 @@ mod tests {
     use tokio::sync::oneshot::error::TryRecvError;
 
     use super::*;
+    use crate::users::guessers::{FAILURES_FREE, PAUSE};
 
     fn job(secret: u8) -> HashJob {
         HashJob { secret: [secret; 32], salt: "x".into() }
