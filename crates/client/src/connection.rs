@@ -127,23 +127,27 @@ pub(crate) async fn connect(
     };
     let answer = match (login, &mut stream) {
         (None, _) => Ok(()),
-        (Some(login), Stream::Plain(stream)) => log_in(stream, login).await?,
-        (Some(login), Stream::Encrypted(stream)) => log_in(stream, login).await?,
+        (Some(login), Stream::Plain(stream)) => log_in(stream, login, None).await?,
+        (Some(login), Stream::Encrypted(stream)) => log_in(stream, login, None).await?,
     };
     Ok((stream, answer))
 }
 
-async fn log_in(
+pub(crate) async fn log_in(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     login: &Login,
+    mut proof: Option<&bytes::Bytes>,
 ) -> io::Result<Result<(), Refusal>> {
     let mut bytes = BytesMut::new();
+    proof.iter().for_each(|proof| encode_command(&mut bytes, &[&b"GROUP"[..], b"PROOF", proof]));
     encode_command(&mut bytes, &["AUTH", &login.user, &login.password]);
     stream.write_all_buf(&mut bytes).await?;
     stream.flush().await?;
     let mut decoder = ReplyDecoder::new(ReplyLimits::default());
     loop {
         match decoder.decode(&mut bytes).map_err(io::Error::other)? {
+            // The login works without the proof, too.
+            Some(_) if proof.is_some() => proof = None,
             Some(Frame::Error(text)) => return Ok(Err(Refusal::parse(&String::from_utf8_lossy(&text)))),
             Some(_) => return Ok(Ok(())),
             None if stream.read_buf(&mut bytes).await? == 0 => {

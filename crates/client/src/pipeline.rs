@@ -273,11 +273,8 @@ impl Driver {
     }
 
     fn upstream(&self) -> Upstream {
-        Upstream {
-            servers: self.config.servers.iter().map(|server| server.as_str().into()).collect(),
-            tls: self.config.tls.clone(),
-            login: self.config.login.clone(),
-        }
+        let servers = self.config.servers.iter().map(|server| server.as_str().into()).collect();
+        Upstream::new(servers, self.config.tls.clone(), self.config.login.clone())
     }
 
     fn close_released_sessions(&mut self) {

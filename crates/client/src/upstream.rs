@@ -6,17 +6,17 @@
 //! nevertheless.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::connection::{Stream, Target, connect};
+use crate::connection::{Stream, Target, connect, log_in};
 use crate::event::Login;
 use crate::message::Refusal;
 use crate::relay::{Relay, ReleasedSession};
@@ -52,6 +52,10 @@ pub(crate) enum Condition {
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
+/// A group's proof that a password has logged in before. It is empty until a server has issued it. A login
+/// with the proof does not wait behind wrong passwords from the same address.
+pub type LoginProof = Arc<OnceLock<Bytes>>;
+
 /// The servers, and how to connect to them.
 #[derive(Debug, Clone)]
 pub struct Upstream {
@@ -61,20 +65,44 @@ pub struct Upstream {
     pub tls: Option<Tls>,
     /// The user and its password, if the servers ask for them.
     pub login: Option<Login>,
+    /// The proof for `login`.
+    pub proof: LoginProof,
 }
 
 impl Upstream {
+    /// Begins without a proof for the login.
+    #[must_use]
+    pub fn new(servers: Vec<Arc<str>>, tls: Option<Tls>, login: Option<Login>) -> Self {
+        Self { servers, tls, login, proof: LoginProof::default() }
+    }
+
+    /// The same servers with other certificates or another login. The proof stays if the login does.
+    #[must_use]
+    pub fn renewed(&self, tls: Option<Tls>, login: Option<Login>) -> Self {
+        let proof = if login == self.login { self.proof.clone() } else { LoginProof::default() };
+        Self { servers: self.servers.clone(), tls, login, proof }
+    }
+
     /// Connects to a server and logs in. The inner error is the server's refusal of the login.
     ///
     /// # Errors
     /// If no connection can be established.
     pub async fn connect(&self, server: &Arc<str>) -> io::Result<Result<Box<dyn Socket>, Refusal>> {
-        let target = Target { server: server.clone(), tls: self.tls.clone(), login: self.login.clone() };
-        let (stream, login) = connect(&target).await?;
-        Ok(login.map(|()| match stream {
-            Stream::Plain(stream) => Box::new(stream) as Box<dyn Socket>,
+        let target = Target { server: server.clone(), tls: self.tls.clone(), login: None };
+        let mut socket: Box<dyn Socket> = match connect(&target).await?.0 {
+            Stream::Plain(stream) => Box::new(stream),
             Stream::Encrypted(stream) => stream,
-        }))
+        };
+        Ok(self.log_in(&mut socket).await?.map(|()| socket))
+    }
+
+    /// Logs in, if there is a login. The inner error is the server's refusal.
+    ///
+    /// # Errors
+    /// If the connection fails.
+    pub async fn log_in(&self, mut socket: &mut dyn Socket) -> io::Result<Result<(), Refusal>> {
+        let Some(login) = &self.login else { return Ok(Ok(())) };
+        log_in(&mut socket, login, self.proof.get()).await
     }
 
     /// Whether the server's process has ended: its machine refuses connections. This holds from a crash until

@@ -13,9 +13,9 @@ use quorate_client::upstream::{SILENCE, Upstream};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout};
 
+use crate::Group;
 use crate::link::Transport;
 use crate::shared_connection::{SharedConnection, VirtualConnection};
-use crate::{Group, questions};
 
 /// After a server has refused to share a connection, it is not asked again for this time. The time is short,
 /// because the server may be upgraded, or may only have been full.
@@ -88,10 +88,8 @@ pub(crate) async fn connect(
         return Ok(connected.map(Transport::Own).map_err(|refusal| refusal.text));
     };
     connection.write_all(name).await?;
-    if let Some(login) = &group.health.upstream().login
-        && let Some(refusal) = questions::log_in(&mut connection, login).await?
-    {
-        return Ok(Err(refusal));
+    if let Err(refusal) = group.health.upstream().log_in(&mut connection).await? {
+        return Ok(Err(refusal.text));
     }
     if let Some(known) = group.health.group() {
         known.verify_for(&mut connection, *address).await?;

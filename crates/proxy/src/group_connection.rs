@@ -18,17 +18,17 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Leave, Output, RawReply, Relay, Reply as _, UNSENT};
 use quorate_client::time_limit::{TimeLimit, milliseconds};
-use quorate_client::upstream::IDLE_AFTER;
+use quorate_client::upstream::{IDLE_AFTER, LoginProof};
 use quorate_keyspace::commands;
 use quorate_multiplex::Ending;
 use quorate_resp::encode_command;
 use quorate_routing::groups_in_refusal;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::Group;
 use crate::attempt::{self, Attempt, Outcome};
 use crate::connector::ClientOrigin;
 use crate::link::Link;
+use crate::{Group, login_proofs};
 use kills::KnownId;
 pub(crate) use kills::KnownIds;
 use loss::{End, Inquiry};
@@ -48,6 +48,8 @@ pub(crate) struct GroupConnection {
     splits: u8,
     origin: ClientOrigin,
     relay: Relay,
+    /// The proof for the login of the client.
+    proof: Option<LoginProof>,
     out: Output<RawReply>,
     /// The commands that the relay has not received yet.
     inbox: VecDeque<Command>,
@@ -103,6 +105,7 @@ impl GroupConnection {
             splits,
             origin,
             relay,
+            proof: None,
             out: Output::default(),
             inbox: VecDeque::new(),
             inbox_bytes: 0,
@@ -330,7 +333,9 @@ impl GroupConnection {
                 self.group.health.has_served();
             }
             // Only a blocking command needs the time of its reply, and most replies belong to other commands.
+            let mut is_login = false;
             if !self.relay.awaits_access() {
+                is_login = self.relay.awaits_login() && reply.error().is_none();
                 self.relay.set_time(self.group.clock_ms(Instant::now()));
                 self.note_ids(&reply, context.waker());
             }
@@ -345,6 +350,9 @@ impl GroupConnection {
             } else {
                 self.relay.received(reply, &mut self.out)
             };
+            if is_login {
+                self.proof = login_proofs::of_login(&self.group, &self.relay.login());
+            }
             if let Err(Leave(reason)) = received {
                 self.reason = String::from_utf8_lossy(&reason).into_owned();
                 self.end_link(End::Refused);
@@ -414,7 +422,7 @@ impl GroupConnection {
                 self.limit.connected(now_ms);
                 self.relay.set_time(now_ms);
                 self.out.server.clear();
-                first.extend(self.expectation());
+                first.extend([self.expectation(), self.presentation_of_proof()].into_iter().flatten());
                 self.relay.connected(&first, &mut self.out);
                 // The choice may have changed during the attempt.
                 self.has_new_choice = true;
@@ -434,6 +442,14 @@ impl GroupConnection {
         self.group.health.group()?.sharding.heard().filter(|heard| heard.splits() > 0)?;
         let mut bytes = BytesMut::new();
         encode_command(&mut bytes, &["GROUP", "EXPECT", &self.splits.to_string()]);
+        Some(bytes.freeze())
+    }
+
+    /// The command that must precede the client's login on a further connection.
+    fn presentation_of_proof(&self) -> Option<Bytes> {
+        let proof = self.proof.as_ref().filter(|_| self.relay.has_login())?.get()?;
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, &[&b"GROUP"[..], b"PROOF", proof]);
         Some(bytes.freeze())
     }
 }

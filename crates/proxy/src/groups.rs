@@ -22,6 +22,7 @@ use crate::group_connection::KnownIds;
 use crate::group_waits::GroupWaits;
 use crate::health::Health;
 use crate::known_sharding::KnownSharding;
+use crate::login_proofs::{self, LoginProofs};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::nodes::{self, NodePort, Proxy};
@@ -89,6 +90,7 @@ impl Groups {
                 settings: settings.clone(),
                 health,
                 sessions: Sessions::default(),
+                login_proofs: LoginProofs::default(),
                 known_ids: KnownIds::default(),
                 spare_sockets: PerThread::new(threads, || SpareSockets::new(threads)),
                 connectors: PerThread::new(threads, Connector::default),
@@ -103,7 +105,8 @@ impl Groups {
         let one_of_several = |group: u8| {
             let given = settings.groups.get(usize::from(group - 1)).cloned();
             let servers = given.unwrap_or_else(|| servers_of_child(&settings.upstream.servers, group));
-            let upstream = Upstream { servers, ..settings.upstream.clone() };
+            let upstream =
+                Upstream::new(servers, settings.upstream.tls.clone(), settings.upstream.login.clone());
             let mut health =
                 Health::new(upstream, Some(KnownGroup::new([group, count], Arc::clone(&sharding))));
             health.avoids_loopback = settings.avoids_loopback;
@@ -250,6 +253,7 @@ impl Groups {
         let clients = self.metrics.clients.clone();
         tokio::spawn(zone::watch(state.clone()));
         tokio::spawn(sessions::watch(state.clone()));
+        tokio::spawn(login_proofs::watch_own(state.clone()));
         tokio::spawn(async move { state.health.watch(&state, || clients.get() > 0).await });
         tokio::spawn(async move {
             while choice.changed().await.is_ok() {

@@ -356,7 +356,7 @@ impl Health {
 
     /// Makes future connections use these certificates and this login.
     pub(crate) fn renew(&self, Secrets { tls, login, .. }: Secrets) {
-        let upstream = Upstream { servers: self.upstream().servers.clone(), tls, login };
+        let upstream = self.upstream().renewed(tls, login);
         *self.upstream.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(upstream);
         self.hurry.notify_one();
     }

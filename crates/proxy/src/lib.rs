@@ -20,6 +20,7 @@
 //! | `discovery` | learns where the groups are, and follows them when they move |
 //! | `sessions` | keeps the sessions of clients that have left for later clients, or closes them |
 //! | `spare_sockets` | keeps their TCP connections, if the other end shares no connections |
+//! | `login_proofs` | fetches the proofs with which clients log in again after a failover |
 //! | `memory` | limits the memory of all clients together |
 //! | `groups` | holds the state of all groups, and what their clients share |
 //! | `known_sharding` | what the servers have reported about the sharding and its splits |
@@ -54,6 +55,7 @@ mod input;
 mod known_sharding;
 mod link;
 mod listener;
+mod login_proofs;
 mod memory;
 mod metrics;
 mod nodes;
@@ -173,6 +175,7 @@ struct Group {
     settings: Settings,
     health: Health,
     sessions: Sessions,
+    login_proofs: login_proofs::LoginProofs,
     known_ids: group_connection::KnownIds,
     spare_sockets: PerThread<SpareSockets>,
     connectors: PerThread<Connector>,

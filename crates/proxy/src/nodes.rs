@@ -81,7 +81,7 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
             held.keys().filter(|machine| !servers.contains(machine)).cloned().collect();
         servers.extend(learned);
         let answers =
-            questions::ask_all(&Upstream { servers, tls, login: None }, [0, groups.founding_count()]).await;
+            questions::ask_all(&Upstream::new(servers, tls, None), [0, groups.founding_count()]).await;
         let (mut proxies, mut sockets) = (Vec::<Option<Proxy>>::new(), Vec::new());
         for (machine, answer) in answers {
             // A proxy with more groups belongs to another cluster, or knows of a split that is news here.

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_basis::address::Address;
 use quorate_basis::verdict::{Condition, Verdict};
-use quorate_client::Login;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
 use quorate_keyspace::GroupReply;
 use quorate_layout::map::{MAP_BYTES_MAX, Map};
@@ -119,12 +118,6 @@ impl KnownGroup {
 pub(crate) async fn connect(upstream: &Upstream, server: &Arc<str>) -> io::Result<Box<dyn Socket>> {
     let stranger = Upstream { login: None, ..upstream.clone() };
     stranger.connect(server).await?.map_err(|refusal| io::Error::other(refusal.text))
-}
-
-/// Logs in. Returns the server's refusal, if any.
-pub(crate) async fn log_in(socket: &mut dyn Socket, login: &Login) -> io::Result<Option<String>> {
-    let reply = call(socket, &["AUTH", &login.user, &login.password]).await?;
-    Ok(if let Frame::Error(text) = reply { Some(String::from_utf8_lossy(&text).into_owned()) } else { None })
 }
 
 pub(crate) async fn ask_one(

@@ -106,7 +106,7 @@ async fn proxy(servers: Vec<Arc<str>>) -> Client {
         plain_clients: PlainClients::Local,
         discovers: false,
         avoids_loopback: false,
-        upstream: Upstream { servers, tls: None, login: None },
+        upstream: Upstream::new(servers, None, None),
         listen: vec![Address::Tcp(address.clone())],
         wait: Duration::from_secs(10),
         clients_max: quorate_proxy::ClientLimit::up_to(1_000, 1),

@@ -76,12 +76,14 @@ kinds! {
     ExportStopped = "export-stopped", false;
     SnapshotFailed = "snapshot-failed", true;
     CertificateExpires = "certificate-expires", true;
+    WrongPasswords = "wrong-passwords", false;
 }
 
 /// Whether the problem of this name makes a cluster degraded. A zone that must not fail is only a warning:
-/// some regions have no third zone, and scripts that wait for `Healthy` must work there, too.
+/// some regions have no third zone, and scripts that wait for `Healthy` must work there, too. So are
+/// wrong passwords, because any stranger can send them.
 pub fn degrades(name: &str) -> bool {
-    name != Kind::ZoneIndispensable.name()
+    name != Kind::ZoneIndispensable.name() && name != Kind::WrongPasswords.name()
 }
 
 impl Kind {

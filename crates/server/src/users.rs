@@ -4,6 +4,7 @@ pub(crate) mod denials;
 pub(crate) mod first_user;
 pub(crate) mod guessers;
 pub(crate) mod identity;
+pub(crate) mod login_proof;
 pub(crate) mod passwords;
 
 use std::cell::{Ref, RefCell};

@@ -8,6 +8,7 @@ pub(crate) mod diagnosis;
 pub(crate) mod host_names;
 pub(crate) mod indexes;
 mod log_problems;
+mod logins;
 pub(crate) mod memory;
 mod memory_problems;
 pub(crate) mod metrics;

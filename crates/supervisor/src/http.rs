@@ -111,7 +111,7 @@ async fn data(supervisor: &Supervisor, request: &Request, group: u8, id: u64) ->
         return Err(refusal(StatusCode::NOT_FOUND, &format!("group {group} has no server on that machine")));
     };
     let tls = Some(supervisor.tls.borrow().to_servers.clone().into());
-    let upstream = Upstream { servers: Vec::new(), tls, login: None };
+    let upstream = Upstream::new(Vec::new(), tls, None);
     let connection = async {
         let opened = upstream.connect(&place.client.as_str().into()).await?;
         opened.map_err(|refusal| io::Error::other(refusal.text))
@@ -163,7 +163,7 @@ async fn check_login(supervisor: &Supervisor, login: Option<Login>) -> Result<()
     // One server of each machine is enough. The certificate proves that it belongs to this cluster.
     members.dedup_by_key(|(id, _)| **id);
     let tls = Some(supervisor.tls.borrow().to_servers.clone().into());
-    let upstream = Upstream { servers: Vec::new(), tls, login };
+    let upstream = Upstream::new(Vec::new(), tls, login);
     for (_, place) in members.into_iter().take(LOGIN_TRIES_MAX) {
         let ask = async {
             match upstream.connect(&place.client.as_str().into()).await? {

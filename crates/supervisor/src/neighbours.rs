@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate::Kind;
+use quorate::degrades;
 use quorate_basis::address::Address;
 use quorate_layout::MACHINES_MAX;
 use quorate_layout::leaders::next_transfer;
@@ -188,7 +188,7 @@ pub(crate) async fn spread_leaders(supervisor: Rc<Supervisor>) {
             let machine =
                 machine.filter(|it| it.is_preferred_leader || !supervisor.own.settings.is_preferred_leader);
             machine.and_then(|machine| machine.servers.get(&group)).is_some_and(|server| {
-                let is_harmless = |(name, _): &(String, String)| name == Kind::ZoneIndispensable.name();
+                let is_harmless = |(name, _): &(String, String)| !degrades(name);
                 server.report.has_caught_up && server.report.problems.iter().all(is_harmless)
             })
         };

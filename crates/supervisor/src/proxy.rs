@@ -199,7 +199,7 @@ fn settings(own: &Own, tls: &MachineTls) -> anyhow::Result<Settings> {
     let share = Some(own.settings.memory_bytes / CLIENT_MEMORY_PART).filter(|share| *share > 0);
     let Secrets { tls, login, for_clients } = secrets(tls);
     Ok(Settings {
-        upstream: Upstream { servers: of_group(0)?, tls, login },
+        upstream: Upstream::new(of_group(0)?, tls, login),
         groups: (1..=*groups).map(of_group).collect::<anyhow::Result<_>>()?,
         listen: vec![Listen::Tcp(own.settings.listen.to_string())],
         cluster_listen: own.settings.cluster_listen.clone(),

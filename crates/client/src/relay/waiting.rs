@@ -71,6 +71,12 @@ impl Relay {
         self.awaited().is_some_and(|request| matches!(request.effect, Effect::Read | Effect::Write))
     }
 
+    /// Whether the next reply answers the client's `AUTH` or `HELLO … AUTH`.
+    #[must_use]
+    pub fn awaits_login(&self) -> bool {
+        self.awaited().is_some_and(Request::is_login)
+    }
+
     /// The words of the command that gets the next reply, if that command neither reads nor writes keys.
     #[must_use]
     pub fn awaited_command_without_data(&self) -> Option<impl Iterator<Item = &[u8]>> {

@@ -11,7 +11,7 @@ use crate::known_sharding::KnownSharding;
 async fn during_an_outage_a_silent_server_does_not_delay_the_check_of_another() {
     let [silent, other] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let servers = [&silent, &other].map(|server| server.local_addr().unwrap().to_string().into());
-    let health = Health::new(Upstream { servers: servers.into(), tls: None, login: None }, None);
+    let health = Health::new(Upstream::new(servers.into(), None, None), None);
     health.choice.send_replace(Choice { server: 0, is_well: false });
     *health.down_since() = Some(Instant::now());
     // A busy machine must not make the other server late.
@@ -31,7 +31,7 @@ async fn during_an_outage_a_silent_server_does_not_delay_the_check_of_another() 
 
 #[tokio::test]
 async fn a_check_is_due_as_soon_as_the_server_closes_the_kept_connection() {
-    let health = Health::new(Upstream { servers: vec!["host1:6389".into()], tls: None, login: None }, None);
+    let health = Health::new(Upstream::new(vec!["host1:6389".into()], None, None), None);
     let (near, far) = tokio::io::duplex(1);
     *health.kept() = Some((0, Box::new(near)));
     health.rest(Duration::ZERO).await;
@@ -44,7 +44,7 @@ async fn a_check_is_due_as_soon_as_the_server_closes_the_kept_connection() {
 
 #[tokio::test]
 async fn a_proxy_that_is_open_to_other_machines_uses_no_learned_loopback_address() {
-    let upstream = Upstream { servers: vec!["host1:6389".into()], tls: None, login: None };
+    let upstream = Upstream::new(vec!["host1:6389".into()], None, None);
     let mut health = Health::new(upstream, Some(KnownGroup::new([1, 2], Arc::new(KnownSharding::new(2)))));
     health.avoids_loopback = true;
     let place = Place { client: "localhost:1".to_owned(), ..Place::default() };

@@ -169,11 +169,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
         plain_clients: PlainClients::Local,
         discovers: args.access.discovers,
         avoids_loopback: groups > 1 && open_port(&args).is_some(),
-        upstream: Upstream {
-            servers: names(&args.access.servers),
-            tls: TLS.get().cloned(),
-            login: LOGIN.get().cloned(),
-        },
+        upstream: Upstream::new(names(&args.access.servers), TLS.get().cloned(), LOGIN.get().cloned()),
         listen,
         wait: args.wait,
         clients_max,

@@ -6,3 +6,4 @@ pub(crate) mod impostors;
 mod local_clients;
 pub(crate) mod peer_certificates;
 pub(crate) mod users;
+mod wrong_passwords;

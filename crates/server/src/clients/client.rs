@@ -10,6 +10,7 @@ use quorate_replica::replica::ConnectionId;
 
 use crate::config::PortKind;
 use crate::users::identity::Identity;
+use crate::users::login_proof::LoginProof;
 
 /// A connected client.
 #[derive(Debug)]
@@ -22,6 +23,9 @@ pub(crate) struct Client {
     pub(crate) forwarded: Option<SocketAddr>,
     /// The user that the client is logged in as.
     pub(crate) identity: Identity,
+    /// `GROUP PROOF`. It serves for one login, because a client of a proxy could otherwise try passwords on a
+    /// connection that has the proof of the proxy.
+    pub(crate) proof: Option<Box<LoginProof>>,
     /// The user that the client's certificate names. `RESET` returns to that user.
     certified_user: Option<Arc<[u8]>>,
     /// The server's address of this connection.
@@ -87,6 +91,7 @@ impl Client {
             identity,
             address,
             forwarded: None,
+            proof: None,
             local_address,
             name: Bytes::new(),
             library: Bytes::new(),
@@ -115,6 +120,7 @@ impl Client {
     /// library.
     pub(crate) fn reset(&mut self) {
         self.identity = self.certified_user.clone().map_or_else(Identity::stranger, Identity::certified);
+        self.proof = None;
         self.name = Bytes::new();
         self.proxy_id = None;
         self.is_protected = false;

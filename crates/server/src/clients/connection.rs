@@ -41,14 +41,12 @@ pub(crate) struct Known {
     /// `Ok` if this server has seen all changes to users that were acknowledged before the command. An error
     /// says why the server cannot know that.
     pub(crate) has_latest_users: Option<Result<(), ReplyError>>,
-    /// The password of this command was already counted as wrong.
-    pub(crate) has_failed: Cell<bool>,
 }
 
 impl Known {
     /// Whether the command has waited for nothing.
     pub(crate) fn is_empty(&self) -> bool {
-        self.hashes.is_empty() && self.has_latest_users.is_none() && !self.has_failed.get()
+        self.hashes.is_empty() && self.has_latest_users.is_none()
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_basis::clock::now_ms;
@@ -26,8 +26,9 @@ use super::{Call, CommandError, Outcome, Wait, integer, is_word, unsupported};
 use crate::server::Server;
 use crate::users::denials::Reason;
 use crate::users::first_user::ADMIN;
-use crate::users::guessers::Guesser;
+use crate::users::guessers::{Evidence, Guesser};
 use crate::users::identity::Identity;
+use crate::users::login_proof::LoginProof;
 use crate::users::passwords::{self, HashJob};
 
 /// The default length of a password from `ACL GENPASS`, in bits.
@@ -73,7 +74,7 @@ fn too_early(error: CommandError) -> CommandError {
     CommandError::LoginTooEarly(Box::new(error))
 }
 
-/// `AUTH [username] password`.
+/// `AUTH [username] password`, and `AUTH username password PROOF`.
 pub(super) fn auth(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let (user, password) = match call.arguments {
         [_, password] => {
@@ -90,19 +91,32 @@ pub(super) fn auth(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             (DEFAULT_USER, &password[..])
         }
         [_, user, password] => (&user[..], &password[..]),
+        [_, user, password, word] if is_word(word, "proof") => {
+            call.client.identity = log_in(call, user, password)?;
+            let seed = seed(call.server).filter(|_| call.client.identity.has_password());
+            let proof = seed.map(|seed| LoginProof::new(seed, user, &passwords::secret(password)));
+            call.reply().bulk_or_null(proof.as_ref().map(|proof| &proof.0[..]));
+            return Ok(Outcome::Answered);
+        }
         _ => return Err(CommandError::Syntax),
     };
     call.client.identity = log_in(call, user, password)?;
     call.ok()
 }
 
+/// The secret that all servers of the group share.
+fn seed(server: &Server) -> Option<u64> {
+    let replica = server.replica.get();
+    Some(replica.as_ref()?.machine().filter(|machine| machine.is_founded())?.keyspace().seed())
+}
+
 /// Checks a password. An unknown user takes as long as a wrong password.
-pub(super) fn log_in(call: &Call<'_>, name: &[u8], password: &[u8]) -> Result<Identity, CommandError> {
+pub(super) fn log_in(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<Identity, CommandError> {
     if let Some(loading) = call.server.replica.loading() {
         return Err(too_early(CommandError::loading(loading.percent())));
     }
     check_admin(call.server).map_err(too_early)?;
-    let users = call.server.users.current();
+    let users = Arc::clone(&call.server.users.current());
     let user = users.get(name).filter(|user| user.is_on());
     if user.is_some_and(|user| user.needs_no_password()) {
         call.check_users()?;
@@ -111,34 +125,50 @@ pub(super) fn log_in(call: &Call<'_>, name: &[u8], password: &[u8]) -> Result<Id
     let unknown = [call.server.users.passwords.unknown_hash(name)];
     let hashes = user.map(|user| user.passwords()).filter(|hashes| !hashes.is_empty()).unwrap_or(&unknown);
     let secret = passwords::secret(password);
-    let guesser = Guesser::new(call.client.address.ip(), user.map(|_| name));
-    let passwords = &call.server.users.passwords;
-    if !passwords.is_slowed(&guesser)
-        && let Some(hash) = hashes.iter().find(|hash| passwords.recall(&secret, hash) == Some(true))
-    {
+    let is_valid = |proof: &LoginProof| seed(call.server).is_some_and(|it| proof.is_for(it, name, &secret));
+    let has_proof = call.client.proof.as_deref().is_some_and(is_valid);
+    let guesser = Guesser { has_proof, ..Guesser::new(call.client.address.ip(), user.map(|_| name)) };
+    if let Some(hash) = find_password(call, secret, hashes, &guesser)? {
+        call.client.proof.take_if(|_| has_proof);
         return Ok(Identity::new(name.into(), password_id(hash), true));
     }
-    // The failure is counted before any wait. Otherwise, thousands of clients could each try a password at
-    // the same time.
-    let count_failure = || {
-        if !call.known.has_failed.replace(true) {
-            passwords.note_failure(&guesser);
-        }
-    };
-    if hashes.iter().all(|hash| passwords.recall(&secret, hash) == Some(false)) {
-        count_failure();
-    }
-    for hash in hashes {
-        if call.hash(secret, hash, Some(&guesser))? == *hash && user.is_some() {
-            passwords.remember(&secret, hash);
-            return Ok(Identity::new(name.into(), password_id(hash), true));
-        }
-    }
-    call.check_users()?;
-    count_failure();
     call.check_login()?;
+    call.server.users.passwords.guessers().note_refusal(&guesser, Instant::now());
     call.note_denial(Reason::Login, b"AUTH".to_vec(), name);
     Err(CommandError::Text("WRONGPASS invalid username-password pair or user is disabled.".to_owned()))
+}
+
+/// The hash that belongs to this password. If there is none, the password counts as a wrong guess.
+fn find_password<'a>(
+    call: &Call<'_>,
+    secret: [u8; 32],
+    hashes: &'a [Arc<str>],
+    guesser: &Guesser,
+) -> Result<Option<&'a Arc<str>>, CommandError> {
+    let (passwords, now) = (&call.server.users.passwords, Instant::now());
+    if !passwords.guessers().is_slowed(guesser, now)
+        && let Some(hash) = hashes.iter().find(|hash| passwords.recall(&secret, hash) == Some(true))
+    {
+        return Ok(Some(hash));
+    }
+    let guess = passwords.guess(&secret, hashes);
+    if !passwords.guessers().has_checked(guesser, guess) {
+        // The failure is counted before any wait. Otherwise, thousands of clients could each try a password
+        // at the same time. One cached password of the user is enough for such an attempt.
+        if hashes.iter().any(|hash| passwords.recall(&secret, hash) == Some(false))
+            && hashes.iter().all(|hash| passwords.recall(&secret, hash) != Some(true))
+        {
+            passwords.guessers().note(guesser, guess, Evidence::Cache, now);
+        }
+        for hash in hashes {
+            if call.hash(secret, hash, Some(guesser))? == *hash && guesser.user.is_some() {
+                passwords.remember(&secret, hash);
+                return Ok(Some(hash));
+            }
+        }
+    }
+    passwords.guessers().note(guesser, guess, Evidence::Hash, now);
+    Ok(None)
 }
 
 // --- changes ---

@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use super::{Call, CommandError, Outcome, is_word, supervision};
 use crate::peers::reports::Report;
+use crate::users::login_proof::LoginProof;
 use crate::watch::backups;
 use crate::watch::diagnosis::{diagnose, verdict};
 use crate::watch::indexes;
@@ -71,7 +72,7 @@ struct ServerView {
     report: Option<Report>,
 }
 
-/// `GROUP [VERDICT | MAP | EXPECT splits | FOR address]`, and the subcommands for the supervisor.
+/// `GROUP [VERDICT | MAP | EXPECT splits | FOR address | PROOF proof]`, and the supervisor's subcommands.
 pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     match &call.arguments[1..] {
         [] => claim(call),
@@ -80,6 +81,11 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             let address = str::from_utf8(address).ok().and_then(|text| text.parse().ok());
             call.client.forwarded = Some(address.ok_or(CommandError::Syntax)?);
             claim(call)
+        }
+        [word, proof] if is_word(word, "proof") => {
+            let proof = proof[..].try_into().map_err(|_| CommandError::Syntax)?;
+            call.client.proof = Some(Box::new(LoginProof(proof)));
+            call.ok()
         }
         [word] if is_word(word, "verdict") => Ok(short_verdict(call)),
         [word] if is_word(word, "map") => {

@@ -10,6 +10,7 @@ use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::ConnectionId;
 use quorate_sockets::{Closed, Pace, Reading, Receiver};
 use tokio::task::spawn_local;
+use tokio::time::timeout;
 
 use super::effects::{note_error, take_answered, tell, warn_of_unread};
 use crate::clients::client::Client;
@@ -28,6 +29,9 @@ const FLUSHES_PER_LOOK: usize = 8;
 
 const TOO_MANY_LOGINS: &str =
     "TRYAGAIN too many wrong passwords for this user came from your address; wait a few seconds";
+/// The longest time for which a login waits for the hash of its password.
+const LOGIN_WAIT_MAX: Duration = Duration::from_secs(10);
+const LOGIN_TOO_LATE: &str = "TRYAGAIN the password was not checked in time, because too many logins wait";
 
 /// Receives the commands and events of one client's socket.
 pub(super) struct ServedClient {
@@ -252,17 +256,19 @@ fn warn_of_browser(server: &Server, connection: &Connection) {
 fn look_up(server: &Rc<Server>, id: ConnectionId, wait: Wait) {
     match wait {
         Wait::Hash { job, guesser } => {
+            let wait_max = if guesser.is_some() { LOGIN_WAIT_MAX } else { Duration::MAX };
             let hash = server.users.passwords.hash(job.clone(), guesser);
             let server = Rc::clone(server);
             spawn_local(async move {
-                let hash = hash.await;
+                let hash = timeout(wait_max, hash).await.map_err(|_| LOGIN_TOO_LATE);
                 let Some(connection) = server.clients.connections.get(id) else { return };
-                if let Ok(hash) = hash {
-                    connection.known.borrow_mut().hashes.push((job, hash));
-                } else {
-                    note_error(&server, TOO_MANY_LOGINS);
-                    tell(&server, Input::Refused(id, TOO_MANY_LOGINS));
-                    server.clients.states().ignore(id);
+                match hash.and_then(|hash| hash.map_err(|_| TOO_MANY_LOGINS)) {
+                    Ok(hash) => connection.known.borrow_mut().hashes.push((job, hash)),
+                    Err(error) => {
+                        note_error(&server, error);
+                        tell(&server, Input::Refused(id, error));
+                        server.clients.states().ignore(id);
+                    }
                 }
                 release(&server, id);
             });

@@ -7,9 +7,8 @@
 //! Some applications open a connection for each request. So a password that was right is remembered, and the
 //! next login with it takes microseconds. This cache exists only in the memory of this process.
 //!
-//! If many clients log in with the same password at the same time, it is hashed once. Wrong passwords are
-//! throttled for each pair of address and user (a *guesser*). So a stranger cannot lock a user out from
-//! elsewhere, and an application with an outdated password delays no other user at the same address.
+//! If many clients log in with the same password at the same time, it is hashed once. The passwords of a
+//! [throttled guesser](super::guessers) wait.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -20,7 +19,7 @@ use std::time::Instant;
 use argon2::password_hash::{PasswordHash, SaltString};
 use argon2::{Argon2, Params};
 
-use super::guessers::{Guesser, Guessers};
+use super::guessers::{Guess, Guesser, Guessers};
 
 /// The memory for one hash in KiB, and the passes over it, as OWASP recommends. A hash takes about 60 ms.
 const MEMORY_KIB: u32 = 19 << 10;
@@ -95,10 +94,17 @@ impl PasswordThread {
         Some(*self.known.borrow().get(hash)? == self.tag(secret))
     }
 
-    /// Whether this guesser is throttled because of too many wrong passwords. Each of its passwords must then
-    /// be hashed, right or wrong, because a quick answer would reveal the right password.
-    pub(crate) fn is_slowed(&self, guesser: &Guesser) -> bool {
-        lock(&self.guessers).pause_ends(guesser, Instant::now()).is_some()
+    /// The thread that hashes passwords waits while the result exists.
+    pub(crate) fn guessers(&self) -> MutexGuard<'_, Guessers> {
+        lock(&self.guessers)
+    }
+
+    /// Identifies the attempt to find this password among these hashes.
+    pub(crate) fn guess(&self, secret: &[u8; 32], hashes: &[Arc<str>]) -> Guess {
+        let mut context = ring::hmac::Context::with_key(&self.key);
+        context.update(secret);
+        hashes.iter().for_each(|hash| context.update(hash.as_bytes()));
+        Guess(*context.sign().as_ref().first_chunk().expect("an HMAC-SHA256 has 32 bytes"))
     }
 
     /// Caches that this password has this hash.
@@ -128,11 +134,6 @@ impl PasswordThread {
     pub(crate) fn unknown_hash(&self, name: &[u8]) -> Arc<str> {
         let tag = ring::hmac::sign(&self.key, &[b"user ", name].concat());
         beginning(&tag.as_ref()[..SALT_BYTES])
-    }
-
-    /// Counts a wrong password of this guesser.
-    pub(crate) fn note_failure(&self, guesser: &Guesser) {
-        lock(&self.guessers).note(guesser, Instant::now());
     }
 }
 
@@ -245,6 +246,9 @@ impl Queues {
     /// Takes the next password to hash, and moves its guesser to the end of the queue. If no password may be
     /// hashed now, returns the time at which the first pause ends.
     fn next(&mut self, now: Instant) -> Result<HashJob, Option<Instant>> {
+        // A receiver is gone when its login has reached the time limit.
+        self.by_guesser.iter_mut().for_each(|(_, waiting)| waiting.retain(|(_, answer)| !answer.is_closed()));
+        self.by_guesser.retain(|(_, waiting)| !waiting.is_empty());
         let mut guessers = lock(&self.guessers);
         let mut first_end = None;
         let mut found = None;
@@ -286,7 +290,7 @@ mod tests {
     use tokio::sync::oneshot::error::TryRecvError;
 
     use super::*;
-    use crate::users::guessers::{FAILURES_FREE, PAUSE};
+    use crate::users::guessers::{Evidence, FAILURES_FREE, PAUSE};
 
     fn job(secret: u8) -> HashJob {
         HashJob { secret: [secret; 32], salt: "x".into() }
@@ -319,7 +323,9 @@ mod tests {
         };
         let now = Instant::now();
         let _guess = ask(&mut queues, &one, 1);
-        (0..FAILURES_FREE).for_each(|_| lock(&queues.guessers).note(&one, now));
+        for number in 0..FAILURES_FREE as u8 {
+            lock(&queues.guessers).note(&one, Guess([number; 16]), Evidence::Hash, now);
+        }
         assert_eq!(queues.next(now), Err(Some(now + PAUSE)));
         for other in others {
             let mut hashed = ask(&mut queues, &other, 2);
@@ -337,6 +343,15 @@ mod tests {
         let (answer, _hashed) = tokio::sync::oneshot::channel();
         queues.take(Request { job: job(99), guesser: None, answer });
         assert_eq!(queues.next(now), Ok(job(99)));
+    }
+
+    #[test]
+    fn a_password_for_which_no_one_waits_is_not_hashed() {
+        let mut queues = Queues::default();
+        let (answer, hashed) = tokio::sync::oneshot::channel();
+        queues.take(Request { job: job(1), guesser: None, answer });
+        drop(hashed);
+        assert_eq!(queues.next(Instant::now()), Err(None));
     }
 
     #[test]

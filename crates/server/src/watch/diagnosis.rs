@@ -27,6 +27,7 @@ use crate::watch::archive_age::archive_late;
 use crate::watch::backups::export_stopped;
 use crate::watch::host_names::{self, with_host_names};
 use crate::watch::log_problems::{cannot_catch_up, log_damaged, writes_paced};
+use crate::watch::logins::wrong_passwords;
 use crate::watch::reach::Reach;
 use crate::watch::zones::{learner_missing, zone_indispensable};
 
@@ -134,6 +135,7 @@ fn find(server: &Server, status: &Status) -> Vec<Problem> {
                 export_stopped(server),
                 snapshot_failed(status),
                 server.tls.notice().map(|text| Problem { kind: Kind::CertificateExpires, text }),
+                wrong_passwords(server),
             ];
             found.into_iter().flatten().collect()
         }

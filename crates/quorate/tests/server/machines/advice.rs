@@ -61,8 +61,9 @@ const BY_HANGS_AND_LIMITS: Caused = Caused {
         "disk-full",
     ],
 };
-/// `backup::coverage` and `commands::search` cause these problems.
-const IN_OTHER_TESTS: Caused = Caused { repaired: &[], undone: &["export-stopped", "index-stuck"] };
+/// `backup::coverage`, `commands::search` and `security::wrong_passwords` cause these problems.
+const IN_OTHER_TESTS: Caused =
+    Caused { repaired: &[], undone: &["export-stopped", "index-stuck", "wrong-passwords"] };
 
 /// An operator on machine 1, who remembers the problems that `status` has reported.
 struct Operator {

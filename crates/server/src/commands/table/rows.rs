@@ -249,9 +249,9 @@ pub(super) static ROWS: &[Row] = &[
         .about("", "Returns what this server knows about all servers, as JSON.")
         .in_any_group(),
     row("server", NO_LOGIN, "group", -1, OURS, servers::group)
-        .about("[VERDICT | MAP | EXPECT splits | FOR address]", "Returns this server's group, the number of groups, its cluster, whether it leads, and its \
+        .about("[VERDICT | MAP | EXPECT splits | FOR address | PROOF proof]", "Returns this server's group, the number of groups, its cluster, whether it leads, and its \
              format level. With VERDICT, returns the health of the group. With MAP, returns its members and their addresses. \
-             EXPECT is for proxies."),
+             The other options are for proxies."),
     row("server", ADMIN, "log", -1, OURS, servers::log)
         .about("[count]", "Returns the latest lines of this server's log.")
         .in_any_group(),
