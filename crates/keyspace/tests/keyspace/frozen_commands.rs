@@ -6,26 +6,18 @@
 
 use std::collections::BTreeSet;
 
-use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Reply, commands, mix};
+use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply, commands, mix};
 
-use crate::checked::{call, transaction};
+use crate::random_commands::{Draws, family};
 
 const UNLIMITED: Limits =
     Limits { key_bytes_max: 64 << 10, value_bytes_max: 1 << 20, memory_bytes_max: 0, other_bytes: 0 };
-/// How often a command is drawn, on average.
-const DRAWS: usize = 40;
-
-/// The commands below this heading of the file.
-fn family(name: &str) -> Vec<&'static str> {
-    let (_, rest) = include_str!("frozen_commands.txt").split_once(&format!("\n[{name}]\n")).unwrap();
-    rest.lines().take_while(|line| !line.is_empty()).collect()
-}
 
 /// Applies random commands as a server applies log entries, and notes everything that happens.
 struct Replay {
     keyspace: Keyspace,
     limits: Limits,
-    draws: u64,
+    draws: Draws,
     digest: u64,
     /// The names of the commands that have returned something else than an error.
     succeeded: BTreeSet<&'static str>,
@@ -35,42 +27,7 @@ impl Replay {
     fn new(level: u16, limits: Limits) -> Self {
         let mut keyspace = Keyspace::new(7);
         keyspace.set_level(level);
-        Self { keyspace, limits, draws: 0, digest: 0, succeeded: BTreeSet::new() }
-    }
-
-    fn below(&mut self, end: usize) -> usize {
-        self.draws += 1;
-        (mix(self.draws) % end as u64) as usize
-    }
-
-    /// The head of the file explains the placeholders.
-    fn word(&mut self, form: &str) -> String {
-        let choices = Vec::from_iter(form.split('/'));
-        let choice = choices[self.below(choices.len())];
-        let expand = |character| match character {
-            '§' => self.below(3).to_string(),
-            '%' => self.below(20).to_string(),
-            '‰' => self.below(1_000).to_string(),
-            '…' => "long ".repeat([0, 1, 20, 60, 900][self.below(5)]),
-            '∞' => String::from_iter((0..[3, 3, 3, 12_000][self.below(4)]).map(|at| format!("Ä{at},"))),
-            '·' => " ".to_owned(),
-            '¶' => "\n".to_owned(),
-            other => other.to_string(),
-        };
-        choice.chars().map(expand).collect()
-    }
-
-    fn call(&mut self, line: &str) -> Call {
-        let (first, repeated) = line.split_once(" × ").unwrap_or((line, ""));
-        let count = [1, 1, 3, 10, 150][self.below(5)];
-        let forms = first.split(' ').chain((0..count).flat_map(|_| repeated.split_whitespace()));
-        let words = Vec::from_iter(forms.map(|form| self.word(form)).filter(|word| !word.is_empty()));
-        call(&Vec::from_iter(words.iter().map(String::as_str)))
-    }
-
-    fn draw(&mut self, lines: &[&str]) -> Call {
-        let line = lines[self.below(lines.len())];
-        self.call(line)
+        Self { keyspace, limits, draws: Draws::default(), digest: 0, succeeded: BTreeSet::new() }
     }
 
     fn apply(&mut self, command: &Command) {
@@ -79,7 +36,7 @@ impl Replay {
             return;
         }
         let before_ms = self.keyspace.now_ms();
-        let now_ms = before_ms + 1 + self.below(4) as u64;
+        let now_ms = before_ms + 1 + self.draws.below(4) as u64;
         self.keyspace.advance(now_ms, 2);
         let context = Context::new(self.limits, now_ms, now_ms).at_level(level);
         let reply = self.keyspace.write(command, &context);
@@ -95,18 +52,10 @@ impl Replay {
         self.digest = facts.into_iter().fold(self.digest, |digest, fact| mix(digest ^ fact));
     }
 
-    /// Runs each command once, in the order of the file, and then random commands and transactions.
     fn run(mut self, name: &str) -> Self {
         let lines = family(name);
-        for line in &lines {
-            let command = Command::Single(self.call(line));
-            self.apply(&command);
-        }
-        for _ in 0..DRAWS * lines.len() {
-            let command = match self.below(10) {
-                0 => transaction((0..3).map(|_| self.draw(&lines)).collect()),
-                _ => Command::Single(self.draw(&lines)),
-            };
+        for number in 0..Draws::count(&lines) {
+            let command = self.draws.command(&lines, number);
             self.apply(&command);
         }
         self

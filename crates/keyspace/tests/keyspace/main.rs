@@ -23,6 +23,7 @@ mod long_strings;
 mod module_payloads;
 mod old_levels;
 mod pieces;
+mod random_commands;
 mod scans;
 mod script_limits;
 mod scripts;
