@@ -49,7 +49,6 @@
 //! A write without a user belongs to [`Caller::default`].
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_keyspace::Placement;
 use quorate_keyspace::{Call, Command};
 use quorate_raft::NodeId;
 
@@ -62,6 +61,7 @@ use crate::machine::migrations::MigrationStep;
 use crate::machine::splits::{SplitStep, parent_entry};
 use crate::machine::users::{Caller, UserChange};
 
+mod founding;
 mod limits;
 mod skipped;
 mod victim;
@@ -69,6 +69,7 @@ mod writes;
 
 pub use crate::machine::splits::parent_entry::Followed;
 pub(crate) use crate::machine::splits::parent_entry::{follow, is_follow};
+pub use founding::{FoundingEntry, founding};
 pub use limits::StateLimits;
 pub(crate) use skipped::{amended, describe_write};
 pub use skipped::{without, write_at, writes_of};
@@ -80,10 +81,6 @@ const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
 pub(super) const PAYLOAD_FOLLOW: u8 = 4;
-const FOUNDING_VERSION: u16 = 1;
-/// The version of the founding entry in a sharded cluster. Other clusters keep version 1, so that older
-/// binaries can still read their logs.
-const FOUNDING_VERSION_OF_GROUPS: u16 = 2;
 
 const ITEM_RUN: u8 = 1;
 const ITEM_OPEN_GATEWAY: u8 = 2;
@@ -117,24 +114,6 @@ pub enum EntryPayload {
     Level(u16),
     /// An entry of the parent that this child of a split follows.
     Follow(Box<Followed>),
-}
-
-/// What all servers of a cluster must agree on before the first write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundingEntry {
-    /// The secret seed of the key hashes.
-    pub seed: u64,
-    /// The limits of the state.
-    pub limits: StateLimits,
-    /// Which keys the cluster has.
-    pub placement: Placement,
-}
-
-impl FoundingEntry {
-    /// For a cluster without sharding.
-    pub fn new(seed: u64, limits: StateLimits) -> Self {
-        Self { seed, limits, placement: Placement::ALONE }
-    }
 }
 
 /// One item of a batch.
@@ -414,21 +393,6 @@ pub fn batch(stamp_ms: u64, memory_bytes_max: u64, items: &[Bytes]) -> Bytes {
     out.freeze()
 }
 
-/// Encodes the payload of a founding entry.
-pub fn founding(FoundingEntry { seed, limits, placement }: &FoundingEntry) -> Bytes {
-    let mut out = BytesMut::with_capacity(77);
-    out.put_u8(PAYLOAD_FOUNDING);
-    out.put_u16_le(if placement.is_alone() { FOUNDING_VERSION } else { FOUNDING_VERSION_OF_GROUPS });
-    out.put_u64_le(*seed);
-    for limit in limits.fields() {
-        out.put_u64_le(limit);
-    }
-    if !placement.is_alone() {
-        out.put_slice(&placement.to_bytes());
-    }
-    out.freeze()
-}
-
 /// Encodes the payload that raises the format level.
 pub fn level(level: u16) -> Bytes {
     let [low, high] = level.to_le_bytes();
@@ -500,21 +464,7 @@ pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
             let (stamp_ms, memory_bytes_max) = (reader.u64()?, reader.u64()?);
             Ok(EntryPayload::Batch { stamp_ms, memory_bytes_max, items: parse_items_from(reader)? })
         }
-        PAYLOAD_FOUNDING => {
-            let version = reader.u16()?;
-            if ![FOUNDING_VERSION, FOUNDING_VERSION_OF_GROUPS].contains(&version) {
-                return Err(Malformed("a founding entry of another version"));
-            }
-            let seed = reader.u64()?;
-            let limits = StateLimits::parse(&mut reader)?;
-            let mut placement = Placement::ALONE;
-            if version == FOUNDING_VERSION_OF_GROUPS {
-                let several = Placement::of_bytes([reader.u8()?, reader.u8()?]);
-                placement = several.ok_or(Malformed("there is no such group"))?;
-            }
-            reader.end()?;
-            Ok(EntryPayload::Founding(FoundingEntry { seed, limits, placement }))
-        }
+        PAYLOAD_FOUNDING => Ok(EntryPayload::Founding(FoundingEntry::parse(reader)?)),
         PAYLOAD_LEVEL => {
             let level = reader.u16()?;
             reader.end()?;
