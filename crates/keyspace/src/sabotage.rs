@@ -38,3 +38,7 @@ pub(crate) fn counts_deleted_entries() -> Option<bool> {
 pub(crate) fn has_version() -> Option<bool> {
     is_on("late-settings-apply").then_some(true)
 }
+
+pub(crate) fn check_hard_limit() -> Option<Result<(), CommandError>> {
+    is_on("hard-limit-ignored").then_some(Ok(()))
+}

@@ -417,8 +417,10 @@ impl Machine {
                     self.begin_migrations();
                 }
             }
-            EntryPayload::Batch { stamp_ms, memory_bytes_max, items } => {
-                self.apply_batch(Batch::new(index, memory_bytes_max), stamp_ms, &items, observer);
+            EntryPayload::Batch { stamp_ms, memory_bytes_max, hard_bytes_max, items } => {
+                let mut batch = Batch::new(index, memory_bytes_max);
+                batch.hard_bytes_max = hard_bytes_max;
+                self.apply_batch(batch, stamp_ms, &items, observer);
                 return items.contains(&Item::Check);
             }
             EntryPayload::Follow(followed) => self.follow(index, *followed),

@@ -126,3 +126,7 @@ pub const LEVEL_OF_AGGREGATIONS: u16 = 14;
 pub const LEVEL_OF_BOUNDED_INDEXES: u16 = 14;
 /// If a database has a memory limit, the stored replies and the scripts of each user have a limit too.
 pub const LEVEL_OF_USER_SHARES: u16 = 14;
+
+/// No write that adds bytes ends above the hard limit of its group or database. A batch can contain the hard
+/// limit of the group.
+pub const LEVEL_OF_HARD_LIMITS: u16 = 15;

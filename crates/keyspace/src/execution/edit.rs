@@ -24,7 +24,8 @@ use crate::basics::costs::{
 use crate::basics::data_budget::{charge_bytes, charge_ns, charged_ns, seal};
 use crate::basics::error::{CommandError, ErrorText};
 use crate::cluster::levels::{
-    LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES,
+    LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_HARD_LIMITS, LEVEL_OF_LARGE_COLLECTIONS,
+    LEVEL_OF_LARGE_VALUES,
 };
 use crate::databases::KEY_TABLES;
 use crate::databases::database::{Database, Hashed, Removed, is_expired};
@@ -80,9 +81,10 @@ pub struct Edit<'a> {
     /// first change.
     messages: usize,
     before: Mark,
-    /// The accounted memory before a transaction or script; 0 for any other command.
+    /// The accounted memory before a command with undo records; 0 for any other command. Below
+    /// [`LEVEL_OF_HARD_LIMITS`], it is also 0 if the undo records begin only with the first change.
     used_before: u64,
-    /// The result of [`excess_of_databases`] before a transaction or script; 0 for any other command.
+    /// The result of [`excess_of_databases`] at the same time.
     excess_before: u64,
 }
 
@@ -147,7 +149,9 @@ impl<'a> Edit<'a> {
         let undo = is_transaction.then(Vec::new);
         let undone = state.as_ref().filter(|_| is_transaction);
         let (before, used_before, excess_before) = undone
-            .map(|state| (state.history().mark(), state.used_by(context), excess_of_databases(state)))
+            .map(|state| {
+                (state.history().mark(), state.used_by(context), excess_of_databases(state, context))
+            })
             .unwrap_or_default();
         Self {
             state,
@@ -189,12 +193,25 @@ impl<'a> Edit<'a> {
         self.has_changed = true;
         if self.context.has_level(LEVEL_OF_DATA_BUDGETS) {
             if charged_ns() > SEALED_NS_MAX || self.context.work() > SEALED_WORK_MAX {
-                self.before = self.view().state()?.history().mark();
-                self.undo = Some(Vec::new());
+                self.begin_undo_records()?;
             } else {
                 seal();
             }
         }
+        Ok(())
+    }
+
+    #[cold]
+    fn begin_undo_records(&mut self) -> Result<(), CommandError> {
+        let context = self.context;
+        let state = &*self.state()?;
+        let before = state.history().mark();
+        if context.has_level(LEVEL_OF_HARD_LIMITS) {
+            (self.used_before, self.excess_before) =
+                (state.used_by(context), excess_of_databases(state, context));
+        }
+        self.before = before;
+        self.undo = Some(Vec::new());
         Ok(())
     }
 
@@ -258,6 +275,7 @@ impl<'a> Edit<'a> {
     /// Charges for the zeros that extend a string. A long gap must also fit below the memory limit, which a
     /// command of a few bytes could otherwise exceed by the size of the largest string.
     fn charge_gap(&self, gap: usize) -> Result<(), CommandError> {
+        self.admit_gap(gap as u64)?;
         if !self.context.is_long(gap) {
             return charged(charge_to_read(gap) && charge_bytes(gap));
         }
@@ -458,6 +476,9 @@ impl<'a> Edit<'a> {
     /// Like [`Edit::old_string`], for a string that the command has already found.
     pub(crate) fn checked_old(&self, old: Option<Record<'_>>) -> CommandResult {
         let reply = old.map_or(Reply::Nil, |old| Reply::Value(old.value()));
+        if self.context.reply_bytes_max.is_some() {
+            self.expect_growth(reply.value_bytes() as u64)?;
+        }
         if self.undo.is_none() { self.check_reply(reply) } else { Ok(reply) }
     }
 
@@ -472,10 +493,15 @@ impl<'a> Edit<'a> {
     }
 
     /// Fails if the reply is too large to store, or if the data and this reply together need more than
-    /// `bytes_max`, see [`Keyspace::write_within`].
+    /// `bytes_max`, see [`Keyspace::write_within`]. Without `bytes_max`, the hard limit applies to both.
     pub(crate) fn check_stored(&self, reply: Reply, bytes_max: Option<u64>) -> CommandResult {
         let reply = self.check_reply(reply)?;
-        let Some(bytes_max) = bytes_max else { return Ok(reply) };
+        let Some(bytes_max) = bytes_max else {
+            if self.context.reply_bytes_max.is_some() && (self.undo.is_some() || !self.has_changed) {
+                self.check_hard_limit(reply.value_bytes() as u64)?;
+            }
+            return Ok(reply);
+        };
         let (state, limits) = (self.view().state()?, self.context.limits);
         // At lower format levels, a reply that is larger than the largest value is not stored.
         let stored_max = self.context.reply_bytes_max.unwrap_or(limits.value_bytes_max);

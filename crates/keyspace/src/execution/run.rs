@@ -2,6 +2,7 @@
 //!
 //! **The charges in this file are part of the log format.** Change them only for a new format level.
 
+mod hard_limit;
 mod indexing;
 mod memory;
 mod prefetch;
@@ -22,6 +23,7 @@ use crate::execution::edit::Edit;
 use crate::execution::spec::{Args, Function, Spec};
 use crate::execution::view::{Context, View};
 use crate::values::reply::Reply;
+pub(crate) use hard_limit::UNDONE_FROM_BYTES;
 pub(crate) use indexing::IndexRefusal;
 pub use prefetch::PREFETCHED_MAX;
 
@@ -130,7 +132,10 @@ impl Keyspace {
                 }
                 self.count_write();
                 context.begin_single(call.spec);
-                let is_undone = call.spec.is_undone() || bytes_max.is_some() || self.changes_index(call);
+                let is_undone = call.spec.is_undone()
+                    || bytes_max.is_some()
+                    || self.changes_index(call)
+                    || self.is_near_hard_limit(call.database, context);
                 let mut edit = Edit::new(Some(self), context, is_undone);
                 let result = run(&mut edit, call);
                 let mut result = edit.bounded(command, result);

@@ -27,8 +27,8 @@ use crate::basics::error::{CommandError, ErrorText};
 use crate::basics::hashing::mix;
 pub use crate::basics::limits::{FULL_DISK, Limits, WORK_MAX, WORK_NS};
 use crate::cluster::levels::{
-    LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_EXTENSIONS, LEVEL_OF_LARGE_COLLECTIONS,
-    LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE,
+    LEVEL_OF_CHEAPER_WORK, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_EXTENSIONS, LEVEL_OF_HARD_LIMITS,
+    LEVEL_OF_LARGE_COLLECTIONS, LEVEL_OF_LARGE_VALUES, LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE,
 };
 use crate::databases::database::{Database, Hashed, is_expired};
 use crate::databases::keyspace::Keyspace;
@@ -87,6 +87,8 @@ pub struct Context {
     pub(crate) touched: Touched,
     /// A write with a larger reply is refused, see [`Context::storing`].
     pub(crate) reply_bytes_max: Option<u64>,
+    /// See [`Context::below_hard_limit`].
+    pub(crate) hard_bytes_max: Option<u64>,
     /// See [`Context::without_reply`].
     pub(crate) is_reply_unused: bool,
     /// `None` if a script may do everything.
@@ -112,6 +114,7 @@ impl Context {
             refusal: Cell::new(None),
             touched: Touched::default(),
             reply_bytes_max: None,
+            hard_bytes_max: None,
             is_reply_unused: false,
             permissions: None,
             script_owner: None,
@@ -156,6 +159,15 @@ impl Context {
     #[inline]
     pub fn storing(mut self, reply_bytes_max: Option<u64>) -> Self {
         self.reply_bytes_max = reply_bytes_max.filter(|_| self.has_level(LEVEL_OF_LARGE_VALUES));
+        self
+    }
+
+    /// Sets the hard limit of the group: a write that adds bytes and would end above it fails, and changes
+    /// nothing. Call this after [`Context::at_level`].
+    #[must_use]
+    #[inline]
+    pub fn below_hard_limit(mut self, bytes_max: Option<u64>) -> Self {
+        self.hard_bytes_max = bytes_max.filter(|_| self.has_level(LEVEL_OF_HARD_LIMITS));
         self
     }
 

@@ -16,6 +16,7 @@ mod fields;
 mod frozen_commands;
 mod groups;
 mod growth;
+mod hard_limits;
 mod json;
 mod json_levels;
 mod keyspace;

@@ -5,9 +5,12 @@
 //! The limit applies to the accounted memory. A process needs more than that, by an amount that no formula
 //! predicts. So each server also reports how much its process can still grow, and the leader lowers the limit
 //! so that the data stops growing before any server runs out of memory.
+//!
+//! Commands such as `XREADGROUP` add bytes even above that limit. The *hard limit* stops those too.
 
 use std::collections::BTreeMap;
 
+use quorate_keyspace::levels::LEVEL_OF_HARD_LIMITS;
 use quorate_raft::{NodeId, Term};
 
 use super::Group;
@@ -22,6 +25,13 @@ const REPLACED_PART: u64 = 32;
 /// Milliseconds without a report after which a server no longer limits the other servers, because it may be
 /// dead.
 const CEILING_LASTS_MS: u64 = 5_000;
+/// The hard limit may exceed the configured limit by this fraction (1/n), and the lowest ceiling by the
+/// second one. Without that margin, workers could not drain a queue that has filled a server.
+const HARD_OVER_LIMIT_PART: u64 = 8;
+const HARD_OVER_CEILING_PART: u64 = 32;
+/// If the configured limit is low, the hard limit is this fraction of the lowest ceiling, which is about the
+/// default limit. The rest is needed for snapshots, and for the next start.
+const HARD_OF_CEILING_PART: (u64, u64) = (2, 3);
 
 /// The highest accounted memory that one server has room for.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +64,8 @@ pub(crate) struct MemoryLimit {
     pub(super) in_log: Option<u64>,
     /// What this leader writes into entries.
     pub(super) current: u64,
+    /// The hard limit for the same entries. `None` if no server reports its free memory.
+    hard: Option<u64>,
     /// The term in which the operator has changed the limit on this leader. That limit applies until another
     /// server leads.
     set_in: Option<Term>,
@@ -69,6 +81,7 @@ impl MemoryLimit {
             own,
             in_log: None,
             current: own,
+            hard: None,
             set_in: None,
             others: BTreeMap::new(),
             ceilings: BTreeMap::new(),
@@ -79,6 +92,14 @@ impl MemoryLimit {
 /// A limit in the form for comparisons: 0 means no limit, so it must sort highest.
 fn shifted(limit: u64) -> u64 {
     limit.wrapping_sub(1)
+}
+
+/// The hard limit for this configured limit and this lowest ceiling.
+fn hard_limit(limit: u64, ceiling: u64) -> u64 {
+    let over_ceiling = ceiling.saturating_add(ceiling / HARD_OVER_CEILING_PART);
+    let over_limit = limit.saturating_add(limit / HARD_OVER_LIMIT_PART);
+    let of_ceiling = ceiling / HARD_OF_CEILING_PART.1 * HARD_OF_CEILING_PART.0;
+    if limit == 0 { over_ceiling } else { over_ceiling.min(over_limit.max(of_ceiling)) }
 }
 
 fn is_recent(age_ms: u64) -> bool {
@@ -202,11 +223,19 @@ impl Group {
         if !self.is_leader() {
             return;
         }
-        self.memory_limit.current = match (self.configured_limit(), self.lowest_ceiling()) {
+        let limit = self.configured_limit();
+        let ceiling = self.lowest_ceiling().map(|(_, ceiling)| ceiling);
+        self.memory_limit.current = match (limit, ceiling) {
             (limit, None) => limit,
-            (0, Some((_, ceiling))) => ceiling,
-            (limit, Some((_, ceiling))) => limit.min(ceiling),
+            (0, Some(ceiling)) => ceiling,
+            (limit, Some(ceiling)) => limit.min(ceiling),
         };
+        self.memory_limit.hard = ceiling.map(|ceiling| hard_limit(limit, ceiling));
+    }
+
+    /// The hard limit for the next entry with writes.
+    pub(super) fn hard_limit(&self) -> Option<u64> {
+        self.memory_limit.hard.filter(|_| self.machine.level() >= LEVEL_OF_HARD_LIMITS)
     }
 
     fn configured_limit(&self) -> u64 {
@@ -235,5 +264,20 @@ impl Group {
             None => unknown,
         };
         self.node.membership().reached(limit_of).wrapping_add(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::hard_limit;
+
+    #[test]
+    fn the_hard_limit_leaves_room_above_the_limit_but_not_much_above_the_ceiling() {
+        assert_eq!(hard_limit(5_600, 9_600), 6_400, "two thirds of the ceiling");
+        assert_eq!(hard_limit(8_000, 9_600), 9_000, "an eighth above the limit");
+        for limit in [0, 9_600, u64::MAX] {
+            assert_eq!(hard_limit(limit, 9_600), 9_900, "a 32nd above the ceiling");
+        }
+        assert_eq!(hard_limit(u64::MAX, u64::MAX), u64::MAX);
     }
 }

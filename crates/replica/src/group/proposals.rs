@@ -257,7 +257,8 @@ impl Group {
                 continue;
             }
             let items = [items_of(plan.as_deref()), &self.admitted(items, shortage)].concat();
-            let payload = entry::batch(stamp_ms, self.limit_for_scripts(shortage), &items);
+            let payload =
+                entry::batch_below(stamp_ms, self.limit_for_scripts(shortage), self.hard_limit(), &items);
             let entry_bytes = payload.len() + ENTRY_OVERHEAD_BYTES;
             match self.step(Input::Propose { payload }, out) {
                 Some(Ok(position)) => self.note_evictions(position.index, plan),

@@ -12,6 +12,8 @@ pub(crate) struct Batch {
     pub(super) next_key: SessionKey,
     /// The leader's memory limit, the same for all servers.
     pub(crate) memory_bytes_max: u64,
+    /// The accounted memory above which no write may add bytes.
+    pub(super) hard_bytes_max: Option<u64>,
     /// The memory that the current command may add, from [`super::Machine::room_for_reply`].
     pub(super) room: Option<u64>,
     /// The most bytes of the reply of the current command, if a session stores that reply.
@@ -37,6 +39,7 @@ impl Batch {
         Self {
             next_key,
             memory_bytes_max,
+            hard_bytes_max: None,
             room: None,
             reply_bytes_max: None,
             work_max: None,

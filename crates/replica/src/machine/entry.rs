@@ -8,6 +8,7 @@
 //! | 2, founding | version (2), the seed of the key hashes (8), the limits of the state, 8 bytes each, in the order of [`StateLimits`]; in version 2, the number of this group (1) and of all groups (1) |
 //! | 3, level | the format level at which the cluster works from here on (2), see [`crate::cluster::versions`] |
 //! | 4, follow | an entry of the parent, in the log of the child of a split: the parent's replicated time in ms (8), its memory limit in bytes (8), the entry's term (8) and index (8), and its payload if it has one; since format level 13 |
+//! | 5, batch | as 1, with the hard limit in bytes (8) before the items; since format level 15 |
 //!
 //! and an item of a batch is one of
 //!
@@ -81,6 +82,7 @@ const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
 pub(super) const PAYLOAD_FOLLOW: u8 = 4;
+const PAYLOAD_BATCH_WITH_HARD_LIMIT: u8 = 5;
 
 const ITEM_RUN: u8 = 1;
 const ITEM_OPEN_GATEWAY: u8 = 2;
@@ -104,6 +106,8 @@ pub enum EntryPayload {
         stamp_ms: u64,
         /// The leader's memory limit in bytes; 0 = no limit.
         memory_bytes_max: u64,
+        /// The accounted memory above which no write may add bytes.
+        hard_bytes_max: Option<u64>,
         /// The items, in order.
         items: Vec<Item>,
     },
@@ -382,11 +386,22 @@ impl LoggedWrite {
 
 /// Encodes the payload of a batch. `items` are encoded items, such as from [`bundle`] and [`open_gateway`].
 pub fn batch(stamp_ms: u64, memory_bytes_max: u64, items: &[Bytes]) -> Bytes {
-    let length = 1 + 8 + 8 + items.iter().map(Bytes::len).sum::<usize>();
+    batch_below(stamp_ms, memory_bytes_max, None, items)
+}
+
+/// Like [`batch`], with a hard limit.
+pub fn batch_below(
+    stamp_ms: u64,
+    memory_bytes_max: u64,
+    hard_bytes_max: Option<u64>,
+    items: &[Bytes],
+) -> Bytes {
+    let length = 1 + 8 + 8 + 8 + items.iter().map(Bytes::len).sum::<usize>();
     let mut out = BytesMut::with_capacity(length);
-    out.put_u8(PAYLOAD_BATCH);
+    out.put_u8(hard_bytes_max.map_or(PAYLOAD_BATCH, |_| PAYLOAD_BATCH_WITH_HARD_LIMIT));
     out.put_u64_le(stamp_ms);
     out.put_u64_le(memory_bytes_max);
+    hard_bytes_max.iter().for_each(|bytes| out.put_u64_le(*bytes));
     for item in items {
         out.put_slice(item);
     }
@@ -448,8 +463,9 @@ pub fn check() -> Bytes {
 /// The replicated time and the memory limit in the payload of a batch, or of a followed entry.
 pub fn batch_head(payload: &[u8]) -> Option<(u64, u64)> {
     let (kind, rest) = payload.split_first()?;
-    let (stamp, rest) =
-        rest.split_first_chunk().filter(|_| [PAYLOAD_BATCH, PAYLOAD_FOLLOW].contains(kind))?;
+    let (stamp, rest) = rest
+        .split_first_chunk()
+        .filter(|_| [PAYLOAD_BATCH, PAYLOAD_BATCH_WITH_HARD_LIMIT, PAYLOAD_FOLLOW].contains(kind))?;
     Some((u64::from_le_bytes(*stamp), u64::from_le_bytes(*rest.first_chunk()?)))
 }
 
@@ -460,9 +476,15 @@ pub fn batch_head(payload: &[u8]) -> Option<(u64, u64)> {
 pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
     let mut reader = Reader::new(payload.clone());
     match reader.u8()? {
-        PAYLOAD_BATCH => {
+        kind @ (PAYLOAD_BATCH | PAYLOAD_BATCH_WITH_HARD_LIMIT) => {
             let (stamp_ms, memory_bytes_max) = (reader.u64()?, reader.u64()?);
-            Ok(EntryPayload::Batch { stamp_ms, memory_bytes_max, items: parse_items_from(reader)? })
+            let hard_bytes_max = (kind == PAYLOAD_BATCH_WITH_HARD_LIMIT).then(|| reader.u64()).transpose()?;
+            Ok(EntryPayload::Batch {
+                stamp_ms,
+                memory_bytes_max,
+                hard_bytes_max,
+                items: parse_items_from(reader)?,
+            })
         }
         PAYLOAD_FOUNDING => Ok(EntryPayload::Founding(FoundingEntry::parse(reader)?)),
         PAYLOAD_LEVEL => {

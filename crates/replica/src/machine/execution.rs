@@ -118,6 +118,7 @@ impl Machine {
         let mut context = Context::new(limits, self.now_ms(), batch.next_seed())
             .at_level(self.level)
             .storing(batch.reply_bytes_max)
+            .below_hard_limit(batch.hard_bytes_max)
             .importing(batch.is_import)
             .wrapped(batch.is_wrapped)
             .permitted(self.script_permissions(caller, command));

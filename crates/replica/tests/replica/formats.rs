@@ -190,9 +190,23 @@ fn a_check_in_the_log() {
     let batch = EntryPayload::Batch {
         stamp_ms: 1_700_000_000_000,
         memory_bytes_max: 0x2000,
+        hard_bytes_max: None,
         items: vec![Item::Check],
     };
     assert_eq!(entry::parse(&payload), Ok(batch));
+}
+
+#[test]
+fn a_batch_with_a_hard_limit() {
+    let payload = entry::batch_below(1_700_000_000_000, 0x2000, Some(0x3000), &[entry::check()]);
+    expect![[r#"
+        0000  05 00 68 e5 cf 8b 01 00 00 00 20 00 00 00 00 00  ..h.............
+        0010  00 00 30 00 00 00 00 00 00 03                    ..0.......
+    "#]]
+    .assert_eq(&hexdump(&payload));
+    assert!(matches!(entry::parse(&payload), Ok(EntryPayload::Batch { hard_bytes_max: Some(0x3000), .. })));
+    assert_eq!(entry::batch_head(&payload), Some((1_700_000_000_000, 0x2000)));
+    assert_eq!(entry::without(&payload, []), payload, "skipping a write keeps the limits of the others");
 }
 
 fn every_write() -> Vec<UserWrite> {
@@ -338,7 +352,8 @@ fn a_batch_in_the_log() {
     "#]]
     .assert_eq(&hexdump(&payload));
 
-    let EntryPayload::Batch { stamp_ms, memory_bytes_max, items } = entry::parse(&payload).unwrap() else {
+    let EntryPayload::Batch { stamp_ms, memory_bytes_max, items, .. } = entry::parse(&payload).unwrap()
+    else {
         panic!("no batch")
     };
     assert_eq!((stamp_ms, memory_bytes_max), (1_700_000_000_000, 0x2000));

@@ -13,6 +13,8 @@ use crate::world::{SimEvent, World};
 
 /// How long the memory limit is watched. Several reports of the servers arrive in this time.
 const WATCHED_SECONDS: u64 = 4;
+/// A forced write adds this fraction (1/n) of the data, which is more than the hard limit allows.
+const FORCED_PART: u64 = 8;
 
 impl World {
     /// Lets the first of these voters run out of memory, and checks the writes during and after the shortage.
@@ -26,13 +28,12 @@ impl World {
             self.tell_to_stop(leader);
         }
         // Deletions make room for single writes, so the check requires only that some write is refused.
-        let since = self.now() + SECOND;
-        let is_refused = |world: &Self| world.probes().any(|probe| probe.refused_at > since);
-        if !self.run_until(since + SERVES_WITHIN, is_refused)? {
-            let details = format!("n{} has no memory left, but no write is refused", ailing + 1);
-            return Err(Violation { invariant: "memory left", details });
-        }
+        self.await_refusal(ailing, "no write is refused")?;
         self.check_that_limit_stays(ailing)?;
+        let used = self.effects().map_or(0, |effects| effects.machine().memory().total());
+        self.probe(|probe| probe.forced_bytes = Some(used / FORCED_PART));
+        self.await_refusal(ailing, "scripts add data without end")?;
+        self.probe(|probe| probe.forced_bytes = None);
         let dies = self.random.faults.chance(0.5) && !self.hosts[ailing].is_rotten;
         if dies {
             self.crash(ailing, false);
@@ -51,6 +52,17 @@ impl World {
         }
         self.probe(|probe| probe.ask_at(&[]));
         Ok(())
+    }
+
+    /// Waits until a write of a probe is refused. The writes that are in flight do not count.
+    fn await_refusal(&mut self, ailing: HostIndex, otherwise: &str) -> Result<(), Violation> {
+        let since = self.now() + SECOND;
+        let is_refused = |world: &Self| world.probes().any(|probe| probe.refused_at > since);
+        if self.run_until(since + SERVES_WITHIN, is_refused)? {
+            return Ok(());
+        }
+        let details = format!("n{} has no memory left, but {otherwise}", ailing + 1);
+        Err(Violation { invariant: "memory left", details })
     }
 
     /// Checks that the memory limit does not rise. Single writes and sessions can push the data above the

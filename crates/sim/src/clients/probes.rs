@@ -13,6 +13,9 @@ use crate::world::{ClientIndex, SimEvent, World};
 
 /// The pause between two attempts.
 const EVERY: Micros = 100 * MS;
+/// Adds the number of bytes in its argument. A full memory does not stop a script that has already written.
+const FORCED_WRITE: &[u8] = b"redis.call('del', 'no probe') \
+    for _ = 0, ARGV[1] / 100 do redis.call('rpush', 'forced probe', ('x'):rep(100)) end return 1";
 
 #[derive(Debug)]
 pub struct ProbeClient {
@@ -21,6 +24,8 @@ pub struct ProbeClient {
     probes: BTreeMap<HostIndex, Probe>,
     /// When a write was last refused for lack of memory; 0 if none was.
     pub(crate) refused_at: Micros,
+    /// If set, each write adds this many bytes, in a way that only the hard limit refuses.
+    pub(crate) forced_bytes: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +39,7 @@ struct Probe {
 
 impl ProbeClient {
     pub fn new(client: ClientIndex) -> Self {
-        Self { client, probes: BTreeMap::new(), refused_at: 0 }
+        Self { client, probes: BTreeMap::new(), refused_at: 0, forced_bytes: None }
     }
 
     /// From now on, the probes write through these servers.
@@ -64,7 +69,11 @@ impl ProbeClient {
         for (host, probe) in &mut self.probes {
             let connection = *probe.connection.get_or_insert_with(|| world.dial(self.client, *host));
             if !probe.is_waiting {
-                let command = Command::of(&[b"append", b"probe", b"x"]).expect("a valid command");
+                let command = match self.forced_bytes {
+                    Some(bytes) => Command::of(&[b"eval", FORCED_WRITE, b"0", bytes.to_string().as_bytes()]),
+                    None => Command::of(&[b"append", b"probe", b"x"]),
+                };
+                let command = command.expect("a valid command");
                 probe.is_waiting =
                     world.ask(connection, Operation::Write(LoggedWrite::Plain(command))).is_some();
             }

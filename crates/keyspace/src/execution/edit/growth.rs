@@ -9,23 +9,25 @@ use super::Edit;
 use crate::basics::data_budget::BYTES_MAX;
 use crate::basics::error::{CommandError, ErrorText};
 use crate::basics::limits::FULL_DISK;
-use crate::cluster::levels::LEVEL_OF_BOUNDED_GROWTH;
+use crate::cluster::levels::{LEVEL_OF_BOUNDED_GROWTH, LEVEL_OF_HARD_LIMITS};
 use crate::databases::keyspace::Keyspace;
 use crate::execution::command::Command;
 use crate::execution::flags::Flags;
+use crate::execution::run::UNDONE_FROM_BYTES;
 use crate::execution::spec::{CommandResult, Spec};
+use crate::execution::view::Context;
 use crate::values::collection::Collection;
 use crate::values::record::Record;
 
-/// The bytes by which a database with a limit is further above that limit than one command may take it.
-fn excess_of(state: &Keyspace, database: u8) -> u64 {
-    state.bytes_of(database).saturating_sub(state.share_of_limit(database).saturating_add(BYTES_MAX))
+/// The bytes by which a database with a limit exceeds its hard limit.
+fn excess_of(state: &Keyspace, database: u8, context: &Context) -> u64 {
+    state.bytes_of(database).saturating_sub(state.hard_limit_of(database, context))
 }
 
 /// The sum of [`excess_of`] for all databases with a limit.
 #[inline(never)]
-pub(super) fn excess_of_databases(state: &Keyspace) -> u64 {
-    state.limit_table().capped().numbers().map(|database| excess_of(state, database)).sum()
+pub(super) fn excess_of_databases(state: &Keyspace, context: &Context) -> u64 {
+    state.limit_table().capped().numbers().map(|database| excess_of(state, database, context)).sum()
 }
 
 impl Edit<'_> {
@@ -49,21 +51,25 @@ impl Edit<'_> {
         self.view().state()?.check_database_for(spec, database)
     }
 
-    /// Fails if the database `to` has no room for a value that is moved or copied there. A value that is
-    /// larger than the budget for memory must fit below the limit.
+    /// Fails if the database `to` has no room for a value that is moved or copied there. A value that could
+    /// take it over its hard limit must fit below the limit.
     pub(crate) fn admit_to(&self, to: u8, value: Record<'_>) -> Result<(), CommandError> {
         let state = self.view().state()?;
         if !state.limit_table().capped().contains(to) {
             return Ok(());
         }
-        let bytes = Some(value.used_bytes(self.context.level())).filter(|bytes| *bytes > BYTES_MAX);
-        state.check_database(to, bytes.unwrap_or(0))
+        let bytes = value.used_bytes(self.context.level());
+        // Sums over the databases would hide the growth of `to` if the value comes from a full database.
+        let margin = state.hard_limit_of(to, self.context) - state.share_of_limit(to);
+        self.expect_growth(bytes)?;
+        state.check_database(to, if bytes > margin { bytes } else { 0 })
     }
 
     /// Fails if the copy of a value is larger than the budget for memory, and does not fit below the memory
     /// limit. A single `COPY` has no undo records, so it must fail before its change.
     pub(crate) fn admit_copy(&self, value: Record<'_>) -> Result<(), CommandError> {
         let (limits, bytes) = (self.context.limits, value.used_bytes(self.context.level()));
+        self.expect_growth(bytes)?;
         let must_fit = value.unpacked().is_some_and(Collection::is_huge)
             || bytes > BYTES_MAX && self.context.has_level(LEVEL_OF_BOUNDED_GROWTH);
         if limits.memory_bytes_max == 0 || !must_fit {
@@ -75,6 +81,39 @@ impl Edit<'_> {
             }
             _ => self.check_memory(),
         }
+    }
+
+    /// Fails if this many zeros would exceed a hard limit. Undo records would copy each changed chunk, so a
+    /// single command has none. A transaction or script is checked at its end.
+    pub(super) fn admit_gap(&self, bytes: u64) -> Result<(), CommandError> {
+        if !self.is_large(bytes) || self.undo.is_some() {
+            return Ok(());
+        }
+        // The key needs memory too.
+        let (state, bytes, database) = (self.view().state()?, bytes + UNDONE_FROM_BYTES, self.database);
+        if state.exceeds_hard_limit_of(database, bytes, self.context) {
+            return Err(CommandError::DatabaseFull { database, limit: state.share_of_limit(database) });
+        }
+        state.check_hard_limit(bytes, self.context)
+    }
+
+    /// Whether a command that adds this many bytes can exceed a hard limit that is not near.
+    #[inline]
+    fn is_large(&self, bytes: u64) -> bool {
+        bytes > UNDONE_FROM_BYTES && self.context.has_level(LEVEL_OF_HARD_LIMITS)
+    }
+
+    /// Call this before the first change of a command that adds bytes without allocating them.
+    pub(super) fn expect_growth(&self, bytes: u64) -> Result<(), CommandError> {
+        if self.is_large(bytes) && self.undo.is_none() { self.keep_undo_records() } else { Ok(()) }
+    }
+
+    /// Fails if the changes and a stored reply of this size have added bytes above the group's hard limit.
+    pub(super) fn check_hard_limit(&self, reply_bytes: u64) -> Result<(), CommandError> {
+        let state = self.view().state()?;
+        let after = state.used_by(self.context);
+        let before = if self.undo.is_some() { self.used_before } else { after };
+        if after + reply_bytes > before { state.check_hard_limit(reply_bytes, self.context) } else { Ok(()) }
     }
 
     /// Returns the result of a finished command or transaction, or an error that undoes it if the data has
@@ -89,10 +128,11 @@ impl Edit<'_> {
 
     fn check_growth_of_databases(&self) -> Result<(), CommandError> {
         let state = self.view().state()?;
-        if excess_of_databases(state) <= self.excess_before {
+        if excess_of_databases(state, self.context) <= self.excess_before {
             return Ok(());
         }
-        let fullest = state.limit_table().capped().numbers().max_by_key(|it| excess_of(state, *it));
+        let fullest =
+            state.limit_table().capped().numbers().max_by_key(|it| excess_of(state, *it, self.context));
         let database = fullest.unwrap_or(self.database);
         Err(CommandError::DatabaseFull { database, limit: state.share_of_limit(database) })
     }
@@ -102,11 +142,12 @@ impl Edit<'_> {
     fn check_growth(&self, command: &Command) -> Result<(), CommandError> {
         let (limit, may_grow) =
             (self.context.limits.memory_bytes_max, command.grows() || command.runs_script());
-        if !may_grow || !self.context.has_level(LEVEL_OF_BOUNDED_GROWTH) {
-            return Ok(());
+        let is_bounded = may_grow && self.context.has_level(LEVEL_OF_BOUNDED_GROWTH);
+        if is_bounded || self.context.has_level(LEVEL_OF_HARD_LIMITS) {
+            self.check_growth_of_databases()?;
+            self.check_hard_limit(0)?;
         }
-        self.check_growth_of_databases()?;
-        if limit == 0 {
+        if !is_bounded || limit == 0 {
             return Ok(());
         }
         let after = self.view().state()?.used_by(self.context);

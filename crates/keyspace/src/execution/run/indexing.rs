@@ -58,7 +58,7 @@ impl Keyspace {
                 });
             }
             let added_bytes: i64 = updates.all.iter().map(|(_, update)| update.added_bytes()).sum();
-            self.admit_to_database(database, added_bytes).map_err(IndexRefusal::Error)?;
+            self.admit_to_database(database, added_bytes, context).map_err(IndexRefusal::Error)?;
             all_added_bytes += added_bytes;
             plans.push((database, updates));
         }
@@ -67,11 +67,20 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Fails if new entries would take a database further over its limit than one command may.
-    fn admit_to_database(&self, database: u8, added_bytes: i64) -> Result<(), CommandError> {
+    /// Fails if new entries would take a database over its hard limit.
+    fn admit_to_database(
+        &self,
+        database: u8,
+        added_bytes: i64,
+        context: &Context,
+    ) -> Result<(), CommandError> {
         let limit = self.share_of_limit(database);
         let used = || self.bytes_of(database).saturating_add_signed(added_bytes);
-        if self.bounds_indexes() && added_bytes > 0 && limit > 0 && used() > limit.saturating_add(BYTES_MAX) {
+        if self.bounds_indexes()
+            && added_bytes > 0
+            && limit > 0
+            && used() > self.hard_limit_of(database, context)
+        {
             return Err(CommandError::DatabaseFull { database, limit });
         }
         Ok(())
@@ -80,6 +89,9 @@ impl Keyspace {
     /// Fails if new entries would take the group further over its limit than one command may.
     fn admit_to_group(&self, added_bytes: i64, context: &Context) -> Result<(), CommandError> {
         let limit = context.limits.memory_bytes_max;
+        if added_bytes > 0 {
+            self.check_hard_limit(added_bytes.unsigned_abs(), context)?;
+        }
         if !self.bounds_indexes() || added_bytes <= 0 || limit == 0 {
             return Ok(());
         }

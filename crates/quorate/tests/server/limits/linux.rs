@@ -1,22 +1,26 @@
 //! What a server needs from Linux: the memory that is really available, no huge pages, and its own binary.
 
+use std::path::Path;
+
 use quorate_harness::{
-    Cluster, Plan, Preload, binary, bulk, eventually, ok, run, run_suggested, suggested, text, wait_for,
+    Cluster, Plan, Preload, Server, binary, bulk, eventually, ok, run, run_suggested, suggested, text,
+    wait_for, words,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
+
+/// Writes the file that a server reads instead of `/proc/meminfo`.
+fn leave_available(meminfo: &Path, mib: u64) {
+    let next = meminfo.with_extension("next");
+    std::fs::write(&next, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", 16 << 20, mib << 10)).unwrap();
+    std::fs::rename(next, meminfo).unwrap();
+}
 
 #[test]
 fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_preloading() {
     let directory = TempDir::new().unwrap();
     let meminfo = directory.path().join("meminfo");
-    let leave_available = |mib: u64| {
-        let next = meminfo.with_extension("next");
-        std::fs::write(&next, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", 16 << 20, mib << 10))
-            .unwrap();
-        std::fs::rename(next, &meminfo).unwrap();
-    };
-    leave_available(1_024);
+    leave_available(&meminfo, 1_024);
     let plan = Plan::alone(&directory.path().join("data"));
     let server = plan.start_with(Preload::SmallMachine(&meminfo));
     server.serving();
@@ -24,7 +28,7 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_pre
     let status = || run(&["status", "--servers", &server.address()], b"").1;
     assert_eq!(client.call(&["MSET", "a", "1", "b", "2"]), ok(), "a busy machine is no shortage");
 
-    leave_available(100);
+    leave_available(&meminfo, 100);
     let refusal = wait_for("a refusal", || {
         Some(client.call(&["APPEND", "a", "1"])).filter(|it| matches!(it, Frame::Error(_)))
     });
@@ -35,9 +39,42 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_pre
     assert!(said.contains("Stop other programs"), "{said}");
     assert_eq!(client.call(&["GET", "b"]), bulk("2"));
 
-    leave_available(1_024);
+    leave_available(&meminfo, 1_024);
     eventually("room", || client.call(&["SET", "c", "3"]) == ok());
     eventually("the end of the problem", || !status().contains("no memory left"));
+}
+
+#[test]
+fn workers_that_never_confirm_cannot_fill_a_server_needs_preloading() {
+    let directory = TempDir::new().unwrap();
+    let meminfo = directory.path().join("meminfo");
+    leave_available(&meminfo, 1_024);
+    let plan = Plan::alone(&directory.path().join("data"));
+    let server = plan.start_with(Preload::SmallMachine(&meminfo));
+    server.serving();
+    let mut client = server.client();
+    let fill = "for job = 1, 10000 do redis.call('xadd', 'queue', job .. '-0', 'job', job) end";
+    assert_eq!(client.call(&["EVAL", fill, "0"]), Frame::Null);
+    client.call_all(&["XGROUP CREATE queue workers 0"]);
+    leave_available(&meminfo, 100);
+    eventually("a full memory", || text(&client.call(&["SET", "k", "v"])).starts_with("OOM "));
+
+    let read = words("XREADGROUP GROUP workers one COUNT 10 STREAMS queue >");
+    let reads = (0..1_000).take_while(|_| matches!(client.call(&read), Frame::Array(_))).count();
+    assert!((1..500).contains(&reads), "{reads} reads");
+    client.is_refused(&read, "OOM ");
+
+    let proxy = Server::proxy(&server.address(), &[]);
+    assert_eq!(proxy.client().call(&words("XACK queue workers 1-0 2-0")), Frame::Integer(2));
+    drop(proxy);
+    server.kill();
+    let server = plan.start_with(Preload::SmallMachine(&meminfo));
+    server.serving();
+    let Frame::Array(pending) = server.client().call(&words("XPENDING queue workers")) else {
+        panic!("no summary")
+    };
+    assert_eq!(pending[0], Frame::Integer(10 * reads as i64 - 2), "the replay refuses the same reads");
+    assert_eq!(server.client().call(&["DEL", "queue"]), Frame::Integer(1));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use quorate_keyspace::Call;
 use quorate_raft::{Entry, Payload};
 use quorate_storage::WritePlace;
 
-use super::{BundleHead, EntryPayload, Item, LoggedWrite, UserWrite, batch, bundle, parse};
+use super::{BundleHead, EntryPayload, Item, LoggedWrite, UserWrite, batch_below, bundle, parse};
 use super::{check, encode_write_of, open_gateway};
 
 /// The most bytes of a key in a text for the operator.
@@ -60,7 +60,8 @@ pub(crate) fn amended<'a>(entry: &Entry, skipped: impl IntoIterator<Item = &'a W
 
 /// The payload of an entry with [`LoggedWrite::Skipped`] in the place of these writes. Everything else stays.
 pub fn without(payload: &Bytes, skipped: impl IntoIterator<Item = WritePlace>) -> Bytes {
-    let Ok(EntryPayload::Batch { stamp_ms, memory_bytes_max, mut items }) = parse(payload) else {
+    let Ok(EntryPayload::Batch { stamp_ms, memory_bytes_max, hard_bytes_max, mut items }) = parse(payload)
+    else {
         return payload.clone();
     };
     for place in skipped {
@@ -71,7 +72,7 @@ pub fn without(payload: &Bytes, skipped: impl IntoIterator<Item = WritePlace>) -
         }
     }
     let items: Vec<Bytes> = items.iter().map(encode).collect();
-    batch(stamp_ms, memory_bytes_max, &items)
+    batch_below(stamp_ms, memory_bytes_max, hard_bytes_max, &items)
 }
 
 fn encode(item: &Item) -> Bytes {

@@ -69,7 +69,7 @@ fn the_data_stops_growing_before_one_server_has_no_memory_left() {
     let value = "x".repeat(100);
     let is_accepted =
         |number: &u64| cluster.call(id(number % 3 + 1), put(&number.to_string(), &value)) == Reply::OK;
-    assert_eq!((0..99).take_while(is_accepted).count(), 6);
+    assert_eq!((0..99).take_while(is_accepted).count(), 5, "the sixth would end above the hard limit");
     report_memory_left(&mut cluster, small, Some(0));
     for node in (1..=3).map(id) {
         assert!(limit_in(&cluster.call(node, put("k", ""))).is_some());
@@ -95,7 +95,7 @@ fn deleted_keys_make_no_room_until_a_server_reports_it() {
         .for_each(|number| assert_eq!(cluster.call(leader, delete(&number.to_string())), Reply::integer(1)));
     cluster.run(1);
     let is_accepted = |number: &u64| cluster.call(leader, put(&number.to_string(), &value)) == Reply::OK;
-    assert_eq!((0..99).take_while(is_accepted).count(), 6);
+    assert_eq!((0..99).take_while(is_accepted).count(), 5, "the sixth would end above the hard limit");
 }
 
 /// A small deletion makes room for one write of any size. So does an eviction, if the command is shorter than
