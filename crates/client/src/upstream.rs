@@ -76,7 +76,7 @@ impl Upstream {
         Self { servers, tls, login, proof: LoginProof::default() }
     }
 
-    /// The same servers with other certificates or another login. The proof stays if the login does.
+    /// Returns a copy with these certificates and this login. It keeps the proof if the login is the same.
     #[must_use]
     pub fn renewed(&self, tls: Option<Tls>, login: Option<Login>) -> Self {
         let proof = if login == self.login { self.proof.clone() } else { LoginProof::default() };
