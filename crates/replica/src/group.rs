@@ -185,11 +185,16 @@ impl Group {
         &self.node
     }
 
-    /// Whether the state is at least as recent as the start of this process, for
-    /// [`Replica::knows_users`](crate::Replica::knows_users). An open gateway session proves that: this
-    /// server has applied the entry that opened the session, and that entry was made after the start.
+    /// Whether this server has applied an entry that was made after its start. An open gateway session proves
+    /// that, because such an entry has opened it.
     pub(crate) fn is_current(&self) -> bool {
         self.gateway.session().is_some()
+    }
+
+    /// Whether the state has all writes that were acknowledged before the start of this process. A read can
+    /// prove that one sync earlier than the gateway session.
+    pub(crate) fn has_earlier_writes(&self) -> bool {
+        self.is_current() || self.reads.has_reached_index
     }
 
     pub(crate) fn has_room(&self) -> bool {

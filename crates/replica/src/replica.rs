@@ -355,7 +355,7 @@ impl Replica {
     pub fn knows_users(&self) -> bool {
         match &self.stage {
             Stage::Founding { machine, .. } => machine.is_none() && self.identity.cluster().is_none(),
-            Stage::Member(member) => self.has_founded || member.group.is_current(),
+            Stage::Member(member) => self.has_founded || member.group.has_earlier_writes(),
             Stage::Joining(_) | Stage::Refused { .. } => false,
         }
     }

@@ -67,6 +67,8 @@ pub(crate) struct Reads {
     confirmed: VecDeque<(u64, Index)>,
     /// The last request was probably lost, so another one is due even without new reads.
     is_renewal_due: bool,
+    /// Whether the state has reached a read index that this process has asked for.
+    pub(crate) has_reached_index: bool,
     /// Bytes of the waiting reads.
     bytes: usize,
     pub(crate) in_flight: InFlight,
@@ -155,6 +157,7 @@ impl Reads {
         while ready.len() < count_max
             && let Some((end, _)) = self.confirmed.front().copied().filter(|(_, index)| *index <= applied)
         {
+            self.has_reached_index = true;
             if self.front < end {
                 ready.reserve((count_max - ready.len()).min((end - self.front) as usize));
                 ready.extend(self.pop());

@@ -52,8 +52,6 @@ struct Server {
     /// The tasks that copy the log output of the processes.
     copying: Vec<JoinHandle<()>>,
     is_frozen: bool,
-    /// The server has not yet been ready as part of a majority.
-    is_new: bool,
 }
 
 enum Log {
@@ -97,8 +95,7 @@ impl Servers {
             server.is_frozen = false;
             return Ok(server.pids().try_for_each(|pid| kill_process(pid, Signal::CONT))?);
         }
-        let mut server =
-            Server { processes: Vec::new(), copying: Vec::new(), is_frozen: false, is_new: true };
+        let mut server = Server { processes: Vec::new(), copying: Vec::new(), is_frozen: false };
         for command in self.commands(id) {
             let mut process = self.spawn(command).with_context(|| format!("server {id}"))?;
             let copy = |output| tokio::spawn(copy_log(id, output, Arc::clone(&self.log)));
@@ -228,8 +225,6 @@ impl Servers {
                 }
                 sleep(ASK_EVERY).await;
             }
-            let has_majority = self.has_majority();
-            self.living.entry(id).and_modify(|server| server.is_new &= !has_majority);
         }
         Ok(())
     }
@@ -243,21 +238,13 @@ impl Servers {
                 Ok((!needs_leader || answers_reads(server)?)
                     && server.info(ANSWER_WAIT)?.number("quorate_level") >= u64::from(level))
             };
-            let is_new = needs_leader && self.living[&id].is_new;
-            return self.as_owner(id, check).await.unwrap_or(false)
-                && (!is_new || self.knows_users(id).await);
+            return self.as_owner(id, check).await.unwrap_or(false);
         }
         match self.as_client(id, &["DBSIZE"]).await {
             // The data may come from a cluster with passwords.
             Some(Frame::Error(error)) => error.starts_with(b"NOAUTH"),
             answer => matches!(answer, Some(Frame::Integer(_))),
         }
-    }
-
-    /// After its start, a server answers reads a moment before it answers administrative commands.
-    async fn knows_users(&self, id: u16) -> bool {
-        let answer = self.as_client(id, &["CONFIG", "GET", "port"]).await;
-        answer.is_some_and(|answer| !matches!(answer, Frame::Error(error) if error.starts_with(b"TRYAGAIN")))
     }
 
     async fn as_client(&self, id: u16, command: &'static [&str]) -> Option<Frame> {

@@ -39,6 +39,19 @@ fn a_single_server_with_a_slow_disk_serves_needs_preloading() {
     assert!(std::fs::metadata(&slow).unwrap().len() > 0, "no sync was slow");
 }
 
+/// Regression: administrative commands were refused until one more sync after the first read.
+#[test]
+fn a_restarted_server_that_answers_reads_knows_the_users_needs_preloading() {
+    let (directory, plan) = Plan::temporary();
+    plan.start_serving().kill();
+    let slow = directory.path().join("slow");
+    std::fs::write(&slow, "").unwrap();
+    let server = plan.start_with(Preload::SlowDisk(&slow));
+    server.serving();
+    let users = server.client().call(&["ACL", "USERS"]);
+    assert!(matches!(users, Frame::Array(_)), "{users:?}");
+}
+
 /// The clocks of the two remaining servers disagree, and the third one returns.
 #[test]
 fn a_lock_does_not_change_hands_because_of_a_slow_clock_needs_preloading() {
