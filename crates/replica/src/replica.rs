@@ -230,17 +230,7 @@ impl Replica {
                 Event::SkipWrite(place) => {
                     self.with_member(|member, out| member.group.skip_write(place, out));
                 }
-                Event::Request(mut request) => {
-                    self.inform_members(&mut request);
-                    let is_removed = self.is_removed();
-                    match &mut self.stage {
-                        Stage::Member(member) if !is_removed => member.request(request, &mut self.outbox),
-                        Stage::Member(_)
-                        | Stage::Founding { .. }
-                        | Stage::Joining(_)
-                        | Stage::Refused { .. } => self.refuse((request.connection, request.tag)),
-                    }
-                }
+                Event::Request(request) => self.request(request),
                 Event::Disconnected(connection) => {
                     self.with_member(|member, _| member.group.disconnected(connection));
                 }
@@ -284,7 +274,19 @@ impl Replica {
         self.finish_step()
     }
 
-    fn finish_long_read(&mut self, read: FinishedRead) {
+    #[inline]
+    fn request(&mut self, mut request: Request) {
+        self.inform_members(&mut request);
+        let is_removed = self.is_removed();
+        match &mut self.stage {
+            Stage::Member(member) if !is_removed => member.request(request, &mut self.outbox),
+            Stage::Member(_) | Stage::Founding { .. } | Stage::Joining(_) | Stage::Refused { .. } => {
+                self.refuse((request.connection, request.tag));
+            }
+        }
+    }
+
+    fn finish_long_read(&mut self, mut read: FinishedRead) {
         self.with_member(|Member { group, .. }, _| {
             group.gateway.finish_long_read(&read, group.machine.keyspace());
         });
