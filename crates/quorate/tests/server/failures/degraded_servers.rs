@@ -42,7 +42,8 @@ fn a_single_server_with_a_slow_disk_serves_needs_preloading() {
 /// Regression: administrative commands were refused until one more sync after the first read.
 #[test]
 fn a_restarted_server_that_answers_reads_knows_the_users_needs_preloading() {
-    let (directory, plan) = Plan::temporary();
+    let directory = TempDir::new().unwrap();
+    let plan = Plan::alone(&directory.path().join("data"));
     plan.start_serving().kill();
     let slow = directory.path().join("slow");
     std::fs::write(&slow, "").unwrap();
