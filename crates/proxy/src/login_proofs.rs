@@ -14,6 +14,7 @@ use bytes::Bytes;
 use quorate_client::upstream::LoginProof;
 use quorate_keyspace::commands::is_word;
 use quorate_resp::Frame;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use crate::Group;
@@ -23,6 +24,9 @@ use crate::questions::call_within;
 
 /// The most proofs that a group keeps for later clients. A client keeps its own proof in any case.
 const PROOFS_MAX: usize = 10_000;
+/// The most proofs that a group fetches at once, each on a connection of its own. A further login gets no
+/// proof. Any password is right for a user that needs none, so a client can cause a fetch with each login.
+const FETCHES_MAX: usize = 128;
 /// The time limit for one attempt. A server answers a login within ten seconds, if only with an error.
 const ANSWER_WAIT: Duration = Duration::from_secs(15);
 /// Time between two attempts.
@@ -35,40 +39,62 @@ type Credentials = [Bytes; 2];
 
 /// The proofs of one group, by a hash of their credentials. If two hashes collide, a server ignores the
 /// wrong proof.
-#[derive(Default)]
-pub(crate) struct LoginProofs(Mutex<HashMap<u64, LoginProof>>);
+pub(crate) struct LoginProofs {
+    proofs: Mutex<HashMap<u64, LoginProof>>,
+    fetches: Arc<Semaphore>,
+}
+
+/// The right to fetch the proof with this hash.
+struct Fetch {
+    key: u64,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Default for LoginProofs {
+    fn default() -> Self {
+        Self { proofs: Mutex::default(), fetches: Arc::new(Semaphore::new(FETCHES_MAX)) }
+    }
+}
 
 impl LoginProofs {
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, LoginProof>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.proofs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The proof for these credentials, and whether the caller must fetch it.
+    fn find(&self, credentials: &Credentials) -> Option<(LoginProof, Option<Fetch>)> {
+        let mut proofs = self.lock();
+        let key = proofs.hasher().hash_one(credentials);
+        if let Some(proof) = proofs.get(&key) {
+            return Some((proof.clone(), None));
+        }
+        let fetch = Fetch { key, _permit: Arc::clone(&self.fetches).try_acquire_owned().ok()? };
+        if proofs.len() >= PROOFS_MAX {
+            proofs.clear();
+        }
+        Some((proofs.entry(key).or_default().clone(), Some(fetch)))
     }
 }
 
 /// The proof for an `AUTH` or `HELLO` that a server has accepted. It may arrive later.
 pub(crate) fn of_login(group: &Arc<Group>, login: &[Bytes]) -> Option<LoginProof> {
     let credentials = credentials(login)?;
-    let mut proofs = group.login_proofs.lock();
-    let key = proofs.hasher().hash_one(&credentials);
-    if let Some(proof) = proofs.get(&key) {
-        return Some(proof.clone());
+    let (proof, right) = group.login_proofs.find(&credentials)?;
+    if let Some(right) = right {
+        tokio::spawn(fetch(group.clone(), credentials, right, proof.clone()));
     }
-    if proofs.len() >= PROOFS_MAX {
-        proofs.clear();
-    }
-    let proof = proofs.entry(key).or_default().clone();
-    tokio::spawn(fetch(group.clone(), credentials, key, proof.clone()));
     Some(proof)
 }
 
 /// Asks until the proof has arrived, or no client needs it.
-async fn fetch(group: Arc<Group>, credentials: Credentials, key: u64, proof: LoginProof) {
+async fn fetch(group: Arc<Group>, credentials: Credentials, right: Fetch, proof: LoginProof) {
     while !ask(&group, &credentials, &proof).await {
         sleep(ASK_EVERY).await;
         let mut proofs = group.login_proofs.lock();
-        let is_kept = proofs.get(&key).is_some_and(|kept| Arc::ptr_eq(kept, &proof));
+        let is_kept = proofs.get(&right.key).is_some_and(|kept| Arc::ptr_eq(kept, &proof));
         if Arc::strong_count(&proof) == 1 + usize::from(is_kept) {
             if is_kept {
-                proofs.remove(&key);
+                proofs.remove(&right.key);
             }
             return;
         }
@@ -128,6 +154,17 @@ fn credentials(login: &[Bytes]) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ever_new_passwords_cause_a_limited_number_of_fetches() {
+        let proofs = LoginProofs::default();
+        let find = |password: usize| proofs.find(&["default".into(), password.to_string().into()]);
+        let mut fetches = Vec::from_iter((0..2 * FETCHES_MAX).filter_map(|password| find(password)?.1));
+        assert_eq!(fetches.len(), FETCHES_MAX);
+        assert!(matches!(find(0), Some((_, None))), "a known password needs no fetch");
+        fetches.pop();
+        assert!(matches!(find(FETCHES_MAX), Some((_, Some(_)))));
+    }
 
     #[test]
     fn each_form_of_a_login_has_the_same_credentials() {
