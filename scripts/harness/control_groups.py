@@ -1,5 +1,6 @@
-"""Limits the memory and the processor time of servers, as containers do. That needs root."""
+"""Limits the memory, the processor time and the disk of servers, as containers do. That needs root."""
 
+import os
 import tempfile
 from pathlib import Path
 
@@ -43,3 +44,23 @@ def limit_cores(group: Path, cores: float) -> None:
         (group / "cpu.cfs_quota_us").write_text(str(quota))
     else:
         (group / "cpu.max").write_text(f"{quota} {PERIOD_US}")
+
+
+def slow_disk(scope: Scope, memory_group: Path, bytes_per_second: int) -> Path:
+    """A control group whose processes write this fast to the disk of the scope. In version 2, that is `memory_group`."""
+    number = os.stat(scope.directory).st_dev
+    device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
+    group = create(scope, "blkio" if IS_VERSION_1 else "io")
+    try:
+        disk = ((device.parent if (device / "partition").exists() else device) / "dev").read_text().strip()
+        if not IS_VERSION_1:
+            (memory_group / "io.max").write_text(f"{disk} wbps={bytes_per_second}")
+            return memory_group
+        (group / "blkio.throttle.write_bps_device").write_text(f"{disk} {bytes_per_second}")
+    except OSError as error:
+        lacks(f"a directory on a block device ({error})")
+    return group
+
+
+def move(pid: int, group: Path) -> None:
+    (group / "cgroup.procs").write_text(str(pid))

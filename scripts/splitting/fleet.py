@@ -43,11 +43,11 @@ class Fleet(Cluster):
                 client.call("AUTH", *admin)
                 client.ask("ACL SETUSER default on nopass ~* &* +@all")
 
-    def tool(self, *words: object) -> str:
-        return run(BINARY, *words, env=self.environment, cwd=self.scope.directory, seconds=None)
+    def tool(self, *words: object, seconds: float | None = None) -> str:
+        return run(BINARY, *words, env=self.environment, cwd=self.scope.directory, seconds=seconds)
 
-    def split(self, groups: int, *words: object) -> str:
-        return self.tool("machines", "split", "--to", groups, "--database-0", "spread", "--yes", *words)
+    def split(self, groups: int, *words: object, seconds: float | None = None) -> str:
+        return self.tool("machines", "split", "--to", groups, "--database-0", "spread", "--yes", *words, seconds=seconds)
 
     def await_health(self) -> None:
         wait_until("a healthy cluster", lambda: attempt(BINARY, "status", env=self.environment).stdout.startswith("Healthy"), every=0.3)

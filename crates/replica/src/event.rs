@@ -103,6 +103,14 @@ pub enum Event {
     SampleWork(bool),
     /// The status report of another server, about once per second.
     Reported(PeerReport),
+    /// How far the slowest server of a child has followed this group. Arrives at the leader about once per
+    /// second, until the split is committed.
+    ChildFollowed {
+        /// The attempt to split this group.
+        attempt: Index,
+        /// The last entry of this group that the child has applied.
+        applied: Index,
+    },
     /// A message from this server's frontend to the frontend of another server. It may be lost.
     Tell(NodeId, Bytes),
     /// Sets which details of applied writes this server collects for its clients, such as the changed keys.

@@ -67,5 +67,5 @@ pub use machine::memory::Memory;
 pub use machine::snapshot::{Loader, MachineSnapshot};
 pub use quorate_keyspace::EvictionPolicy;
 pub use replica::{Replica, Standing};
-pub use status::{ArchiveStatus, LogDamage, Pace, Shortfall, Status};
+pub use status::{ArchiveStatus, Laggard, LogDamage, Pace, Shortfall, Status};
 pub use transfer::SnapshotStatus;

@@ -267,6 +267,9 @@ impl Replica {
                 Event::Tell(to, message) => self.outbox.send(to, ServiceMessage::Clients { message }),
                 Event::Want(wanted) => self.with_member(|member, _| member.group.machine.want(wanted)),
                 Event::Reported(report) => self.with_member(|member, _| member.reported(report)),
+                Event::ChildFollowed { attempt, applied } => {
+                    self.with_member(|member, _| member.group.pace_for_child(attempt, applied));
+                }
                 Event::DiskSpace(space) => self.with_member(|member, out| member.disk_space(space, out)),
                 Event::Persisted(write) => self.with_member(|member, out| member.group.persisted(write, out)),
             }

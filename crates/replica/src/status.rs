@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_cutover::Migration;
-use quorate_raft::{NodeId, Role, Term};
+use quorate_raft::{Index, NodeId, Role, Term};
 use quorate_storage::{Boot, Identity, Incarnation, WritePlace};
 
 use crate::cluster::checks::{Agreement, CheckStatus};
@@ -131,10 +131,19 @@ pub struct LogDamage {
 /// A limit for the speed of writers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// The server that must catch up.
-    pub server: NodeId,
+    /// Who must catch up.
+    pub laggard: Laggard,
     /// Bytes of entries that clients may write in a second.
     pub bytes_per_second: u64,
+}
+
+/// Someone who applies the log of this group, and is behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Laggard {
+    /// A server of this group.
+    Server(NodeId),
+    /// The child of this attempt to split the group.
+    Child(Index),
 }
 
 /// Why a server cannot catch up.

@@ -4,6 +4,7 @@
 //! 1. The first founder fetches a backup of the parent, and sends it to the other founders (`copying`).
 //! 2. It stores the members of the child. All founders learn them, and start their servers.
 //! 3. The machine that leads the child carries the parent's log to it, and commits the split (`parent_log`).
+//!    Meanwhile, the machine that leads the parent lets it pace its writers.
 //! 4. The machines of the parent release the split when the child, or its successor, serves.
 //!
 //! Each step can be repeated after a crash. [`quorate_layout::splits`] decides what becomes of the child.
@@ -73,6 +74,7 @@ pub struct SplitReport {
 pub(crate) struct Splits {
     for_child: Task,
     for_parent: Task,
+    pacing: Task,
     measuring: Task,
     /// The attempt whose digests have last matched here, and when they first did. This outlasts a turn as the
     /// child's leader, because distant machines may have to wait longer for the commit.
@@ -135,8 +137,10 @@ pub(crate) fn advance(supervisor: &Rc<Supervisor>) {
         supervisor.splits.founders.replace(ids.filter_map(|id| Some((*id, view.host_of(*id)?))).collect());
         settle(supervisor, &view);
         for (split, phase) in view.phases() {
-            if phase == Phase::Served {
-                release(supervisor, &view, split);
+            match phase {
+                Phase::Copying => pace(supervisor, &view, split),
+                Phase::Served => release(supervisor, &view, split),
+                Phase::InDoubt | Phase::Takeover => {}
             }
             found(supervisor, &view, split).unwrap_or_else(|error| complain(supervisor, split, &error));
         }
@@ -243,6 +247,21 @@ fn install(supervisor: &Supervisor, split: &Split, members: &GroupMap) -> anyhow
     };
     ensure!(cluster.is_some_and(|it| it.to_string() == members.cluster), "it has another copy of the data");
     supervisor.promise(|state| drop(state.installing.insert(group, path)))
+}
+
+/// Tells the leader of the parent how far the child has come, if that leader is on this machine.
+fn pace(supervisor: &Rc<Supervisor>, view: &View, split: &Split) {
+    let slot = supervisor.slots.get(&split.parent);
+    let leads = slot.is_some_and(|slot| slot.borrow().report().is_some_and(|it| it.leads_in.is_some()));
+    let Some(followed) = view.followed(split).filter(|_| leads) else { return };
+    let directory = supervisor.store.directory(split.parent);
+    let command = format!("GROUP SPLIT PACE {} {followed}", split.attempt);
+    supervisor.splits.pacing.start(async move {
+        // The next look repeats the command, and `status` reports a server that does not answer.
+        if let Ok(mut leader) = Owner::connect(&directory).await {
+            let _ = leader.run(&command).await;
+        }
+    });
 }
 
 /// Lets the parent remove the child's keys. Each machine of the parent may do

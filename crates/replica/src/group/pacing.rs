@@ -1,5 +1,6 @@
 //! Slows down the writers while a server that has just joined or started loses ground. Under full load, such
 //! a server could never catch up, because it must do all the work of the others, and its backlog besides.
+//! The same holds for the child of a split.
 //!
 //! One bad server must not slow the cluster for good. So the leader never paces for a standby, a silent
 //! server, or a voter that has caught up since its start. Writers keep a part of their speed, and the leader
@@ -8,12 +9,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_raft::{Index, NodeId, ProgressState};
+use quorate_raft::{Index, ProgressState};
 
 use super::Group;
 use super::replay::CAUGHT_UP_MS;
 use crate::event::{PeerReport, TICK_MS};
-use crate::status::Pace;
+use crate::status::{Laggard, Pace};
 
 /// Writers get this percentage of the speed at which the server applies the log.
 const TAKEN_PERCENT: u64 = 80;
@@ -84,12 +85,12 @@ struct Paced {
     heard_ms: u64,
 }
 
-/// The leader's decision about pacing. It paces for one server at a time.
+/// The leader's decision about pacing. It paces for one laggard at a time.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     is_allowed: bool,
-    sightings: BTreeMap<NodeId, Sighting>,
-    ignored_until_ms: BTreeMap<NodeId, u64>,
+    sightings: BTreeMap<Laggard, Sighting>,
+    ignored_until_ms: BTreeMap<Laggard, u64>,
     paced: Option<Paced>,
     /// When the speed allows the next entry, in microseconds of uptime.
     free_at_us: u64,
@@ -122,14 +123,14 @@ impl Pacing {
         self.free_at_us = until_us.min((now_ms + delay_ms_max()) * 1_000);
     }
 
-    fn is_for(&self, server: NodeId) -> bool {
-        self.paced.as_ref().is_some_and(|paced| paced.pace.server == server)
+    fn is_for(&self, laggard: Laggard) -> bool {
+        self.paced.as_ref().is_some_and(|paced| paced.pace.laggard == laggard)
     }
 
-    fn begin(&mut self, server: NodeId, written: u64, now_ms: u64) {
-        if self.paced.is_none() && !self.ignored_until_ms.contains_key(&server) {
+    fn begin(&mut self, laggard: Laggard, written: u64, now_ms: u64) {
+        if self.paced.is_none() && !self.ignored_until_ms.contains_key(&laggard) {
             self.paced = Some(Paced {
-                pace: Pace { server, bytes_per_second: written },
+                pace: Pace { laggard, bytes_per_second: written },
                 bytes_per_second_min: written.div_ceil(KEPT_PART),
                 since_ms: now_ms,
                 least_behind_bytes: u64::MAX,
@@ -140,8 +141,8 @@ impl Pacing {
         }
     }
 
-    fn adjust(&mut self, server: NodeId, race: Race, now_ms: u64) {
-        let Some(paced) = self.paced.as_mut().filter(|paced| paced.pace.server == server) else { return };
+    fn adjust(&mut self, laggard: Laggard, race: Race, now_ms: u64) {
+        let Some(paced) = self.paced.as_mut().filter(|paced| paced.pace.laggard == laggard) else { return };
         paced.heard_ms = now_ms;
         if race.is_transferring && now_ms - paced.since_ms < TRANSFER_MS_MAX {
             paced.gained_ms = now_ms;
@@ -163,8 +164,11 @@ impl Pacing {
             self.paced = None;
         }
         if let Some(hopeless) = self.paced.take_if(|paced| now_ms - paced.gained_ms > PATIENCE_MS) {
-            self.ignored_until_ms.insert(hopeless.pace.server, now_ms + BACKOFF_MS);
+            self.ignored_until_ms.insert(hopeless.pace.laggard, now_ms + BACKOFF_MS);
         }
+        // The reports of a child end with its split.
+        self.paced
+            .take_if(|it| matches!(it.pace.laggard, Laggard::Child(_)) && now_ms - it.heard_ms >= SILENT_MS);
         self.ignored_until_ms.retain(|_, until_ms| now_ms < *until_ms);
         self.sightings.retain(|_, seen| now_ms - seen.at_ms < SILENT_MS);
     }
@@ -188,8 +192,15 @@ impl Group {
 
     /// Begins, adjusts or ends the pacing for the server of this report.
     pub(crate) fn pace_for(&mut self, report: &PeerReport) {
-        let Some(race) = self.measure_race(report).filter(|_| self.pacing.is_allowed) else { return };
         let server = report.node;
+        let laggard = Laggard::Server(server);
+        let Some(progress) = self.node.progress().and_then(|all| all.get(&server)) else { return };
+        let kept_bytes =
+            self.catch_ups.transfer_to(server).map_or(0, |it| self.node.outline().bytes_after(it));
+        let is_transferring =
+            progress.state() == ProgressState::Snapshot && kept_bytes > self.log_room_bytes() / 2;
+        let Some(race) = self.measure_race(laggard, report.applied) else { return };
+        let race = Race { is_transferring, ..race };
         let usual_bytes = self.usual_backlog_bytes();
         let is_joining = self.node.membership().joining().contains_key(&server);
         let is_voter = self.node.membership().is_voter(server);
@@ -198,25 +209,38 @@ impl Group {
         let is_outrun = is_far_behind
             && (race.is_transferring || race.is_close())
             && race.written > usual_bytes / USUAL_BACKLOG_S;
-        if self.pacing.is_for(server) && !is_joining && !(is_voter && (is_far_behind || is_late)) {
+        if self.pacing.is_for(laggard) && !is_joining && !(is_voter && (is_far_behind || is_late)) {
             self.pacing.paced = None;
         } else if (is_joining || is_voter && report.is_starting) && (is_outrun || is_late && race.is_close())
         {
-            self.pacing.begin(server, race.written, self.uptime_ms);
+            self.pacing.begin(laggard, race.written, self.uptime_ms);
         }
-        self.pacing.adjust(server, race, self.uptime_ms);
+        self.pacing.adjust(laggard, race, self.uptime_ms);
     }
 
-    fn measure_race(&mut self, report: &PeerReport) -> Option<Race> {
-        let progress = self.node.progress()?.get(&report.node)?;
-        let now = Sighting { at_ms: self.uptime_ms, applied: report.applied, last: self.node.last().index };
-        let before = *self.pacing.sightings.entry(report.node).or_insert(now);
+    /// Begins or adjusts the pacing for a child. It lasts until the commit of the split, which needs a moment
+    /// in which the child has no backlog at all.
+    pub(crate) fn pace_for_child(&mut self, attempt: Index, applied: Index) {
+        sabotage!(pace_for_child());
+        let laggard = Laggard::Child(attempt);
+        let Some(race) = self.measure_race(laggard, applied) else { return };
+        if race.is_late() && race.is_close() {
+            self.pacing.begin(laggard, race.written, self.uptime_ms);
+        }
+        self.pacing.adjust(laggard, race, self.uptime_ms);
+    }
+
+    /// `None` if this server does not pace, or if the last report is too recent.
+    fn measure_race(&mut self, laggard: Laggard, applied: Index) -> Option<Race> {
+        if !self.pacing.is_allowed || !self.is_leader() {
+            return None;
+        }
+        let now = Sighting { at_ms: self.uptime_ms, applied, last: self.node.last().index };
+        let before = *self.pacing.sightings.entry(laggard).or_insert(now);
         let elapsed_ms = Some(now.at_ms - before.at_ms).filter(|ms| *ms >= MEASURED_MS_MIN)?;
-        self.pacing.sightings.insert(report.node, now);
+        self.pacing.sightings.insert(laggard, now);
         let outline = self.node.outline();
         let behind_bytes = outline.bytes_after(now.applied);
-        let kept_bytes =
-            self.catch_ups.transfer_to(report.node).map_or(0, |index| outline.bytes_after(index));
         let written_bytes = outline.bytes_after(before.last);
         let taken_bytes = if before.applied < self.node.start().index {
             // The server applies entries that this leader has deleted. They count like the latest entries.
@@ -232,20 +256,25 @@ impl Group {
             taken: taken_bytes * 1_000 / elapsed_ms,
             behind_bytes,
             behind_entries: now.last.distance_from(now.applied),
-            is_transferring: progress.state() == ProgressState::Snapshot
-                && kept_bytes > self.log_room_bytes() / 2,
+            is_transferring: false,
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_raft::NodeId;
+
     use super::*;
+
+    fn newcomer() -> Laggard {
+        Laggard::Server(NodeId::new(4).unwrap())
+    }
 
     /// Writers that want 90,000 bytes a second, beside a server that takes this much. Returns what they write
     /// in each second.
     fn written_beside(taken: u64, seconds: u64, silent_from_s: u64) -> Vec<u64> {
-        let server = NodeId::new(4).unwrap();
+        let server = newcomer();
         let mut pacing = Pacing::new(true);
         let mut race = Race {
             written: 90_000,
@@ -284,7 +313,7 @@ mod tests {
     fn an_entry_delays_the_next_one_by_its_size_but_for_at_most_a_second() {
         let delays_ms = [50, 600, 60_000].map(|entry_bytes| {
             let mut pacing = Pacing::new(true);
-            pacing.begin(NodeId::new(4).unwrap(), 1_000, 0);
+            pacing.begin(newcomer(), 1_000, 0);
             pacing.spend(entry_bytes, 0);
             (0..).find(|now_ms| !pacing.holds(100, *now_ms)).unwrap() + TICK_MS
         });
@@ -294,7 +323,7 @@ mod tests {
     /// After a snapshot of the leader, the bytes begin again at 0, although the server is far behind.
     #[test]
     fn a_server_that_gains_only_in_entries_is_not_given_up() {
-        let server = NodeId::new(4).unwrap();
+        let server = newcomer();
         let mut pacing = Pacing::new(true);
         pacing.begin(server, 900, 0);
         for second in 0..100 {
@@ -313,7 +342,7 @@ mod tests {
 
     #[test]
     fn writers_keep_only_a_third_while_a_server_gains_nothing() {
-        let server = NodeId::new(4).unwrap();
+        let server = newcomer();
         let mut pacing = Pacing::new(true);
         pacing.begin(server, 900, 0);
         let paces = [(0, 50), (1, 50), (2, 51), (3, 50), (4, 50), (5, 49)].map(|(second, behind)| {

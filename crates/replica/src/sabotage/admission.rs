@@ -32,6 +32,11 @@ pub(crate) fn is_late() -> Option<bool> {
     is_on("slow-backlog-not-paced").then_some(false)
 }
 
+/// Writers keep their speed, however far the child of a split falls behind.
+pub(crate) fn pace_for_child() -> Option<()> {
+    is_on("child-not-paced").then_some(())
+}
+
 /// An entry delays the next one only briefly, however long a server needs for it.
 pub(crate) fn delay_ms_max(brief_ms: u64) -> Option<u64> {
     is_on("slow-entry-outruns-pace").then_some(brief_ms)

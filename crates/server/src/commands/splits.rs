@@ -3,14 +3,19 @@
 //!
 //! ```text
 //! To any server of the parent:
-//!   GROUP SPLIT SIZES <sharding> <cursor>                          → [next cursor or 0, bytes of each
-//!   group…] GROUP SPLIT CHOOSE <sharding>                                  → OK GROUP SPLIT PREPARE
-//!   <sharding after the split> <founder>…      → attempt GROUP SPLIT LOG <index> <term>
-//!   → as BACKUP LOG, with the inherited digest GROUP SPLIT COMMIT <attempt> <child's cluster> <followed
-//!   index> → OK GROUP SPLIT CANCEL <attempt>                                   → OK GROUP SPLIT RELEASE
-//!   <attempt>                                  → OK To the leader of the child: GROUP SPLIT PART <beginning
-//!   of the entries>                    → OK GROUP SPLIT FOLLOW <parent's cluster> <time> <entries> →
-//!   [proposed index, its term, applied index, its term, inherited digest], or nil after the takeover
+//!   GROUP SPLIT SIZES <sharding> <cursor>                       → [next cursor or 0, bytes of each group…]
+//!   GROUP SPLIT CHOOSE <sharding>                               → OK
+//!   GROUP SPLIT PREPARE <sharding after the split> <founder>…   → attempt
+//!   GROUP SPLIT LOG <index> <term>                              → as BACKUP LOG, with the inherited digest
+//!   GROUP SPLIT COMMIT <attempt> <child's cluster> <followed>   → OK
+//!   GROUP SPLIT CANCEL <attempt>                                → OK
+//!   GROUP SPLIT RELEASE <attempt>                               → OK
+//! To the leader of the parent, which paces its writers:
+//!   GROUP SPLIT PACE <attempt> <followed>                       → OK
+//! To the leader of the child:
+//!   GROUP SPLIT PART <beginning of the entries>                 → OK
+//!   GROUP SPLIT FOLLOW <parent's cluster> <time> <entries>      → nil after the takeover, and otherwise
+//!       [proposed index, its term, applied index, its term, inherited digest]
 //! ```
 //!
 //! One entry can be larger than a command may be. So `PART` sends bytes ahead, which the next `FOLLOW` of the
@@ -22,12 +27,12 @@ use bytes::Bytes;
 use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::{Index, Position, Term};
-use quorate_replica::Replica;
 use quorate_replica::cluster::members::VOTERS_MAX;
 use quorate_replica::command::{Operation, ParentEntries};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::splits::{ChildFounders, SplitStep};
 use quorate_replica::transfer::backup::{BACKUP_PIECE_BYTES_MAX, BackupCall};
+use quorate_replica::{Event, Replica};
 use quorate_storage::{ClusterId, ENTRY_BYTES_MAX, entry_bytes};
 
 use super::{Call, CommandError, Outcome};
@@ -64,6 +69,11 @@ pub(super) fn run(call: &mut Call<'_>, name: &[u8], arguments: &[Bytes]) -> Resu
         }),
         (b"cancel", [attempt]) => step(SplitStep::Cancel { attempt: Index(number(attempt)?) }),
         (b"release", [attempt]) => step(SplitStep::Release { attempt: Index(number(attempt)?) }),
+        (b"pace", [attempt, followed]) => {
+            let (attempt, applied) = (Index(number(attempt)?), Index(number(followed)?));
+            call.server.inbox.event(Event::ChildFollowed { attempt, applied });
+            return call.ok();
+        }
         (b"log", [index, term]) => {
             let after = Position::new(Term(number(term)?), Index(number(index)?));
             Operation::Backup(BackupCall::Log { after, count: BACKUP_PIECE_BYTES_MAX, stored_ms: None })

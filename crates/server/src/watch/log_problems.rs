@@ -1,7 +1,7 @@
 //! The problems of a long log: a server that cannot catch up, and damage that a read has found.
 
 use quorate_basis::wording::Bytes;
-use quorate_replica::{LogDamage, Pace, Shortfall, Status};
+use quorate_replica::{Laggard, LogDamage, Pace, Shortfall, Status};
 
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
@@ -30,11 +30,14 @@ pub(super) fn cannot_catch_up(shortfall: Shortfall) -> Problem {
     Problem { kind: Kind::CannotCatchUp, text }
 }
 
-pub(super) fn writes_paced(Pace { server, bytes_per_second }: Pace) -> Problem {
+pub(super) fn writes_paced(Pace { laggard, bytes_per_second }: Pace) -> Problem {
+    let who = match laggard {
+        Laggard::Server(server) => format!("server {}", server.get()),
+        Laggard::Child(_) => "the new group of the split".to_owned(),
+    };
     let text = format!(
-        "clients may write only {} a second, so that server {} can catch up. This ends by itself",
-        Bytes(bytes_per_second),
-        server.get()
+        "clients may write only {} a second, so that {who} can catch up. This ends by itself",
+        Bytes(bytes_per_second)
     );
     Problem { kind: Kind::WritesPaced, text }
 }

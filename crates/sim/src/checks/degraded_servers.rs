@@ -52,6 +52,8 @@ pub enum Degradation {
     /// The server leads, its disk is full, and its link to the restarting server is cut. Only the third
     /// server can reach a majority that has disk space.
     FullDiskAndCutLink,
+    /// The child of a split can apply only half of what the clients write.
+    SlowChild,
 }
 
 impl Degradation {
@@ -68,6 +70,23 @@ impl Degradation {
         Self::LittleMemory,
         Self::LongReplay,
     ];
+
+    /// Whether the degraded server itself must still serve.
+    fn lets_serve(self) -> bool {
+        match self {
+            // A server far away may need a snapshot again and again, because the simulated logs are short.
+            Self::FullDisk | Self::FullDiskAndCutLink | Self::SlowDisk | Self::FarAway => false,
+            Self::LostName
+            | Self::CutLink
+            | Self::SlowClock
+            | Self::FastClock
+            | Self::JumpingClock
+            | Self::LongReplay
+            | Self::SlowChild
+            | Self::NoMemoryLeft
+            | Self::LittleMemory => true,
+        }
+    }
 }
 
 impl World {
@@ -84,6 +103,8 @@ impl World {
         self.random.faults.shuffle(&mut order);
         if ailment == Degradation::LongReplay {
             return self.restart_in_turn(&order);
+        } else if ailment == Degradation::SlowChild {
+            return self.follow_slowly();
         }
         // A server with a damaged disk does not start again. If a different server were degraded too, no
         // majority might be left.
@@ -109,21 +130,8 @@ impl World {
         } else {
             self.crash_for_a_while(restarted, false);
         }
-        let healthy: Vec<HostIndex> = match ailment {
-            // A server far away may need a snapshot again and again, because the simulated logs are short.
-            Degradation::FullDisk
-            | Degradation::FullDiskAndCutLink
-            | Degradation::SlowDisk
-            | Degradation::FarAway => voters.into_iter().filter(|host| *host != ailing).collect(),
-            Degradation::LostName
-            | Degradation::CutLink
-            | Degradation::SlowClock
-            | Degradation::FastClock
-            | Degradation::JumpingClock
-            | Degradation::LongReplay
-            | Degradation::NoMemoryLeft
-            | Degradation::LittleMemory => voters,
-        };
+        let healthy =
+            Vec::from_iter(voters.into_iter().filter(|host| *host != ailing || ailment.lets_serve()));
         self.probe(|probe| probe.ask_at(&healthy));
         // Writes right after the restart prove nothing: an election may follow, and make an unsuitable server
         // the leader.
@@ -190,8 +198,8 @@ impl World {
                 self.crash_for_a_while(ailing, false);
             }
             Degradation::NoMemoryLeft => self.hosts[ailing].memory_left_bytes = Some(0),
-            // All servers have this fault from the start of the run.
-            Degradation::LongReplay => {}
+            // These are not faults of one server.
+            Degradation::LongReplay | Degradation::SlowChild => {}
         }
     }
 

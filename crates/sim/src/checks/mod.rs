@@ -12,4 +12,5 @@ pub mod liveness;
 mod memory;
 pub mod rolling;
 mod scrubbing;
+mod slow_child;
 pub mod verdict;

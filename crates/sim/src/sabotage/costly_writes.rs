@@ -1,6 +1,7 @@
 //! The conditions for bugs with writes that crash servers or take long.
 
 use super::conditions::{light, long_replay, plain_clients};
+use crate::checks::degraded_servers::Degradation;
 use crate::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
 use crate::world::poison::Poison;
 use crate::world::prng::Prng;
@@ -147,4 +148,10 @@ pub(super) fn restarts_at_full_load(options: &mut Options, prng: &mut Prng) {
 pub(super) fn restarts_with_large_batches(options: &mut Options, prng: &mut Prng) {
     restarts_at_full_load(options, prng);
     options.workload.transactions = 24;
+}
+
+/// The load of [`restarts_at_full_load`], beside a child that is half as fast.
+pub(super) fn slow_child(options: &mut Options, prng: &mut Prng) {
+    restarts_at_full_load(options, prng);
+    options.faults.ailment = Some(Degradation::SlowChild);
 }

@@ -11,7 +11,7 @@ use quorate_raft::Index;
 use quorate_replica::command::{Operation, Reply};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::users::Caller;
-use quorate_replica::{ConnectionId, Event, Request};
+use quorate_replica::{ConnectionId, Event, Laggard, Request};
 
 use crate::invariants::{Violation, violation};
 use crate::world::host::{Process, host_of, node_id};
@@ -170,11 +170,12 @@ impl World {
         if overtaken.len() > CHECK_OVERTAKEN_MAX {
             return violation("only writes are paced", format!("{} holds back a check", node_id(host)));
         }
-        let reported = process.neighbours.reported_ticks.get(&host_of(pace.server));
+        let Laggard::Server(server) = pace.laggard else { return Ok(()) };
+        let reported = process.neighbours.reported_ticks.get(&host_of(server));
         if reported.is_none_or(|tick| process.ticks - tick > SILENT_TICKS) {
             return violation(
                 "pacing ends",
-                format!("{} slows down writers for the silent {}", node_id(host), pace.server),
+                format!("{} slows down writers for the silent {server}", node_id(host)),
             );
         }
         Ok(())

@@ -84,6 +84,11 @@ fn a_restarted_server_gets_ready_at_full_load() {
 }
 
 #[test]
+fn a_child_that_is_half_as_fast_as_the_writers_catches_up() {
+    pass_under_the_conditions_of("child-not-paced", [3]);
+}
+
+#[test]
 fn a_restarted_server_gets_ready_beside_large_batches() {
     pass_under_the_conditions_of("slow-entry-outruns-pace", [21, 45]);
 }

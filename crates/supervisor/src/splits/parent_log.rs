@@ -120,14 +120,18 @@ impl Carrier {
         (clock_ms, entries): (u64, &Bytes),
         awaited: u64,
     ) -> anyhow::Result<Option<Followed>> {
-        let (mut followed, begun) = (self.follow(child, clock_ms, entries).await?, Instant::now());
-        while followed.is_some_and(|it| it.applied < awaited.min(it.proposed[0])) {
+        let mut followed = self.follow(child, clock_ms, entries).await?;
+        let mut advanced = Instant::now();
+        while let Some(before) = followed.filter(|it| it.applied < awaited.min(it.proposed[0])) {
             anyhow::ensure!(
-                begun.elapsed() < STALL_MAX,
+                advanced.elapsed() < STALL_MAX,
                 "the new group applies no entries: see the logs of its machines"
             );
             sleep(APPLYING_ASK_EVERY).await;
             followed = self.follow(child, 0, &[]).await?;
+            if followed.is_some_and(|it| it.applied > before.applied) {
+                advanced = Instant::now();
+            }
         }
         if followed.is_some_and(|it| it.proposed[0] == it.applied && it.applied < awaited) {
             sleep(PAUSE).await;

@@ -25,10 +25,16 @@ impl View {
         SplitReached {
             groups: self.groups,
             has_ended: self.split().is_none(),
-            followed: founders().map(|it| it?.server.as_ref()?.report.splitting.followed).min().flatten(),
+            followed: self.split().and_then(|(split, _)| self.followed(split)),
             started: founders().flatten().filter(|it| it.server.is_some()).count(),
             copied_bytes: founders().flatten().map(|it| it.copied_bytes).sum(),
         }
+    }
+
+    /// The last entry of the parent that all servers of the child have applied. `None` unless all of them run.
+    pub(super) fn followed(&self, split: &Split) -> Option<u64> {
+        let of_founder = |id: &u64| self.machine(*id)?.splits.server.as_ref()?.report.splitting.followed;
+        split.founders.iter().map(of_founder).min().flatten()
     }
 
     /// The sharding of the cluster. `None` if no server has reported it.
@@ -111,9 +117,7 @@ impl View {
         let is_failing = |it: &&MachineReport| {
             it.splits.server.as_ref().is_some_and(|it| it.state == ProcessState::Failing)
         };
-        let followed =
-            founders().map(|it| it.splits.server.as_ref()?.report.splitting.followed).min().flatten();
-        match (founders().find(is_failing), followed) {
+        match (founders().find(is_failing), self.followed(split)) {
             (Some(machine), _) => format!("{} cannot start the new group: its log says why", machine.name),
             (None, Some(index)) => {
                 format!("the new group is {} log entries behind", parent.applied.saturating_sub(index))

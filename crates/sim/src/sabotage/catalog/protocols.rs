@@ -305,6 +305,8 @@ bugs! {
     "slow-entry-outruns-pace": Clusters(costly_writes::restarts_with_large_batches), seed 25;
     /// the leader gives up on a restarted server before it has tried the lowest speed for writers
     "stalled-pace-not-lowered": Clusters(costly_writes::restarts_with_large_batches), seed 14;
+    /// writers are not slowed down for the child of a split
+    "child-not-paced": Clusters(costly_writes::slow_child), seed 3;
     /// pacing also holds back the leader's own entries
     "checks-paced": Clusters(costly_writes::slow_starters), seed 3;
     /// a resent transaction ignores its WATCH
