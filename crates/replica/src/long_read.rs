@@ -21,7 +21,7 @@ pub struct LongRead {
     pub(crate) clock_and_seed: ClockAndSeed,
     pub(crate) permissions: Option<Arc<dyn Permissions>>,
     pub(crate) charge: Charge,
-    /// Set when the client is gone.
+    /// Set when the client is gone, or the server has no memory for the old values of the view.
     pub(crate) is_abandoned: Arc<AtomicBool>,
 }
 

@@ -246,7 +246,10 @@ impl Replica {
                     self.with_member(|member, _| member.group.limit_memory(bytes_max, policy));
                 }
                 Event::MemoryLeft(bytes) => {
-                    self.with_member(|member, out| member.group.note_memory_left(out.id, bytes));
+                    self.with_member(|Member { group, .. }, out| {
+                        group.note_memory_left(out.id, bytes);
+                        group.gateway.long_reads.note_memory_left(bytes);
+                    });
                 }
                 Event::TakeSnapshot => self.with_member(|member, _| member.group.transfers.ask()),
                 Event::Snapshot(
@@ -291,7 +294,7 @@ impl Replica {
 
     fn finish_long_read(&mut self, mut read: FinishedRead) {
         self.with_member(|Member { group, .. }, _| {
-            group.gateway.finish_long_read(&read, group.machine.keyspace());
+            group.gateway.finish_long_read(&mut read, group.machine.keyspace());
         });
         self.outbox.actions.answers.push(read.answer);
     }

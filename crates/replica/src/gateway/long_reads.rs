@@ -25,6 +25,10 @@ pub(super) const WAITING_BYTES_MAX: usize = 32 << 20;
 /// The old values that waiting reads may hold: this many bytes, or half of the accounted memory if that is
 /// more.
 const OLD_BYTES_MAX: u64 = 256 << 20;
+/// If the headroom of the server is below `SHORT_BYTES`, no view may hold more than `SHORT_OLD_BYTES_MAX`, not
+/// even that of a running read.
+const SHORT_BYTES: u64 = 32 << 20;
+const SHORT_OLD_BYTES_MAX: u64 = 4 << 20;
 /// An estimate of the memory of a frozen view, with the tables that the next write copies.
 const VIEW_BYTES: u64 = 32 << 10;
 /// An estimate of the most bytes that writes copy or replace in one nanosecond of their charged work, apart
@@ -51,6 +55,17 @@ struct FrozenRead {
     state_bytes: u64,
 }
 
+/// A read at the thread.
+#[derive(Debug)]
+struct StartedRead {
+    asker: Asker,
+    is_abandoned: Arc<AtomicBool>,
+    /// [`LongReads::written_bytes`] when the read was started.
+    written_bytes: u64,
+    /// The read was stopped because of its old values.
+    is_crowded_out: bool,
+}
+
 /// The read whose turn has come.
 pub(super) enum Turn {
     Frozen(Box<LongRead>),
@@ -74,7 +89,9 @@ pub(crate) struct LongReads {
     view_bytes: u64,
     /// An estimate of all bytes that writes have copied or replaced.
     written_bytes: u64,
-    started: Vec<(Asker, Arc<AtomicBool>)>,
+    started: Vec<StartedRead>,
+    /// The headroom of this server is below [`SHORT_BYTES`].
+    is_short: bool,
     /// The reads for the thread, and the views that another thread must free. The caller takes both after
     /// each step.
     pub(crate) to_run: Vec<LongRead>,
@@ -153,8 +170,21 @@ impl LongReads {
     pub(super) fn discard_excess(&mut self) -> Option<Asker> {
         let (_, oldest) = self.frozen.first_key_value()?;
         let old_bytes = self.written_bytes.wrapping_sub(oldest.written_bytes).min(self.state_bytes);
-        let fits = self.view_bytes + old_bytes <= OLD_BYTES_MAX.max(oldest.state_bytes / 2);
+        let bytes_max =
+            if self.is_short { SHORT_OLD_BYTES_MAX } else { OLD_BYTES_MAX.max(oldest.state_bytes / 2) };
+        let fits = self.view_bytes + old_bytes <= bytes_max;
         if fits { None } else { self.discard_frozen(oldest.read.to.0) }
+    }
+
+    /// Records the headroom of this server. If it is short, stops the started reads that hold old values.
+    pub(crate) fn note_memory_left(&mut self, left_bytes: Option<u64>) {
+        self.is_short = left_bytes.is_some_and(|left| left < SHORT_BYTES);
+        for read in &mut self.started {
+            if self.is_short && self.written_bytes.wrapping_sub(read.written_bytes) > SHORT_OLD_BYTES_MAX {
+                read.is_crowded_out = true;
+                read.is_abandoned.store(true, Ordering::Relaxed);
+            }
+        }
     }
 
     /// The next read, if the thread has a place for it.
@@ -178,15 +208,20 @@ impl LongReads {
     }
 
     pub(super) fn start(&mut self, read: LongRead) {
-        self.started.push((read.to, Arc::clone(&read.is_abandoned)));
+        self.started.push(StartedRead {
+            asker: read.to,
+            is_abandoned: Arc::clone(&read.is_abandoned),
+            written_bytes: self.written_bytes,
+            is_crowded_out: false,
+        });
         self.to_run.push(read);
     }
 
-    /// Records that the thread has answered a read.
-    pub(crate) fn finish(&mut self, asker: Asker) {
-        if let Some(place) = self.started.iter().position(|(started, _)| *started == asker) {
-            self.started.remove(place);
-        }
+    /// Records that the thread has answered a read. Returns whether the read was stopped because of its old
+    /// values.
+    pub(crate) fn finish(&mut self, asker: Asker) -> bool {
+        let place = self.started.iter().position(|read| read.asker == asker);
+        place.is_some_and(|place| self.started.remove(place).is_crowded_out)
     }
 
     /// Gives up all waiting reads.
@@ -197,7 +232,7 @@ impl LongReads {
 
     /// Gives up the waiting reads of a connection, if other connections occupy the thread.
     pub(super) fn discard_if_behind(&mut self, connection: ConnectionId) -> Vec<Asker> {
-        let is_behind = self.started.iter().filter(|(asker, _)| asker.0 != connection).count() == STARTED_MAX;
+        let is_behind = self.started.iter().filter(|read| read.asker.0 != connection).count() == STARTED_MAX;
         if is_behind { self.discard_queue(connection) } else { Vec::new() }
     }
 
@@ -214,8 +249,8 @@ impl LongReads {
     /// Ends all reads of a connection that is closed.
     pub(crate) fn abandon(&mut self, connection: ConnectionId) {
         self.discard_queue(connection);
-        for (_, is_abandoned) in self.started.iter().filter(|(asker, _)| asker.0 == connection) {
-            is_abandoned.store(true, Ordering::Relaxed);
+        for read in self.started.iter().filter(|read| read.asker.0 == connection) {
+            read.is_abandoned.store(true, Ordering::Relaxed);
         }
     }
 

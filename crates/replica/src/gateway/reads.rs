@@ -17,6 +17,8 @@ use crate::request::{Answer, ConnectionId};
 const INPUT_ENDED: &str = "the client has closed its connection while this long read waited; not executed";
 const TOO_MANY_OLD_VALUES: &str = "too much data has changed while this long read waited ahead of later commands of its \
     connection; not executed. Send it again, and wait for its reply before the next command";
+const NO_MEMORY_FOR_OLD_VALUES: &str = "this server has no memory for the data that has changed during this long read; \
+    not executed. Read less at once, or add memory";
 
 impl Gateway {
     /// Answers a read from the current state, or lets it wait for the thread if it is long.
@@ -148,10 +150,12 @@ impl Gateway {
     }
 
     /// Records that the thread has answered a read.
-    pub(crate) fn finish_long_read(&mut self, read: &FinishedRead, keyspace: &Keyspace) {
+    pub(crate) fn finish_long_read(&mut self, read: &mut FinishedRead, keyspace: &Keyspace) {
         self.key_uses.note_calls(keyspace, &read.calls);
         let asker = (read.answer.connection, read.answer.tag);
-        self.long_reads.finish(asker);
+        if self.long_reads.finish(asker) {
+            read.answer.reply = Reply::Error(ReplyError::NotServing(NO_MEMORY_FOR_OLD_VALUES.to_owned()));
+        }
         self.meter.sample(asker, read.charge, read.work, &read.answer.reply);
     }
 

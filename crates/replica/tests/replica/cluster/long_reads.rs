@@ -105,6 +105,30 @@ fn only_the_oldest_views_are_given_up_when_they_may_hold_too_much() {
 }
 
 #[test]
+fn a_server_that_is_short_of_memory_gives_up_each_view_that_holds_old_values() {
+    let answers = |left_bytes: u64, written_bytes: u64| {
+        let mut cluster = occupied();
+        send(&mut cluster, 2, 0, 0, "keys k*");
+        send(&mut cluster, 3, 0, 0, "keys k*");
+        send(&mut cluster, 3, 1, 0, "dbsize");
+        for _ in 0..2 {
+            send(
+                &mut cluster,
+                9,
+                1,
+                0,
+                &format!("eval redis.call('set','large',('x'):rep({written_bytes})) 0"),
+            );
+        }
+        cluster.step(id(1), Event::MemoryLeft(Some(left_bytes)));
+        BTreeMap::from_iter(finish(&mut cluster)).into_values().collect::<Vec<_>>()
+    };
+    assert_eq!(answers(1 << 20, 8 << 20), [None, Some(1), None], "only connection 2 has no view");
+    assert_eq!(answers(1 << 30, 8 << 20), [Some(1); 3]);
+    assert_eq!(answers(1 << 20, 100), [Some(1); 3]);
+}
+
+#[test]
 fn a_database_whose_waiting_reads_are_too_large_leaves_room_for_others() {
     let mut cluster = occupied();
     let large = format!("eval_ro return(redis.call('keys','k*')) 0 {}", "x".repeat(1 << 20));
