@@ -1,6 +1,11 @@
 //! Builds a tree from pairs that arrive in their order, which is much faster than inserting them.
 
-use super::{CHILDREN_MAX, LEAF_BYTES_MAX, Node, Pair, Tree, put};
+use super::{ARC_BYTES, CHILDREN_MAX, LEAF_BYTES_MAX, Node, Pair, Tree, put};
+
+/// Leaves get these size classes of jemalloc in turn. If all leaves had the same size, the first random
+/// changes would move all of them to other classes. No leaf would fill their gaps, and a large collection
+/// would need two thirds more memory for a while.
+const LEAF_SIZES: [usize; 5] = [LEAF_BYTES_MAX + ARC_BYTES, 1_024, 896, 768, 640];
 
 /// Besides the tree, a builder holds only one unfinished leaf, and one unfinished branch at each height.
 #[derive(Default)]
@@ -8,6 +13,8 @@ pub(crate) struct TreeBuilder {
     leaf: Vec<u8>,
     /// The number of pairs in `leaf`.
     pairs: usize,
+    /// The place in [`LEAF_SIZES`] for `leaf`.
+    turn: usize,
     /// The nodes that have no parent yet, by their height. None of the lists is empty.
     nodes: Vec<Vec<Node>>,
 }
@@ -16,7 +23,7 @@ impl TreeBuilder {
     /// Appends one pair, which `write` encodes as [`put`] does.
     #[inline]
     pub(crate) fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.add_within(LEAF_BYTES_MAX, write);
+        self.add_within(LEAF_SIZES[self.turn] - ARC_BYTES, write);
     }
 
     /// Like [`TreeBuilder::add`], with another size of the leaves.
@@ -28,6 +35,7 @@ impl TreeBuilder {
             self.add_node(0, Node::leaf(&self.leaf[..before], self.pairs));
             self.leaf.drain(..before);
             self.pairs = 0;
+            self.turn = (self.turn + 1) % LEAF_SIZES.len();
         }
         self.pairs += 1;
     }
