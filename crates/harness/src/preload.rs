@@ -22,7 +22,7 @@ pub enum Preload<'a> {
 }
 
 impl Preload<'_> {
-    /// Makes the command load the library, and returns the library's path.
+    /// Makes the command load the library beside the earlier ones, and returns the library's path.
     pub fn add_to(self, command: &mut Command) -> String {
         let (source, variable, file) = match self {
             Self::SlowDisk(file) => (include_str!("preload/slow_disk.c"), "QUORATE_TEST_SLOW_DISK", file),
@@ -37,7 +37,9 @@ impl Preload<'_> {
         if !library.exists() {
             compile(source, &library);
         }
-        command.env("LD_PRELOAD", &library).env(variable, file);
+        let earlier = command.get_envs().find(|(name, _)| *name == "LD_PRELOAD").and_then(|(_, value)| value);
+        let libraries = std::env::join_paths(earlier.into_iter().chain([library.as_os_str()])).unwrap();
+        command.env("LD_PRELOAD", libraries).env(variable, file);
         library.canonicalize().unwrap().display().to_string()
     }
 }

@@ -89,6 +89,9 @@ pub enum Event {
     /// Bytes by which this process can grow before it risks running out of memory. Arrives several times per
     /// second; `None` if the figure is unknown or does not matter.
     MemoryLeft(Option<u64>),
+    /// Whether this server must stop applying the log, because the old versions that its snapshot keeps have
+    /// used up their memory. The pause ends with that snapshot at the latest.
+    PauseApplying(bool),
     /// The result of one of the [`Actions::snapshot_jobs`].
     Snapshot(SnapshotNews),
     /// The result of one of the [`Actions::long_reads`].

@@ -488,7 +488,7 @@ impl Group {
         if !discarded.is_empty() {
             out.actions.snapshot_jobs.push(SnapshotJob::Free(discarded));
         }
-        out.actions.has_more_work |= self.apply_slice.has_more;
+        out.actions.has_more_work |= self.can_apply_more();
     }
 
     /// After a change of term or leader, writes and reads in progress may be lost: they are all sent again.

@@ -251,6 +251,9 @@ impl Replica {
                         group.gateway.long_reads.note_memory_left(bytes);
                     });
                 }
+                Event::PauseApplying(is_paused) => {
+                    self.with_member(|member, out| member.group.pause_applying(is_paused, out));
+                }
                 Event::TakeSnapshot => self.with_member(|member, _| member.group.transfers.ask()),
                 Event::Snapshot(
                     SnapshotNews::Backup(BackupNews::Read { to, .. })

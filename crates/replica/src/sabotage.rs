@@ -242,6 +242,11 @@ pub(crate) fn keeps_ceiling() -> Option<bool> {
     is_on("memory-limit-creeps").then_some(false)
 }
 
+/// A server applies entries although its memory has no room for more old versions.
+pub(crate) fn pauses_applying() -> Option<bool> {
+    is_on("old-versions-unbounded").then_some(false)
+}
+
 // --- snapshots, backups and the log ---
 
 /// The server starts again before the snapshot has its final name.

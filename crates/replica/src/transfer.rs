@@ -91,13 +91,15 @@ struct Fetching {
 }
 
 /// A snapshot that is being written.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Taking {
     position: Position,
     /// The replicated time of its state.
     time_ms: u64,
     /// The part of [`Transfers::log`] that it will cover.
     covered: LogCost,
+    /// The server applies no entries at present, because its memory has no room for more old versions.
+    pauses_applying: bool,
 }
 
 /// Statistics since the process started, for `INFO`.
@@ -206,6 +208,19 @@ impl Transfers {
         self.taking.as_ref().map(|taking| taking.position.index)
     }
 
+    /// Begins or ends a pause of applying. Without a snapshot, nothing would end the pause, so there is none.
+    pub(crate) fn pause_applying(&mut self, is_paused: bool) {
+        if let Some(taking) = &mut self.taking {
+            taking.pauses_applying = is_paused;
+        }
+    }
+
+    /// Whether the snapshot that is being written allows no changes of the state at present.
+    pub(crate) fn pauses_applying(&self) -> bool {
+        sabotage!(pauses_applying());
+        self.taking.as_ref().is_some_and(|taking| taking.pauses_applying)
+    }
+
     /// Whether a snapshot may be written now.
     pub(crate) fn may_take(&self, now_ms: u64) -> bool {
         self.taking.is_none() && now_ms >= self.not_before_ms
@@ -235,7 +250,7 @@ impl Transfers {
         self.stagger.1 = if self.is_asked_for { self.stagger.0 } else { 0 };
         self.is_asked_for = false;
         let (position, time_ms) = (snapshot.position(), snapshot.now_ms);
-        self.taking = Some(Taking { position, time_ms, covered: self.log });
+        self.taking = Some(Taking { position, time_ms, covered: self.log, pauses_applying: false });
         out.actions.snapshot_jobs.push(SnapshotJob::Take(Box::new(snapshot)));
     }
 
@@ -410,7 +425,7 @@ mod tests {
         let mut transfers = Transfers::default();
         transfers.space_freed();
         assert!(!transfers.is_due(0, max));
-        transfers.taking = Some(Taking { position: Position::ZERO, time_ms: 0, covered: LogCost::default() });
+        transfers.taking = Some(Taking::default());
         transfers.not_taken(Position::ZERO, "no room", 0);
         assert!(!transfers.is_due(TAKE_AGAIN_MS, max));
         transfers.space_freed();

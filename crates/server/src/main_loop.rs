@@ -16,6 +16,7 @@
 //! When a server starts, more threads load the snapshot in parallel.
 
 pub(crate) mod disk_thread;
+mod old_versions;
 pub(crate) mod read_thread;
 pub(crate) mod replica_loop;
 pub(crate) mod shutdown;

@@ -60,6 +60,18 @@ pub(crate) fn resident_bytes() -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
+/// The memory that this process has allocated and not freed. Unlike the resident memory, it falls at once, and
+/// it rises even if the allocator fills gaps. Only jemalloc can tell.
+pub(crate) fn allocated_bytes() -> u64 {
+    #[cfg(feature = "jemalloc")]
+    {
+        use tikv_jemalloc_ctl::{epoch, stats};
+        epoch::advance().and_then(|_| stats::allocated::read()).expect("jemalloc has statistics") as u64
+    }
+    #[cfg(not(feature = "jemalloc"))]
+    resident_bytes()
+}
+
 /// Whether this process can grow any further without putting the other processes of the machine in danger.
 pub fn has_memory_left() -> bool {
     SystemMemory::read().left_bytes() != Some(0)

@@ -9,6 +9,8 @@
 //!
 //! While slow writes pass through the log, a step also stops applying as soon as a reply waits. Otherwise,
 //! the reply to a quick write would wait for the slow write behind it.
+//!
+//! No step applies anything during a pause ([`Event::PauseApplying`](crate::Event::PauseApplying)).
 
 use quorate_raft::{Entry, Index, Input};
 
@@ -106,8 +108,21 @@ impl Group {
             self.apply_slice.rests = true;
             self.step(Input::AnnounceCommit, out);
         }
-        while self.apply_slice.has_more && !self.apply_slice.is_over() && out.actions.halt.is_none() {
+        while self.can_apply_more() && !self.apply_slice.is_over() && out.actions.halt.is_none() {
             self.step(Input::ApplyMore, out);
+        }
+    }
+
+    /// Whether a further step would apply entries.
+    pub(super) fn can_apply_more(&self) -> bool {
+        self.apply_slice.has_more && !self.transfers.pauses_applying()
+    }
+
+    /// Begins or ends a pause of applying. The server still votes, stores entries and commits them.
+    pub(crate) fn pause_applying(&mut self, is_paused: bool, out: &mut Outbox) {
+        self.transfers.pause_applying(is_paused);
+        if self.transfers.pauses_applying() {
+            self.step(Input::ApplyLater, out);
         }
     }
 }

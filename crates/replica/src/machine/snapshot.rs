@@ -157,6 +157,13 @@ impl MachineSnapshot {
         self.keyspace.data_bytes
     }
 
+    /// About the size of the encoded snapshot, in bytes.
+    pub fn bytes_expected(&self) -> u64 {
+        /// The type, the version, the deadline and two lengths.
+        const KEY_HEAD_BYTES: u64 = 12;
+        self.bytes_min() + KEY_HEAD_BYTES * self.keyspace.keys
+    }
+
     /// The last applied entry.
     pub fn position(&self) -> Position {
         self.position

@@ -191,6 +191,7 @@ fn persistence(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_snapshot_time_ms", snapshots.time_ms);
     line(text, "quorate_snapshot_taking", snapshots.taking.unwrap_or(0));
     line(text, "quorate_snapshot_written_bytes", server.replica.snapshot_written.load(Ordering::Relaxed));
+    line(text, "quorate_snapshot_paused_ms", server.figures.counters.snapshot_paused_us.get() / 1_000);
     line(text, "quorate_snapshot_receiving", receiving);
     line(text, "quorate_snapshot_received_bytes", received_bytes);
     line(text, "quorate_snapshots_taken", snapshots.taken);

@@ -26,6 +26,8 @@ pub(crate) struct Counters {
     pub(crate) peer_messages_unsent: Cell<u64>,
     /// Changes of the leader that this server has noticed.
     pub(crate) leader_changes: Cell<u64>,
+    /// The microseconds for which the server has not applied its log because of old versions.
+    pub(crate) snapshot_paused_us: Cell<u64>,
     /// The longest loop iteration, in microseconds.
     pub(crate) longest_turn_us: Cell<u64>,
     /// The longest delay of a tick, in microseconds.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorate_basis::clock::now_ms;
 use quorate_replica::replica::{Actions, Event, Notice, Now, TICK_MS};
+use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 use quorate_replica::wire::PeerEnvelope;
 use rustix::time::{ClockId, clock_gettime};
 use tracing::{info, warn};
@@ -16,6 +17,7 @@ use crate::commands::identity;
 use crate::dispatch::{effects, fair_share};
 use crate::figures::counters::Counters;
 use crate::main_loop::disk_thread::{DiskJob, DiskThread, Done};
+use crate::main_loop::old_versions::OldVersions;
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::snapshot_thread::{SnapshotThread, Stop};
 use crate::main_loop::ticks::Ticks;
@@ -47,6 +49,8 @@ pub(crate) struct ReplicaLoop<'a> {
     reads: &'a mut ReadThread,
     ticks: Ticks,
     slow_log: SlowLog,
+    /// `None` unless a snapshot is being written, and the server watches its memory.
+    old_versions: Option<OldVersions>,
     /// The replica must be stepped again even if there are no events.
     has_more_work: bool,
     /// The events of this loop iteration. It is a field, so that its memory is reused.
@@ -72,6 +76,7 @@ impl<'a> ReplicaLoop<'a> {
                 !server.config.placement().is_alone() && server.config.sentinel_listen.is_none(),
             ),
             slow_log: SlowLog::default(),
+            old_versions: None,
             has_more_work: false,
             events: Vec::new(),
             has_more_commands: false,
@@ -139,10 +144,18 @@ impl<'a> ReplicaLoop<'a> {
         }
         while let Poll::Ready(Some(news)) = self.snapshots.news.poll_recv(context) {
             match news {
-                Ok(news) => self.events.push(Event::Snapshot(news)),
+                Ok(news) => {
+                    if matches!(news, SnapshotNews::Taken(_) | SnapshotNews::NotTaken { .. }) {
+                        self.old_versions = None;
+                    }
+                    self.events.push(Event::Snapshot(news));
+                }
                 Err(Stop::DiskFailed(sentence)) => return Poll::Ready(Some(Ended::DiskFailed(sentence))),
                 Err(Stop::LacksRoom) => return Poll::Ready(Some(Ended::LacksRoom)),
             }
+        }
+        if let Some(old_versions) = &mut self.old_versions {
+            self.events.extend(old_versions.look(self.server).map(Event::PauseApplying));
         }
         while let Poll::Ready(Some(answer)) = self.reads.answers.poll_recv(context) {
             self.events.push(Event::Read(answer));
@@ -200,6 +213,9 @@ impl<'a> ReplicaLoop<'a> {
             self.disk.submit(DiskJob::Compact(compaction));
         }
         for job in actions.snapshot_jobs {
+            if let SnapshotJob::Take(snapshot) = &job {
+                self.old_versions = OldVersions::begin(self.server, snapshot.bytes_expected());
+            }
             self.snapshots.submit(job);
         }
         actions.long_reads.into_iter().for_each(|read| self.reads.submit(read));

@@ -15,7 +15,7 @@ use crate::system_memory::SystemMemory;
 const LOOK_MS_MIN: u64 = 20;
 const LOOK_MS_MAX: u64 = 200;
 /// A busy server grows by less than this in a millisecond.
-const GROWTH_BYTES_PER_MS: u64 = 1 << 20;
+pub(crate) const GROWTH_BYTES_PER_MS: u64 = 1 << 20;
 /// Time between two checks while the group is idle. The limit from the last check still holds when writes
 /// begin.
 const RESTING_LOOK_EVERY: Duration = Duration::from_secs(1);

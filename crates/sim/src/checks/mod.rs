@@ -10,6 +10,7 @@ pub mod leases;
 pub mod ledger;
 pub mod liveness;
 mod memory;
+pub(crate) mod old_versions;
 pub mod rolling;
 mod scrubbing;
 mod slow_child;

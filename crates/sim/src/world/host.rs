@@ -12,6 +12,7 @@ use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
 use quorate_storage::{DirectoryLock, Identity, Incarnation, KnownBoots, ProcessRecord, SimDisk, Wal};
 
 use crate::checks::ledger::HostLedger;
+use crate::checks::old_versions::OldVersions;
 use crate::world::client_side::ClientSide;
 use crate::world::neighbours::Neighbours;
 use crate::world::network::HostIndex;
@@ -98,6 +99,8 @@ pub struct Process {
     pub snapshots: SnapshotWorker,
     /// Snapshot work is scheduled.
     pub is_snapshot_work_scheduled: bool,
+    /// Whether the current snapshot makes the server pause.
+    pub old_versions: OldVersions,
     /// An identity that is about to be written.
     pub storing: Option<Identity>,
     /// The index, among all published messages, of the next message that the server's subscribers must get.

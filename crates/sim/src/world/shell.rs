@@ -19,6 +19,7 @@ use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
 use quorate_storage::identity::IDENTITY_FILE;
 use quorate_storage::{DataDirectory, Identity, Incarnation, KnownBoots, QuarantinedWrites, SnapshotReader};
 
+use crate::checks::old_versions::OldVersions;
 use crate::invariants::{Invariants, Violation, answered};
 use crate::report::timeline::Kind;
 use crate::report::trace_format::PeerText;
@@ -101,6 +102,7 @@ impl World {
             disk_turns: 0,
             snapshots,
             is_snapshot_work_scheduled: false,
+            old_versions: OldVersions::None,
             storing: None,
             storing_boots: None,
             heard: None,
@@ -111,6 +113,11 @@ impl World {
             neighbours: Default::default(),
             lives,
         };
+        self.launch(host, process, actions)
+    }
+
+    /// Lets a new process run. `actions` are the first ones of its replica.
+    fn launch(&mut self, host: HostIndex, process: Process, actions: Actions) -> Result<(), Violation> {
         self.hosts[host].life += 1;
         self.hosts[host].process = Some(process);
         self.timeline.end(Kind::Down, Some(host), self.schedule.now());
@@ -314,6 +321,7 @@ impl World {
         replicated_time.stepped(host, now.wall_ms);
         replicated_time.knows(host, knows, self.schedule.now(), members);
         self.check_admission(host)?;
+        self.check_pause(host)?;
         if more {
             self.wake_soon(host);
         }

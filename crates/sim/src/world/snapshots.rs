@@ -26,6 +26,9 @@ impl World {
 
     /// Queues the snapshot work that the replica asks for.
     pub(crate) fn take_jobs(&mut self, host: HostIndex, jobs: Vec<SnapshotJob>) {
+        if jobs.iter().any(|job| matches!(job, SnapshotJob::Take(_))) {
+            self.begin_old_versions(host);
+        }
         let Some(process) = self.hosts[host].process.as_mut().filter(|_| !jobs.is_empty()) else { return };
         for job in jobs {
             process.snapshots.push(job);
@@ -39,6 +42,7 @@ impl World {
         let delay = self.random.disks.between(MS / 10, 5 * MS);
         let is_slow = self.now() < self.hosts[host].slow_until;
         let delay = if is_slow { self.options.host.sync_slow } else { delay };
+        let delay = delay + self.draw_pause(host);
         self.schedule_in_process(host, delay, ProcessEvent::SnapshotWork);
     }
 
@@ -60,6 +64,7 @@ impl World {
             Worked::Done(news) => {
                 self.line(format_args!("n{} ⌸ {}", host + 1, SnapshotText(&news)));
                 self.check_scrubbing(host, &news)?;
+                self.follow_old_versions(host, &news);
                 let is_read = matches!(news, SnapshotNews::LogRead { .. } | SnapshotNews::Scrubbed(_));
                 self.counts.snapshots += u64::from(!is_read);
                 self.counts.received += u64::from(matches!(news, SnapshotNews::Complete { .. }));

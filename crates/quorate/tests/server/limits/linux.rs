@@ -10,20 +10,30 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 /// Writes the file that a server reads instead of `/proc/meminfo`.
-fn leave_available(meminfo: &Path, mib: u64) {
+fn leave_available_of(meminfo: &Path, total_mib: u64, mib: u64) {
     let next = meminfo.with_extension("next");
-    std::fs::write(&next, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", 16 << 20, mib << 10)).unwrap();
+    std::fs::write(&next, format!("MemTotal: {} kB\nMemAvailable: {} kB\n", total_mib << 10, mib << 10))
+        .unwrap();
     std::fs::rename(next, meminfo).unwrap();
+}
+
+fn leave_available(meminfo: &Path, mib: u64) {
+    leave_available_of(meminfo, 16 << 10, mib);
+}
+
+fn start_on_a_busy_machine(plan: &Plan, meminfo: &Path) -> Server {
+    leave_available(meminfo, 1_024);
+    let server = plan.start_with(Preload::SmallMachine(meminfo));
+    server.serving();
+    server
 }
 
 #[test]
 fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_preloading() {
     let directory = TempDir::new().unwrap();
-    let meminfo = directory.path().join("meminfo");
-    leave_available(&meminfo, 1_024);
     let plan = Plan::alone(&directory.path().join("data"));
-    let server = plan.start_with(Preload::SmallMachine(&meminfo));
-    server.serving();
+    let meminfo = directory.path().join("meminfo");
+    let server = start_on_a_busy_machine(&plan, &meminfo);
     let mut client = server.client();
     let status = || run(&["status", "--servers", &server.address()], b"").1;
     assert_eq!(client.call(&["MSET", "a", "1", "b", "2"]), ok(), "a busy machine is no shortage");
@@ -47,11 +57,9 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_pre
 #[test]
 fn workers_that_never_confirm_cannot_fill_a_server_needs_preloading() {
     let directory = TempDir::new().unwrap();
-    let meminfo = directory.path().join("meminfo");
-    leave_available(&meminfo, 1_024);
     let plan = Plan::alone(&directory.path().join("data"));
-    let server = plan.start_with(Preload::SmallMachine(&meminfo));
-    server.serving();
+    let meminfo = directory.path().join("meminfo");
+    let server = start_on_a_busy_machine(&plan, &meminfo);
     let mut client = server.client();
     let fill = "for job = 1, 10000 do redis.call('xadd', 'queue', job .. '-0', 'job', job) end";
     assert_eq!(client.call(&["EVAL", fill, "0"]), Frame::Null);
@@ -75,6 +83,46 @@ fn workers_that_never_confirm_cannot_fill_a_server_needs_preloading() {
     };
     assert_eq!(pending[0], Frame::Integer(10 * reads as i64 - 2), "the replay refuses the same reads");
     assert_eq!(server.client().call(&["DEL", "queue"]), Frame::Integer(1));
+}
+
+/// Regression: removals copied the whole set while a snapshot kept its old version.
+#[test]
+fn removals_wait_for_a_snapshot_that_has_no_room_for_more_old_versions_needs_preloading() {
+    let directory = TempDir::new().unwrap();
+    let [meminfo, slow] = ["meminfo", "slow"].map(|name| directory.path().join(name));
+    // The server may grow by 64 MiB, and then by 20 MiB, of which a snapshot gets a part.
+    leave_available_of(&meminfo, 256, 96);
+    let plan = Plan::alone(&directory.path().join("data")).with_flags(&[
+        "--log-max",
+        "1GiB",
+        "--request-timeout",
+        "30s",
+    ]);
+    let mut command = plan.command();
+    Preload::SmallMachine(&meminfo).add_to(&mut command);
+    Preload::SlowDisk(&slow).add_to(&mut command);
+    let server = plan.start_as(&mut command);
+    server.serving();
+    let mut client = server.client();
+    let fill = "for n = 1, 10000 do redis.call('sadd', 'set', ARGV[1] .. '-' .. n .. ('x'):rep(92)) end";
+    for part in 0..40 {
+        assert_eq!(client.call(&["EVAL", fill, "0", &part.to_string()]), Frame::Null);
+    }
+    leave_available_of(&meminfo, 256, 52);
+    std::fs::write(&slow, "").unwrap();
+    client.call_all(&["BGSAVE"]);
+    let is_writing = || server.number("quorate_snapshots_taken") == 0;
+    // Each call copies up to 5 MB.
+    let remove = "return #redis.call('spop', 'set', 4000)";
+    let mut left = 400_000;
+    while is_writing() && left > 0 {
+        assert_eq!(client.call(&["EVAL", remove, "0"]), Frame::Integer(4_000));
+        left -= 4_000;
+    }
+    std::fs::remove_file(&slow).unwrap();
+    eventually("the snapshot", || !is_writing());
+    assert!(server.number("quorate_snapshot_paused_ms") > 0);
+    assert_eq!(client.call(&["SCARD", "set"]), Frame::Integer(left));
 }
 
 #[test]

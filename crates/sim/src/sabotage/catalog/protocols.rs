@@ -125,6 +125,8 @@ bugs! {
     "memory-limit-creeps": Clusters(conditions::no_memory_left), seed 1;
     /// a write that a full memory does not refuse at its start adds data without end
     "hard-limit-ignored": Clusters(conditions::no_memory_left), seed 1;
+    /// a server without memory goes on applying while it writes a snapshot
+    "old-versions-unbounded": Clusters(conditions::no_memory_left), seed 1;
     /// a server without room for a snapshot starts again before it has stored it
     "restart-before-snapshot": Clusters(conditions::no_room_for_snapshots), seed 1;
     /// a limit is read from a local setting when a command is applied

@@ -1,0 +1,175 @@
+"""Commands need memory beyond the limit: some add bytes although the memory is full, and others change what a snapshot or a long read
+keeps. Three servers with default settings run in containers, on slow disks. No process may end, no overwrite may get `OOM`, and the
+full servers must start again and accept `DEL`."""
+
+import contextlib
+import itertools
+import random
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from harness.client import Refused, encode
+from harness.control_groups import container, move, slow_disk
+from harness.processes import Process, Scope
+from harness.quorate import Quorate
+from harness.script import row
+from harness.servers import Server
+from harness.steps import repeating, require
+
+from footprint import kinds
+
+# The elements that one pipeline adds.
+STEP = 10_000
+# The commands in one pipeline of changes.
+CHANGES = 1_000
+# The part of the memory limit that the elements take.
+FILLED = 0.95
+# How long reads run beside the changes.
+READING_SECONDS = 10
+TEMPORARY = ("TRYAGAIN", "INDOUBT", "CLUSTERDOWN", "LOADING")
+
+KEY = b"key:%09d" % 0
+NAME = b"%09d" + b"n" * 50
+VALUE = b"v" * 60
+# Takes about a second, and keeps its view of the data meanwhile.
+LONG_READ = encode("EVAL_RO", "for _ = 1, 2e7 do end return redis.call('exists', KEYS[1])", 1, KEY)
+
+
+@dataclass(frozen=True)
+class Case:
+    """Both templates have places for the number of an element, or no places."""
+
+    add: bytes
+    change: bytes
+    # The change adds bytes, so it must be refused in the end.
+    grows: bool = False
+
+
+def command(*words: bytes) -> bytes:
+    return kinds.encode(words[0], KEY, *words[1:])
+
+
+TABLE = {
+    "XREADGROUP": Case(command(b"xadd", b"*", b"job", VALUE), b"", grows=True),
+    "EXPIRE": Case(kinds.encode(b"incr", kinds.KEY), kinds.encode(b"expire", kinds.KEY, b"86400"), grows=True),
+    "SET": Case(kinds.encode(b"set", kinds.KEY, VALUE), kinds.encode(b"set", kinds.KEY, VALUE.upper())),
+    "SPOP": Case(command(b"sadd", NAME), command(b"spop")),
+    "HSET": Case(command(b"hset", kinds.MEMBER, VALUE), command(b"hset", kinds.MEMBER, VALUE.upper())),
+    "ZINCRBY": Case(command(b"zadd", b"%09d", NAME), command(b"zincrby", b"%09d", NAME)),
+    "LSET": Case(command(b"rpush", VALUE), b""),
+    "XDEL": Case(command(b"xadd", b"1%09d-0", b"job", VALUE), command(b"xdel", b"1%09d-0")),
+}
+CASES = list(TABLE)
+
+
+def filled(template: bytes, numbers: Iterator[int] | range) -> list[bytes]:
+    places = template.count(b"%")
+    return [template % ((number,) * places) for number in numbers]
+
+
+def refusal(server: Server, pipeline: list[bytes]) -> str:
+    """The class of the first error; empty if there is none."""
+    try:
+        server.send_all(pipeline)
+    except Refused as error:
+        require(str(error).startswith(("OOM command", *TEMPORARY)), f"{server.name} has answered: {error}")
+        return str(error).split()[0]
+    return ""
+
+
+def fill(server: Server, case: Case) -> int:
+    """Returns the number of elements."""
+    bytes_max = server.number("maxmemory") * FILLED
+    for end in itertools.count(STEP, STEP):
+        server.send_all(filled(case.add, range(end - STEP, end)))
+        if server.number("used_memory") > bytes_max:
+            return end
+    raise AssertionError
+
+
+def growth(name: str, server: Server, count: int) -> Iterator[list[bytes]]:
+    """Each counter gets a TTL, or one consumer group after the other reads the stream and confirms nothing."""
+    if name == "EXPIRE":
+        return (filled(TABLE[name].change, range(first, first + STEP)) for first in range(0, count, STEP))
+    groups = range(20)
+    server.send_all(encode("XGROUP", "CREATE", KEY, group, 0) for group in groups)
+    return ([encode("XREADGROUP", "GROUP", group, "worker", "COUNT", STEP, "STREAMS", KEY, ">")] for group in groups for _ in range(count // STEP))
+
+
+def changes(name: str, count: int) -> list[bytes]:
+    """Changes elements all over the data. Elements that `SPOP` or `XDEL` remove are replaced."""
+    numbers = [random.randrange(count) for _ in range(CHANGES)]
+    if name == "LSET":
+        return [encode("LSET", KEY, number, VALUE.upper()) for number in numbers]
+    replacements = filled(TABLE[name].add, (random.randrange(10**9) for _ in numbers)) if name == "SPOP" else []
+    return filled(TABLE[name].change, iter(numbers)) + replacements
+
+
+class Trial:
+    def __init__(self, scope: Scope, size: int, disk_speed: int) -> None:
+        self.scope, self.size, self.disk_speed = scope, size, disk_speed
+        self.cluster = Quorate(scope)
+        self.peaks: list[int] = []
+        self.rates: list[str] = []
+        for server in self.cluster.servers:
+            self.start(server)
+        self.cluster.settle()
+        self.first = self.cluster.servers[0]
+
+    def start(self, server: Server) -> None:
+        server.control_group = container(self.scope, self.size)
+        disk = slow_disk(self.scope, server.control_group, self.disk_speed)
+        move(server.start().child.pid, disk)
+
+    def change_until(self, is_over: Callable[[], bool], name: str, count: int) -> None:
+        begun, sent = time.monotonic(), 0
+        while not is_over():
+            require(refusal(self.first, changes(name, count)) != "OOM", f"{name} was refused below the limit")
+            sent += CHANGES
+        self.rates.append(f"{sent / (time.monotonic() - begun):,.0f}")
+        self.peaks += [server.await_reply().memory("VmHWM") for server in self.cluster.servers]
+
+    def change_beside(self, tool: list[object], name: str, count: int) -> None:
+        job = Process(self.scope, "tool", tool).start()
+        self.change_until(job.has_ended, name, count)
+        require(job.child.returncode == 0, f"`{tool[1]}` has failed: {job.last_line()}")
+
+    def change_beside_all(self, name: str, count: int) -> None:
+        """Changes the data beside a snapshot, a backup, long reads and a join."""
+        self.change_beside(self.cluster.command("snapshot"), name, count)
+        self.change_beside(self.cluster.command("backup", "--out", self.scope.directory / "backup.snap"), name, count)
+        end = time.monotonic() + READING_SECONDS
+        with repeating(lambda: refusal(self.first, [LONG_READ]), 0):
+            self.change_until(lambda: time.monotonic() > end, name, count)
+        fourth = self.cluster.candidate()
+        self.start(fourth)
+        replaced = self.cluster.servers[1]
+        self.change_beside(self.cluster.replacement(replaced, fourth), name, count)
+        with contextlib.suppress(ProcessLookupError):
+            replaced.kill()
+
+    def restart(self) -> int:
+        """Returns the most memory of a process in its start."""
+        self.cluster.kill()
+        for server in self.cluster.servers:
+            self.start(server)
+        peak = max(server.await_reply().memory("VmHWM") for server in self.cluster.servers)
+        self.first.connect().expect(1, "DEL", KEY)
+        return peak
+
+
+def run(names: list[str], size: int, disk_speed: int) -> None:
+    print("Memory is in MB. The last column has the changes in a second beside a snapshot, a backup, long reads and a join.\n")
+    row("", "limit", "counted at the end", "most of a process", "in the next start", "changes")
+    for name in names:
+        with Scope() as scope:
+            trial = Trial(scope, size, disk_speed)
+            count = fill(trial.first, TABLE[name])
+            if TABLE[name].grows:
+                require(any(refusal(trial.first, it) == "OOM" for it in growth(name, trial.first, count)), f"no {name} was refused")
+                trial.peaks = [server.await_reply().memory("VmHWM") for server in trial.cluster.servers]
+            else:
+                trial.change_beside_all(name, count)
+            figures = [trial.first.number("maxmemory"), trial.first.number("used_memory"), max(trial.peaks), trial.restart()]
+            row(name, *(f"{figure / 1e6:,.0f}" for figure in figures), "; ".join(trial.rates))
