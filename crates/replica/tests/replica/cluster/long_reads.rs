@@ -108,18 +108,12 @@ fn only_the_oldest_views_are_given_up_when_they_may_hold_too_much() {
 fn a_server_that_is_short_of_memory_gives_up_each_view_that_holds_old_values() {
     let answers = |left_bytes: u64, written_bytes: u64| {
         let mut cluster = occupied();
+        let write = format!("eval redis.call('set','large',('x'):rep({written_bytes})) 0");
+        send(&mut cluster, 9, 1, 0, &write);
         send(&mut cluster, 2, 0, 0, "keys k*");
         send(&mut cluster, 3, 0, 0, "keys k*");
         send(&mut cluster, 3, 1, 0, "dbsize");
-        for _ in 0..2 {
-            send(
-                &mut cluster,
-                9,
-                1,
-                0,
-                &format!("eval redis.call('set','large',('x'):rep({written_bytes})) 0"),
-            );
-        }
+        send(&mut cluster, 9, 2, 0, &write);
         cluster.step(id(1), Event::MemoryLeft(Some(left_bytes)));
         BTreeMap::from_iter(finish(&mut cluster)).into_values().collect::<Vec<_>>()
     };
