@@ -196,7 +196,9 @@ impl Node {
         bytes.extend_from_slice(&leaf[old.end..]);
         let pairs = self.pairs - usize::from(*removes) + usize::from(new.is_some());
         let mut leaves = Vec::new();
-        let is_too_large = bytes.len() > *leaf_bytes_max && pairs > 1;
+        // A leaf of appended pairs that does not grow keeps its size class. Its copy can then fill the gap of
+        // a leaf that a snapshot has released.
+        let is_too_large = bytes.len() > leaf.len().max(*leaf_bytes_max) && pairs > 1;
         if is_too_large && edges.is_last && at + 1 == pairs && !removes {
             if bytes.len() <= APPENDED_BYTES_MAX {
                 return vec![Self::leaf(&bytes, pairs)];

@@ -219,3 +219,39 @@ proptest! {
         same(&tree, &model);
     }
 }
+
+/// The size of the allocation of each leaf.
+fn leaf_sizes(tree: &Tree) -> Vec<usize> {
+    let mut offset = 0;
+    let next = || {
+        let bytes = tree.piece_at(offset).len();
+        offset += bytes;
+        (bytes > 0).then(|| room_for(bytes))
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[test]
+fn the_copy_of_a_leaf_that_does_not_grow_has_the_same_size() {
+    let mut tree = Tree::default();
+    (0..2_000).for_each(|at| tree.insert(at, (b"", &[0; 60])));
+    let snapshot = tree.clone();
+    (0..2_000).for_each(|at| tree.replace(at, (b"", &[1; 60])));
+    assert_eq!(leaf_sizes(&tree), leaf_sizes(&snapshot));
+}
+
+#[test]
+fn most_leaves_of_a_loaded_tree_grow_into_the_gaps_of_others() {
+    let pair = (&b""[..], &[0; 60][..]);
+    let mut tree = Tree::of(std::iter::repeat_n(pair, 2_000));
+    let mut gaps = leaf_sizes(&tree);
+    (0..2_000).step_by(10).rev().for_each(|at| tree.insert(at, pair));
+    let mut new_bytes = 0;
+    for size in leaf_sizes(&tree) {
+        match gaps.iter().position(|gap| *gap == size) {
+            Some(at) => _ = gaps.swap_remove(at),
+            None => new_bytes += size,
+        }
+    }
+    assert!(new_bytes < tree.bytes() / 3, "{new_bytes} of {} bytes", tree.bytes());
+}
