@@ -60,8 +60,8 @@ pub(crate) fn resident_bytes() -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// The memory that this process has allocated and not freed. Unlike the resident memory, it falls at once, and
-/// it rises even if the allocator fills gaps. Only jemalloc can tell.
+/// The memory that this process has allocated and not freed. Unlike the resident memory, it falls at once,
+/// and it rises even if the allocator fills gaps. Only jemalloc can tell.
 pub(crate) fn allocated_bytes() -> u64 {
     #[cfg(feature = "jemalloc")]
     {

@@ -25,8 +25,8 @@ pub(super) const WAITING_BYTES_MAX: usize = 32 << 20;
 /// The old values that waiting reads may hold: this many bytes, or half of the accounted memory if that is
 /// more.
 const OLD_BYTES_MAX: u64 = 256 << 20;
-/// If the headroom of the server is below `SHORT_BYTES`, no view may hold more than `SHORT_OLD_BYTES_MAX`, not
-/// even that of a running read.
+/// If the headroom of the server is below `SHORT_BYTES`, no view may hold more than `SHORT_OLD_BYTES_MAX`,
+/// not even that of a running read.
 const SHORT_BYTES: u64 = 32 << 20;
 const SHORT_OLD_BYTES_MAX: u64 = 4 << 20;
 /// An estimate of the memory of a frozen view, with the tables that the next write copies.

@@ -24,6 +24,9 @@ const KEPT_PART: u64 = 3;
 const USUAL_BACKLOG_S: u64 = 32;
 /// The shortest time between two reports from which speeds are computed.
 const MEASURED_MS_MIN: u64 = 800;
+/// A child is late if its backlog is what clients write in this time. Its reports pass two supervisors, so
+/// even a child that keeps up can seem to be a second behind.
+const CHILD_LATE_MS: u64 = 2_000;
 /// A server is silent after this time without a report.
 const SILENT_MS: u64 = 2_500;
 /// Once a server has gained no ground for this time, writers get only the part that they keep. Bytes are only
@@ -224,7 +227,7 @@ impl Group {
         sabotage!(pace_for_child());
         let laggard = Laggard::Child(attempt);
         let Some(race) = self.measure_race(laggard, applied) else { return };
-        if race.is_late() && race.is_close() {
+        if race.behind_bytes > race.written * CHILD_LATE_MS / 1_000 && race.is_close() {
             self.pacing.begin(laggard, race.written, self.uptime_ms);
         }
         self.pacing.adjust(laggard, race, self.uptime_ms);

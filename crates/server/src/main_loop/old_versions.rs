@@ -4,7 +4,7 @@
 //!
 //! So a snapshot gets *room*: the bytes by which the process may grow until the snapshot ends. The server
 //! pauses applying the log while it has grown by more than it may. Half of the room is allowed at once, and
-//! the other half in step with the snapshot. So the pauses are short, and writes never wait for its end.
+//! the other half in step with the snapshot. So the pauses are short, unless one write copies very much.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -13,11 +13,11 @@ use crate::server::Server;
 use crate::system_memory::{SystemMemory, allocated_bytes, resident_bytes};
 use crate::watch::memory::GROWTH_BYTES_PER_MS;
 
-/// A server is *short* if its headroom is below this fraction (1/n) of the memory. Old versions stay away from
-/// that, because overwrites are refused without headroom.
+/// A server is *short* if its headroom is below this fraction (1/n) of the memory. Old versions stay away
+/// from that, because overwrites are refused without headroom.
 const MARGIN_PART: u64 = 32;
-/// Old versions are expected to fill this fraction of the gaps in the allocator. Earlier snapshots have usually
-/// left those gaps.
+/// Old versions are expected to fill this fraction of the gaps in the allocator. Earlier snapshots have
+/// usually left those gaps.
 const GAPS_PART: (u64, u64) = (3, 4);
 /// The shortest time between two looks at the allocator, each of which takes some microseconds.
 const LOOK_MS_MIN: u64 = 1;

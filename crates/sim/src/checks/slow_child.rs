@@ -1,6 +1,6 @@
 //! The child of a split is slower than the writers. The leader must pace them until the child has caught up,
-//! and must stop when the split has ended. The child is only a position in the leader's log, which advances by
-//! a fixed number of bytes.
+//! and must stop when the split has ended. The child is only a position in the leader's log, which advances
+//! by a fixed number of bytes.
 
 use quorate_raft::Index;
 use quorate_replica::{Event, Laggard};

@@ -31,7 +31,7 @@ impl View {
         }
     }
 
-    /// The last entry of the parent that all servers of the child have applied. `None` unless all of them run.
+    /// The last entry of the parent that all servers of the child have applied. `None` unless all run.
     pub(super) fn followed(&self, split: &Split) -> Option<u64> {
         let of_founder = |id: &u64| self.machine(*id)?.splits.server.as_ref()?.report.splitting.followed;
         split.founders.iter().map(of_founder).min().flatten()
