@@ -195,17 +195,19 @@ impl Node {
         let after_new = bytes.len();
         bytes.extend_from_slice(&leaf[old.end..]);
         let pairs = self.pairs - usize::from(*removes) + usize::from(new.is_some());
-        let mut leaves = Vec::new();
         // A leaf of appended pairs that does not grow keeps its size class. Its copy can then fill the gap of
         // a leaf that a snapshot has released.
-        let is_too_large = bytes.len() > leaf.len().max(*leaf_bytes_max) && pairs > 1;
-        if is_too_large && edges.is_last && at + 1 == pairs && !removes {
+        if bytes.len() <= leaf.len().max(*leaf_bytes_max) || pairs == 1 {
+            return vec![Self::leaf(&bytes, pairs)];
+        }
+        let mut leaves = Vec::new();
+        if edges.is_last && at + 1 == pairs && !removes {
             if bytes.len() <= APPENDED_BYTES_MAX {
                 return vec![Self::leaf(&bytes, pairs)];
             }
             leaves.push(self.clone());
             leaves.push(Self::leaf(&bytes[old.start..], 1));
-        } else if is_too_large && edges.is_first && *at == 0 && new.is_some() {
+        } else if edges.is_first && *at == 0 && new.is_some() {
             cut(&bytes[..after_new], 1, *leaf_bytes_max, &mut leaves);
             cut(&bytes[after_new..], pairs - 1, *leaf_bytes_max, &mut leaves);
         } else {
