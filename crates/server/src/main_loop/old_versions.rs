@@ -25,7 +25,7 @@ const LOOK_MS_MIN: u64 = 1;
 /// How much a process may have allocated while it writes a snapshot.
 #[derive(Clone, Copy, Debug)]
 struct Allowance {
-    /// What was allocated when the snapshot began.
+    /// The allocated bytes when the snapshot began.
     before_bytes: u64,
     room_bytes: u64,
     /// The expected size of the snapshot.

@@ -110,7 +110,7 @@ fn removals_wait_for_a_snapshot_that_has_no_room_for_more_old_versions_needs_pre
     }
     leave_available_of(&meminfo, 256, 52);
     std::fs::write(&slow, "").unwrap();
-    client.call_all(&["BGSAVE"]);
+    assert_eq!(text(&client.call(&["BGSAVE"])), "Background saving started");
     let is_writing = || server.number("quorate_snapshots_taken") == 0;
     // Each call copies up to 5 MB.
     let remove = "return #redis.call('spop', 'set', 4000)";
