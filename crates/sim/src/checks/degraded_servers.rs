@@ -47,7 +47,8 @@ pub enum Degradation {
     /// Each server needs seconds to apply its log after a start.
     LongReplay,
     /// The server's process cannot grow. This fault stops all writes that add data, as long as the server
-    /// runs.
+    /// runs. Its checks hold only without `flags.memory_bytes_max`: those limits refuse writes too, and each
+    /// start draws a new one.
     NoMemoryLeft,
     /// The server leads, its disk is full, and its link to the restarting server is cut. Only the third
     /// server can reach a majority that has disk space.
