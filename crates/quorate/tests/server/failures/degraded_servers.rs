@@ -47,7 +47,11 @@ fn a_restarted_server_that_answers_reads_knows_the_users_needs_preloading() {
     plan.start_serving().kill();
     let slow = directory.path().join("slow");
     std::fs::write(&slow, "").unwrap();
-    let server = plan.start_with(Preload::SlowDisk(&slow));
+    let mut command = plan.command();
+    Preload::SlowDisk(&slow).add_to(&mut command);
+    // The server may say that it is ready only after that sync, so the test must not wait for that line.
+    let server = plan.spawn_as(&mut command);
+    server.listening();
     server.serving();
     let users = server.client().call(&["ACL", "USERS"]);
     assert!(matches!(users, Frame::Array(_)), "{users:?}");
