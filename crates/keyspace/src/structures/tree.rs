@@ -29,8 +29,10 @@ pub(crate) const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
 /// The most bytes of a leaf in a tree whose large pairs are all read again and again. If each pair had a leaf
 /// of its own somewhere in memory, that would take a third longer.
 pub(crate) const WIDE_LEAF_BYTES_MAX: usize = 14_336 - ARC_BYTES;
-/// The last leaf can grow to this size if pairs are appended, which saves memory.
-const APPENDED_BYTES_MAX: usize = 2_560 - ARC_BYTES;
+/// The last leaf can grow to this size if pairs are appended, which saves memory. Such a leaf is one page,
+/// which any size class can reuse. Smaller leaves share their pages until the last of them has moved, so
+/// random changes of a long stream would need up to twice its memory for a while.
+const APPENDED_BYTES_MAX: usize = 4_096 - ARC_BYTES;
 static UNUSED: [u8; APPENDED_BYTES_MAX] = [0; APPENDED_BYTES_MAX];
 /// Two leaves next to each other are joined if the result is not larger than this.
 const JOINED_BYTES_MAX: usize = LEAF_BYTES_MAX * 7 / 8;
