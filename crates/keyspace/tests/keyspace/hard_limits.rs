@@ -129,11 +129,26 @@ fn a_write_is_refused_exactly_if_it_adds_bytes_above_the_hard_limit() {
     }
     let writes = commands::all().filter(|spec| spec.is_write()).map(|spec| spec.name);
     let untried = BTreeSet::from_iter(writes.filter(|name| !succeeded.contains(name)));
-    // The file has no valid binary argument for these. Its scripts run the first two.
+    // The file has no valid binary argument for these. Its scripts run the first two, and the next test
+    // runs the third.
     assert_eq!(untried, ["restore", "bf.loadchunk", "function|restore"].into(), "add forms to the file");
     for name in ["pexpire", "getex", "xreadgroup", "xclaim", "eval"] {
         assert!(refused.contains(name), "{name} is not among {refused:?}");
     }
+}
+
+#[test]
+fn restored_libraries_are_refused_above_the_hard_limit() {
+    let code =
+        format!("#!lua name=lib\nredis.register_function('f', function() end) --{}", "x".repeat(5_000));
+    let mut data = Data::new(LEVEL_MAX, &[]);
+    data.accepts(&of_words(&["function", "load", &code]), None);
+    let dump = data.write(&command("function dump"), None);
+    let Reply::Value(dump) = dump else { panic!("{dump:?}") };
+    data.accepts(&command("function flush"), Some(1));
+    let restore = Command::of(&[b"function", b"restore", &dump.to_bytes()]).unwrap();
+    data.refuses(&restore, Some(data.used() + 1_000));
+    data.accepts(&restore, Some(data.used() + 100_000));
 }
 
 #[test]
