@@ -13,6 +13,8 @@ use crate::values::record::Record;
 /// If the average [`Page::weight`] (a measure of size) exceeds this, a page is split. A page of this weight
 /// holds a dozen counters, or four values of 200 bytes. Larger pages would save little memory.
 const PAGE_WEIGHT: usize = 1_024;
+/// The pages that an iterator fetches from memory together.
+const TOUCHED_PAGES: usize = 16;
 /// If the average weight falls below this, two pages are joined.
 const JOINED_WEIGHT: usize = PAGE_WEIGHT * 7 / 8;
 /// The number of *positions* in a key table. The position of a key is the lowest bits of its hash in reverse
@@ -114,7 +116,14 @@ impl KeyTable {
         {
             (pages, skipped) = (rest, skipped - first.keys());
         }
-        pages.iter().flat_map(|page| page.records().iter()).skip(skipped)
+        // Pages lie anywhere in memory. If several are touched at once, the waits for them overlap.
+        let touch = |pages: &&[Page]| _ = std::hint::black_box(pages.iter().map(Page::keys).sum::<usize>());
+        pages
+            .chunks(TOUCHED_PAGES)
+            .inspect(touch)
+            .flatten()
+            .flat_map(|page| page.records().iter())
+            .skip(skipped)
     }
 
     /// The keys from this position on, with their positions. They are sorted by position and then by name, so
