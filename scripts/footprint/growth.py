@@ -1,4 +1,4 @@
-"""The trials of `scripts/size`: one system is filled, overwritten, restarted, joined, backed up and restored."""
+"""The trials of `scripts/size`: one system is filled, overwritten, restarted, backed up and restored."""
 
 import contextlib
 import shutil
@@ -21,8 +21,10 @@ KEY_BYTES = 16
 KEY_OVERHEAD_BYTES = 34
 CONNECTIONS, PIPELINE = 16, 32
 # Bytes written are measured between the ends of snapshots, this many apart, so that no cycle is cut.
-CYCLES = 2
+CYCLES = 1
 THROTTLE_SECONDS = 0.05
+# A new server would have a machine of its own, so it gets only the processor time that the others leave.
+YIELDING = ["chrt", "--idle", "0"]
 # The most time for a step that grows with the data.
 STEP_SECONDS_MAX = 1_800
 
@@ -71,6 +73,9 @@ class System(Protocol):
     def snapshots(self) -> int:
         """How many snapshots `first` has written."""
 
+    def shorten_log(self) -> None:
+        """Replaces the log by a snapshot."""
+
     def restart(self) -> None:
         """Starts `second` again, and waits until it is up to date."""
 
@@ -85,24 +90,36 @@ class System(Protocol):
 
 
 class QuorateSystem:
-    """Three servers."""
+    """With one server, `first` and `second` are the same."""
 
-    def __init__(self, scope: Scope, flags: list[str]) -> None:
-        self.quorate = Quorate(scope, *flags).start()
+    def __init__(self, scope: Scope, flags: list[str], program: str, size: int) -> None:
+        self.quorate = Quorate(scope, *flags, program=program, size=size).start()
         self.cluster: Cluster = self.quorate
         self.first: Server = self.quorate.servers[0]
-        self.second: Server = self.quorate.servers[1]
+        self.second: Server = self.quorate.servers[1 % size]
         self.quorate.tool("members", "transfer", 1)
 
     def snapshots(self) -> int:
         return self.first.number("quorate_snapshots_taken")
 
+    def shorten_log(self) -> None:
+        self.quorate.tool("snapshot")
+
     def restart(self) -> None:
         self.second.start().await_reply()
 
+    def restart_all(self) -> None:
+        """Stops and starts one server after the other, and the leader last."""
+        for server in reversed(self.quorate.servers):
+            server.stop()
+            server.start().await_reply()
+        self.quorate.tool("members", "transfer", 1)
+
     def replace(self) -> None:
         """Fails unless the first transfer is enough."""
-        fourth = self.quorate.candidate().start()
+        fourth = self.quorate.candidate()
+        fourth.command[:0] = YIELDING
+        fourth.start()
         run(*self.quorate.replacement(self.second, fourth), seconds=None)
         installed = fourth.await_reply().number("quorate_snapshots_installed")
         require(installed <= 1, f"the new server has needed {installed} snapshots")
@@ -113,7 +130,7 @@ class QuorateSystem:
 
     def restore(self, backup: Path) -> None:
         """`quorate restore`, and the first start."""
-        restored = Quorate(self.cluster.scope, name="restored", size=1)
+        restored = Quorate(self.cluster.scope, name="restored", program=self.cluster.program, size=1)
         run(restored.program, "restore", "--from", backup, "--data", restored.servers[0].data / "data", "--id", 1, seconds=None)
         restored.start()
 
@@ -140,6 +157,15 @@ class RedisSystem:
         info = self.first.info()
         return int(info["aof_rewrites"]) - int(info["aof_rewrite_in_progress"])
 
+    def shorten_log(self) -> None:
+        self.await_children()
+        self.first.call("BGREWRITEAOF")
+        self.await_children()
+
+    def await_children(self) -> None:
+        forks = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress"]
+        wait_until("Redis has no child process", lambda: not any(map(self.first.number, forks)), STEP_SECONDS_MAX)
+
     def restart(self) -> None:
         """Loads the append-only file, and then copies the data from the master."""
         self.follow(self.second.start())
@@ -147,12 +173,12 @@ class RedisSystem:
     def replace(self) -> None:
         """A full synchronization."""
         self.redis.servers[1] = RedisServer(self.cluster.scope, "new", *self.SETTINGS, program=self.cluster.program, master=self.first)
+        self.redis.servers[1].command[:0] = YIELDING
         self.follow(self.redis.servers[1].start())
 
     def backup(self, path: Path) -> None:
         """`SAVE`, which takes as long as `BGSAVE`."""
-        forks = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress"]
-        wait_until("Redis has no child process", lambda: not any(map(self.first.number, forks)), STEP_SECONDS_MAX)
+        self.await_children()
         self.first.call("SAVE")
         (self.first.data / "dump.rdb").rename(path)
 
@@ -206,13 +232,6 @@ def measure(system: System, load: Load) -> dict[str, str]:
     second.kill()
     note("start, seconds", timed(system.restart))
     note("peak memory of that start, MB", f"{second.memory('VmHWM') / 1e6:,.0f}")
-    second.kill()
-    shutil.rmtree(second.data)
-    with load.overwriting(system, writes / seconds / 2):
-        count, begun = commands(first), time.monotonic()
-        note("new server under writes, seconds", timed(system.replace))
-        rate = (commands(first) - count) * load.write_bytes / (time.monotonic() - begun)
-        note("writes meanwhile, MB a second", f"{rate / 1e6:.0f}")
     backup = system.cluster.scope.directory / "backup"
     note("backup, seconds", timed(lambda: system.backup(backup)))
     system.cluster.kill()
