@@ -77,6 +77,20 @@ fn create_directory(path: &Path) -> Result<(), io::Error> {
     }
 }
 
+/// The bytes of the files in this directory, without its subdirectories.
+pub fn bytes_in(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).into_iter().flatten();
+    let files = entries.filter_map(|entry| entry.ok()?.metadata().ok());
+    files.filter(std::fs::Metadata::is_file).map(|file| file.len()).sum()
+}
+
+/// The free bytes for this directory, which need not exist yet. `None` if they are unknown.
+pub fn free_bytes_for(directory: &Path) -> Option<u64> {
+    let directory = std::path::absolute(directory).ok()?;
+    let info = directory.ancestors().find_map(|above| rustix::fs::statvfs(above).ok())?;
+    Some(info.f_bavail.saturating_mul(info.f_frsize))
+}
+
 /// How many more files (inodes) the file system of this directory can have. `None` if it has no such limit. A
 /// file system can run out of inodes although it has a lot of space.
 pub fn files_left(directory: &Path) -> Option<u64> {

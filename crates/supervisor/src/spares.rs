@@ -116,12 +116,6 @@ impl Store {
     }
 }
 
-/// The bytes of the files in this directory, without its subdirectories.
-pub(crate) fn bytes_in(directory: &Path) -> u64 {
-    let files = fs::read_dir(directory).into_iter().flatten().filter_map(|entry| entry.ok()?.metadata().ok());
-    files.filter(fs::Metadata::is_file).map(|file| file.len()).sum()
-}
-
 fn of_group(parent: &Path, group: u8) -> Vec<PathBuf> {
     let prefix = format!("{}-", directory_of(group));
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();

@@ -21,6 +21,7 @@ use std::io;
 use std::rc::Rc;
 
 use anyhow::{Context as _, bail, ensure};
+use quorate_basis::file_disk::bytes_in;
 use quorate_layout::map::GroupMap;
 use quorate_layout::splits::takeover::Phase;
 use quorate_layout::splits::{Fate, Split};
@@ -106,7 +107,7 @@ pub(crate) fn report(supervisor: &Supervisor) -> SplitReport {
     let [several_slots, several_databases] = supervisor.proxy.borrow().forecast();
     SplitReport {
         server: split.and_then(|split| supervisor.slots.get(&split.child)?.borrow().describe()),
-        copied_bytes: split.map_or(0, |split| crate::spares::bytes_in(&supervisor.store.for_child(split))),
+        copied_bytes: split.map_or(0, |split| bytes_in(&supervisor.store.for_child(split))),
         founders: supervisor.splits.founders.borrow().clone(),
         trouble: supervisor.splits.trouble.borrow().clone(),
         reliefs: supervisor.splits.reliefs.borrow().clone(),

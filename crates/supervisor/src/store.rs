@@ -249,7 +249,7 @@ impl Store {
 
     /// The free bytes on the disk; `None` if they are unknown.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        rustix::fs::statvfs(&self.data).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+        quorate_basis::file_disk::free_bytes_for(&self.data)
     }
 }
 

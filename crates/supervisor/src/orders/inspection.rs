@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_basis::clock::now_ms;
+use quorate_basis::file_disk::bytes_in;
 use quorate_sockets::listener;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_local};
@@ -15,7 +16,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::own::in_group;
 use crate::protocol::Inspection;
-use crate::spares::bytes_in;
 use crate::store::create;
 use crate::supervisor::Supervisor;
 
