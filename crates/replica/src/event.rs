@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_keyspace::levels::LEVEL_OF_HARD_LIMITS;
 use quorate_keyspace::scripts::trace::Trace;
 use quorate_keyspace::{DatabaseSet, Published, Wanted};
 use quorate_raft::{Entry, HardState, Index, NodeId, Position, WriteId};
@@ -81,8 +82,8 @@ pub enum Event {
     TakeSnapshot,
     /// New values for [`Config::memory_bytes_max`](crate::Config) and [`Config::eviction`](crate::Config).
     LimitMemory {
-        /// The limit in bytes; 0 = none.
-        bytes_max: u64,
+        /// The limit.
+        limit: OwnLimit,
         /// Which keys are removed when the limit is reached.
         policy: EvictionPolicy,
     },
@@ -122,13 +123,35 @@ pub enum Event {
     DiskSpace(DiskSpace),
 }
 
+/// The memory limit that one server wants. The leader chooses between both of its values, because a server
+/// that has just started may not know the format level yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OwnLimit {
+    /// The limit in bytes; 0 = none.
+    pub bytes: u64,
+    /// What a default limit gains once all servers bound the memory that they need beside the data.
+    pub raise_bytes: u64,
+}
+
+impl OwnLimit {
+    /// A limit that is the same at each format level.
+    pub const fn fixed(bytes: u64) -> Self {
+        Self { bytes, raise_bytes: 0 }
+    }
+
+    /// The limit at this format level, in bytes.
+    pub fn at(self, level: u16) -> u64 {
+        self.bytes.saturating_add(if level >= LEVEL_OF_HARD_LIMITS { self.raise_bytes } else { 0 })
+    }
+}
+
 /// The status that a server reports to the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerReport {
     /// The server.
     pub node: NodeId,
-    /// The server's `--memory-max` in bytes; 0 = no limit.
-    pub memory_bytes_max: u64,
+    /// The server's `--memory-max`.
+    pub memory_limit: OwnLimit,
     /// The server's latest [`Event::MemoryLeft`].
     pub memory_left_bytes: Option<u64>,
     /// Whether the server has applied its log since its start. Until then, it should not lead.

@@ -154,7 +154,7 @@ impl Group {
             archiver: None,
             machine,
             checks: Checks::new(config.check_interval_ms),
-            memory_limit: MemoryLimit::new(config.memory_bytes_max),
+            memory_limit: MemoryLimit::new(config),
             eviction: Eviction::new(config.eviction, config.seed),
             retention,
             room: LogRoom::new(config),
@@ -387,7 +387,7 @@ impl Group {
         if out.actions.halt.is_some() {
             return;
         }
-        sabotage!(note_flags(&self.founding.entry, self.memory_limit.own));
+        sabotage!(note_flags(&self.founding.entry, self.own_memory_limit()));
         let (amended, was_following) = (self.held.amended(entry), self.machine.following().is_some());
         self.gateway.marks.applies(entry.position, self.machine.has_budgets());
         match self.machine.apply(amended.as_ref().unwrap_or(entry), &mut self.gateway) {

@@ -38,12 +38,13 @@ pub(crate) mod stale_peers;
 
 pub use crate::config::{Config, LOG_BYTES_MAX, LOG_MEMORY_BYTES, LOG_TAIL_BYTES, WRITE_BYTES_MAX};
 pub use crate::event::{
-    Actions, Answer, Compaction, ConnectionId, DiskSpace, DiskWrite, Event, Notice, Now, PeerReport, Request,
-    Shutdown, TICK_MS,
+    Actions, Answer, Compaction, ConnectionId, DiskSpace, DiskWrite, Event, Notice, Now, OwnLimit,
+    PeerReport, Request, Shutdown, TICK_MS,
 };
 pub use crate::group::slow_links::{ARRIVING_EVERY_MS, TRANSIT_TIMEOUT_FACTOR};
 pub use exclusion::{Cause, Exclusion};
 
+use crate::EvictionPolicy;
 use crate::event::Outbox;
 use crate::wire::ServiceMessage;
 
@@ -241,10 +242,7 @@ impl Replica {
                 Event::LinkUp(node) => self.link_up(node),
                 Event::LinkDown(node) => self.link_down(node),
                 Event::Leave => self.is_leaving = true,
-                Event::LimitMemory { bytes_max, policy } => {
-                    (self.config.memory_bytes_max, self.config.eviction) = (bytes_max, policy);
-                    self.with_member(|member, _| member.group.limit_memory(bytes_max, policy));
-                }
+                Event::LimitMemory { limit, policy } => self.limit_memory(limit, policy),
                 Event::MemoryLeft(bytes) => {
                     self.with_member(|Member { group, .. }, out| {
                         group.note_memory_left(out.id, bytes);
@@ -472,6 +470,13 @@ impl Replica {
         if let Stage::Member(member) = &mut self.stage {
             act(member, &mut self.outbox);
         }
+    }
+
+    fn limit_memory(&mut self, limit: OwnLimit, policy: EvictionPolicy) {
+        self.config.memory_bytes_max = limit.bytes;
+        self.config.memory_raise_bytes = limit.raise_bytes;
+        self.config.eviction = policy;
+        self.with_member(|member, _| member.group.limit_memory(limit, policy));
     }
 
     fn tick(&mut self) {

@@ -257,7 +257,7 @@ impl Status {
             memory: machine.map_or_else(Memory::default, crate::machine::Machine::memory),
             disk: member.map(|member| member.disks.own.clone()),
             disk_held_bytes: member.map_or(0, |member| member.disks.held_bytes),
-            memory_bytes_max: group.map_or(0, |group| group.memory_limit.own),
+            memory_bytes_max: group.map_or(0, Group::own_memory_limit),
             log_memory_bytes: node.map_or(0, |node| node.log_bytes() as u64),
             log_disk_bytes: group.map_or(0, Group::log_disk_bytes),
             log_start: node.map_or(0, |node| node.start().index.0),

@@ -10,6 +10,7 @@ use anyhow::{Context as _, anyhow};
 use quorate_basis::address::Address;
 use quorate_basis::file_disk::{FileDisk, files_left};
 use quorate_basis::wording::{Bytes, servers, utc};
+use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_storage::identity;
 
 use crate::config::ServeConfig;
@@ -56,7 +57,9 @@ fn passwords(config: &ServeConfig) -> anyhow::Result<String> {
 }
 
 fn memory(config: &ServeConfig) -> anyhow::Result<String> {
-    let (most, (room, available)) = (config.memory_max(), ServeConfig::memory_room());
+    let most =
+        config.memory_limit_among(config.groups_here(), config.memory_raise_of_machine()).at(LEVEL_MAX);
+    let (room, available) = ServeConfig::memory_room();
     if available == 0 {
         return Ok("the size of the memory is unknown".to_owned());
     }

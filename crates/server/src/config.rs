@@ -233,8 +233,8 @@ pub struct ServeConfig {
     )]
     proxy_threads: Option<usize>,
     /// Maximum memory for keys, values and sessions, such as 8GiB. At this limit, --memory-policy decides
-    /// what happens. 0: no limit [default: half of this machine's memory, divided by the number of groups on
-    /// the machine, or by --groups if --group is set]
+    /// what happens. 0: no limit [default: two thirds of this machine's memory, but half if it has less than
+    /// 2GiB or a small disk; divided by the number of groups on the machine, or by --groups if --group is set]
     #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_MAX", value_parser = parse_bytes)]
     memory_max: Option<u64>,
     /// Behaviour when the data reaches --memory-max: commands that may add data fail with OOM (noeviction),
@@ -482,11 +482,6 @@ impl ServeConfig {
         memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(self.groups.max(self.groups_here())))
     }
 
-    /// Bytes of memory for keys, values and sessions; 0 = no limit.
-    pub(crate) fn memory_max(&self) -> u64 {
-        self.memory_max_among(self.groups_here())
-    }
-
     /// Bytes of memory for all client connections; 0 = no limit.
     pub(crate) fn client_memory_max(&self) -> u64 {
         self.client_memory_max.unwrap_or(self.defaults().clients)
@@ -505,7 +500,7 @@ impl ServeConfig {
         self.log_max.unwrap_or(if is_below_tail { LOG_BYTES_MAX } else { self.defaults().log })
     }
 
-    /// The highest [`Self::memory_max`] that fits this machine, and the memory of the machine; 0 if that is
+    /// The highest `--memory-max` that fits this machine, and the memory of the machine; 0 if that is
     /// unknown. Besides the data, a server needs memory for the latest part of the log: up to an eighth of
     /// the data.
     pub(crate) fn memory_room() -> (u64, u64) {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use quorate_keyspace::Placement;
+use quorate_replica::replica::OwnLimit;
 use quorate_replica::{EvictionPolicy, Status};
 
 use crate::clients::ClientSide;
@@ -45,6 +46,12 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    /// The bytes of `--memory-max` at the current format level; 0 = no limit.
+    pub(crate) fn memory_bytes_max(&self) -> u64 {
+        let level = self.replica.get().as_ref().and_then(quorate_replica::Replica::level);
+        self.settings.memory_limit.get().at(level.unwrap_or(0))
+    }
+
     /// The placement of this group after its latest split. Until the server has a state, that of the
     /// settings.
     pub(crate) fn placement(&self) -> Placement {
@@ -119,8 +126,10 @@ pub(crate) struct Process {
 /// The settings that `CONFIG SET` can change until the server restarts.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// `--memory-max` in bytes; 0 = no limit.
-    pub(crate) memory_bytes_max: Cell<u64>,
+    /// `--memory-max`.
+    pub(crate) memory_limit: Cell<OwnLimit>,
+    /// [`ServeConfig::memory_raise_of_machine`] at the start. Later, a limit that falls would evict keys.
+    pub(crate) memory_raise_of_machine: u64,
     /// `--memory-policy`.
     pub(crate) policy: Cell<EvictionPolicy>,
     /// Settings of Redis that have no effect here.
@@ -129,8 +138,10 @@ pub(crate) struct Settings {
 
 impl Settings {
     fn new(config: &ServeConfig) -> Self {
+        let memory_raise_of_machine = config.memory_raise_of_machine();
         Self {
-            memory_bytes_max: Cell::new(config.memory_max()),
+            memory_limit: Cell::new(config.memory_limit_among(config.groups_here(), memory_raise_of_machine)),
+            memory_raise_of_machine,
             policy: Cell::new(config.memory_policy),
             encodings: RefCell::default(),
         }

@@ -233,7 +233,7 @@ fn check_directory(supervisor: &Supervisor, group: u8) -> Result<(), Reply> {
 /// What this machine holds besides the group `asked`.
 fn holdings(supervisor: &Supervisor, asked: u8) -> Result<Holdings, Reply> {
     let state = supervisor.state();
-    let room = supervisor.own.settings.room;
+    let room = supervisor.room();
     let mut holdings = Holdings { is_leaving: state.is_leaving, room, ..Holdings::default() };
     for (group, slot) in supervisor.slots.iter().filter(|(group, _)| **group != asked) {
         let slot = slot.borrow();

@@ -7,6 +7,8 @@ use std::rc::Rc;
 
 use quorate::{MachineTls, ServeConfig};
 use quorate_basis::address::Address;
+use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_SERVED_MIN};
+use quorate_layout::holding::Room;
 use quorate_layout::map::Map;
 use quorate_layout::{GROUPS_MAX, MACHINES_MAX};
 use tokio::sync::{Mutex, Notify};
@@ -89,6 +91,13 @@ impl Supervisor {
             store,
             own,
         })
+    }
+
+    /// The memory for the data of this machine. A server that is not founded or loaded yet has no say.
+    pub(crate) fn room(&self) -> Room {
+        let levels = self.slots.values().filter_map(|slot| Some(slot.borrow().report()?.level));
+        let level = levels.filter(|level| *level >= LEVEL_SERVED_MIN).min().unwrap_or(LEVEL_MAX);
+        self.own.settings.room_at(level)
     }
 
     pub(crate) fn is_sharded(&self) -> bool {
@@ -178,7 +187,7 @@ impl Supervisor {
             has_whole_database_0: settings.sharding.has_whole_database_0(),
             in_settings: settings.machines.clone(),
             uptime_s: self.started.elapsed().as_secs(),
-            room: settings.room,
+            room: self.room(),
             zone: settings.zone.clone(),
             is_preferred_leader: settings.is_preferred_leader,
             is_leaving: state.is_leaving,

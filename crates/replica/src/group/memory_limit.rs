@@ -15,6 +15,8 @@ use quorate_raft::{NodeId, Term};
 
 use super::Group;
 use crate::EvictionPolicy;
+use crate::config::Config;
+use crate::event::OwnLimit;
 
 /// The fraction of a server's free memory that the data may take until the server's next report. The fraction
 /// is below 1, because data may need more memory than is accounted.
@@ -59,7 +61,7 @@ impl Ceiling {
 #[derive(Debug)]
 pub(crate) struct MemoryLimit {
     /// `--memory-max` of this server.
-    pub(crate) own: u64,
+    own: OwnLimit,
     /// The limit in the latest applied entry.
     pub(super) in_log: Option<u64>,
     /// What this leader writes into entries.
@@ -70,17 +72,17 @@ pub(crate) struct MemoryLimit {
     /// server leads.
     set_in: Option<Term>,
     /// `--memory-max` of the other voters, as far as they have reported it.
-    pub(crate) others: BTreeMap<NodeId, u64>,
+    pub(crate) others: BTreeMap<NodeId, OwnLimit>,
     /// The ceiling of each member, including this server.
     ceilings: BTreeMap<NodeId, Ceiling>,
 }
 
 impl MemoryLimit {
-    pub(super) fn new(own: u64) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         Self {
-            own,
+            own: OwnLimit { bytes: config.memory_bytes_max, raise_bytes: config.memory_raise_bytes },
             in_log: None,
-            current: own,
+            current: config.memory_bytes_max,
             hard: None,
             set_in: None,
             others: BTreeMap::new(),
@@ -113,6 +115,15 @@ fn keeps_ceiling(left_bytes: u64) -> bool {
 }
 
 impl Group {
+    /// The limit that this server wants at the current format level.
+    pub(crate) fn own_memory_limit(&self) -> u64 {
+        self.memory_limit.own.at(self.machine.level())
+    }
+
+    fn reported_limit(&self, node: NodeId) -> Option<u64> {
+        self.memory_limit.others.get(&node).map(|limit| limit.at(self.machine.level()))
+    }
+
     /// Why the cluster refuses writes that add data, if memory is the reason.
     pub(crate) fn memory_shortage(&self) -> Option<String> {
         let limit = self.memory_limit.in_log.filter(|limit| *limit > 0)?;
@@ -210,11 +221,11 @@ impl Group {
     }
 
     /// Applies new settings for the memory limit and the eviction policy.
-    pub(crate) fn limit_memory(&mut self, bytes_max: u64, policy: EvictionPolicy) {
-        if bytes_max != self.memory_limit.own {
+    pub(crate) fn limit_memory(&mut self, limit: OwnLimit, policy: EvictionPolicy) {
+        if limit != self.memory_limit.own {
             self.memory_limit.set_in = Some(self.node.term());
         }
-        (self.memory_limit.own, self.eviction.policy) = (bytes_max, policy);
+        (self.memory_limit.own, self.eviction.policy) = (limit, policy);
         self.choose_memory_limit();
     }
 
@@ -240,27 +251,32 @@ impl Group {
 
     fn configured_limit(&self) -> u64 {
         let is_set = self.memory_limit.set_in == Some(self.node.term());
-        if is_set { self.memory_limit.own } else { self.limit_of_majority() }
+        if is_set { self.own_memory_limit() } else { self.limit_of_majority() }
     }
 
     /// The limit that holds whatever the servers report that have not reported yet. `None` if those servers
     /// are a majority.
     fn assured_limit(&self) -> Option<u64> {
-        let MemoryLimit { own, set_in, ref others, .. } = self.memory_limit;
-        let limit_of = |node| if node == self.node.id() { Some(own) } else { others.get(&node).copied() };
+        let own = self.own_memory_limit();
+        let limit_of = |node| if node == self.node.id() { Some(own) } else { self.reported_limit(node) };
         let of_majority = self.node.membership().reached(|node| limit_of(node).map(shifted));
-        if set_in == Some(self.node.term()) { Some(own) } else { of_majority.map(|it| it.wrapping_add(1)) }
+        if self.memory_limit.set_in == Some(self.node.term()) {
+            Some(own)
+        } else {
+            of_majority.map(|it| it.wrapping_add(1))
+        }
     }
 
     /// The highest limit that a majority of the servers has. An unknown limit is assumed to be at least the
     /// limit in the log.
     fn limit_of_majority(&self) -> u64 {
-        let MemoryLimit { own, in_log, ref others, .. } = self.memory_limit;
+        let own = self.own_memory_limit();
         sabotage!(limit_of_majority(own));
-        let unknown = in_log.map_or(shifted(own), |in_log| shifted(in_log).max(shifted(own)));
-        let limit_of = |node: NodeId| match others.get(&node) {
+        let unknown =
+            self.memory_limit.in_log.map_or(shifted(own), |in_log| shifted(in_log).max(shifted(own)));
+        let limit_of = |node: NodeId| match self.reported_limit(node) {
             _ if node == self.node.id() => shifted(own),
-            Some(limit) => shifted(*limit),
+            Some(limit) => shifted(limit),
             None => unknown,
         };
         self.node.membership().reached(limit_of).wrapping_add(1)

@@ -136,7 +136,7 @@ impl Member {
         self.group.pace_for(&report);
         self.group.note_memory_left(report.node, report.memory_left_bytes);
         if self.group.node().voters().contains(&report.node) {
-            self.group.memory_limit.others.insert(report.node, report.memory_bytes_max);
+            self.group.memory_limit.others.insert(report.node, report.memory_limit);
             self.succession.reports.insert(report.node, (report, self.group.uptime_ms));
         }
     }

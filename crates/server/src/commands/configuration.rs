@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use quorate_frontend::Input;
 use quorate_keyspace::commands::memory_size;
 use quorate_keyspace::{Events, matches};
+use quorate_replica::replica::OwnLimit;
 use quorate_replica::{Event, EvictionPolicy};
 
 use super::{Call, CommandError, Outcome};
@@ -48,7 +49,7 @@ fn settings(call: &Call<'_>) -> Vec<(String, String)> {
         ("databases", &quorate_keyspace::DATABASES.to_string()),
         ("dir", &config.data.display().to_string()),
         ("maxclients", &config.max_connections.to_string()),
-        ("maxmemory", &changeable.memory_bytes_max.get().to_string()),
+        ("maxmemory", &call.server.memory_bytes_max().to_string()),
         ("maxmemory-clients", &config.client_memory_max().to_string()),
         ("maxmemory-policy", changeable.policy.get().name()),
         ("notify-keyspace-events", &call.server.clients.states().events().to_string()),
@@ -172,7 +173,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let (settings, slow) = (&call.server.settings, &call.server.figures.slow_commands);
     for change in changes {
         match change {
-            Change::MemoryMax(bytes) => settings.memory_bytes_max.set(bytes),
+            Change::MemoryMax(bytes) => settings.memory_limit.set(OwnLimit::fixed(bytes)),
             Change::Policy(policy) => settings.policy.set(policy),
             Change::KeyEvents(events) => call.server.clients.note(Input::KeyEvents(events)),
             Change::Encoding(name, value) => {
@@ -182,8 +183,8 @@ pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             Change::SlowCommandsMax(count) => slow.count_max.set(count.min(SLOW_COMMANDS_MAX)),
         }
     }
-    let (bytes_max, policy) = (settings.memory_bytes_max.get(), settings.policy.get());
-    call.server.inbox.event(Event::LimitMemory { bytes_max, policy });
+    let limit = settings.memory_limit.get();
+    call.server.inbox.event(Event::LimitMemory { limit, policy: settings.policy.get() });
     call.ok()
 }
 

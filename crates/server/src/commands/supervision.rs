@@ -148,11 +148,12 @@ pub(super) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// stays, because the data may have grown to that limit.
 fn share_memory(server: &Server, groups: u8) {
     let before = server.process.groups_here.replace(groups);
-    let is_default = server.settings.memory_bytes_max.get() == server.config.memory_max_among(before);
+    let among = |groups| server.config.memory_limit_among(groups, server.settings.memory_raise_of_machine);
+    let is_default = server.settings.memory_limit.get() == among(before);
     if before != groups && is_default && server.config.shares_memory() {
-        let bytes_max = server.config.memory_max_among(groups);
-        server.settings.memory_bytes_max.set(bytes_max);
-        server.inbox.event(Event::LimitMemory { bytes_max, policy: server.settings.policy.get() });
+        let limit = among(groups);
+        server.settings.memory_limit.set(limit);
+        server.inbox.event(Event::LimitMemory { limit, policy: server.settings.policy.get() });
     }
 }
 
@@ -204,7 +205,7 @@ fn report(server: &Server) -> ServerReport {
             && server.replica.has_caught_up()
             && check_admin(server).is_ok(),
         memory_bytes: status.memory.total(),
-        memory_bytes_max: server.settings.memory_bytes_max.get(),
+        memory_bytes_max: server.memory_bytes_max(),
         commands_per_s: server.figures.counters.commands_per_s.get(),
         latency_p99_us: server.figures.history.latest_p99_us(),
         disk_free_bytes: status.disk.as_ref().map(|disk| disk.free_bytes),

@@ -12,6 +12,7 @@ use quorate_keyspace::Sharding;
 use quorate_layout::MACHINES_MAX;
 use quorate_layout::holding::Room;
 use quorate_raft::NodeId;
+use quorate_replica::replica::OwnLimit;
 use serde::{Deserialize, Serialize};
 
 use super::{JOIN_MAX, ServeConfig, memory, threads};
@@ -93,12 +94,20 @@ pub struct MachineSettings {
     /// The memory of the machine or container, in bytes; 0 if it is unknown.
     pub memory_bytes: u64,
     /// The part of that memory which is for data.
-    pub room: Room,
+    room: Room,
+    /// What `room` gains once an upgrade is finished.
+    room_raise_bytes: u64,
 }
 
 impl MachineSettings {
     /// The highest value of `--proxy-threads`.
     pub const PROXY_THREADS_MAX: usize = 64;
+
+    /// The memory for the data of all groups, if they have this format level.
+    pub fn room_at(&self, level: u16) -> Room {
+        let limit = OwnLimit { bytes: self.room.bytes, raise_bytes: self.room_raise_bytes };
+        Room { bytes: limit.at(level), ..self.room }
+    }
 }
 
 impl ServeConfig {
@@ -157,6 +166,7 @@ impl ServeConfig {
             exit_on_stdin_close: self.exit_on_stdin_close,
             memory_bytes,
             room: Room { bytes, is_shared },
+            room_raise_bytes: if is_shared { self.memory_raise_of_machine() } else { 0 },
         }
     }
 
@@ -257,8 +267,11 @@ impl ServeConfig {
         self.assignment.as_ref().map_or(self.groups, |it| it.groups_here.max(1))
     }
 
-    /// The memory limit for the data of this server, if this number of groups shares the machine.
-    pub(crate) fn memory_max_among(&self, groups: u8) -> u64 {
-        self.memory_max.unwrap_or(memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(groups)).data)
+    /// The memory limit for the data of this server, if this number of groups shares the machine and its
+    /// [`Self::memory_raise_of_machine`].
+    pub(crate) fn memory_limit_among(&self, groups: u8, raise_bytes: u64) -> OwnLimit {
+        let bytes = memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(groups)).data;
+        let default = OwnLimit { bytes, raise_bytes: raise_bytes / u64::from(groups) };
+        self.memory_max.map_or(default, OwnLimit::fixed)
     }
 }

@@ -66,7 +66,7 @@ pub(super) struct OldVersions {
 impl OldVersions {
     /// `None` if this server does not watch the memory of its machine.
     pub(super) fn begin(server: &Server, snapshot_bytes: u64) -> Option<Self> {
-        let memory = (server.settings.memory_bytes_max.get() != 0).then(SystemMemory::read)?;
+        let memory = (server.memory_bytes_max() != 0).then(SystemMemory::read)?;
         // The servers of the other groups on this machine may write their snapshots at the same time.
         let groups = u64::from(server.process.groups_here.get());
         let left_bytes = memory.left_bytes()? / groups;

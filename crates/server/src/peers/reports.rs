@@ -12,7 +12,7 @@ use quorate_basis::database_figures::DatabaseFigures;
 use quorate_basis::top::Top;
 use quorate_raft::{Index, NodeId};
 use quorate_replica::Status;
-use quorate_replica::replica::PeerReport;
+use quorate_replica::replica::{OwnLimit, PeerReport};
 use quorate_replica::wire::{PeerEnvelope, PeerMessage, SERVER_REPORT_BYTES_MAX, ServiceMessage};
 use quorate_storage::ClusterId;
 use serde::{Deserialize, Serialize};
@@ -53,6 +53,8 @@ pub(crate) struct Report {
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_bytes_max: u64,
+    /// The two fields of [`OwnLimit`], from which `memory_bytes_max` follows.
+    pub(crate) memory_limit_parts: Option<(u64, u64)>,
     /// `memory_bytes_max` is a share of the machine's memory, which a supervisor adjusts.
     pub(crate) shares_memory: bool,
     /// Bytes by which the server's process can grow, if the server knows that.
@@ -97,6 +99,13 @@ pub(crate) struct Report {
     /// Set only on the way between servers. It names keys, which `SERVERS` must not show.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) top: Option<Top>,
+}
+
+impl Report {
+    pub(crate) fn memory_limit(&self) -> OwnLimit {
+        let (bytes, raise_bytes) = self.memory_limit_parts.unwrap_or((self.memory_bytes_max, 0));
+        OwnLimit { bytes, raise_bytes }
+    }
 }
 
 /// A [`Problem`] as text, because a server of a later version may report a kind that this server does not
@@ -184,7 +193,7 @@ impl Reports {
         }
         let known = report.is_member.then(|| PeerReport {
             node: from,
-            memory_bytes_max: report.memory_bytes_max,
+            memory_limit: report.memory_limit(),
             memory_left_bytes: report.memory_left_bytes,
             has_caught_up: !report.is_replaying,
             is_starting: report.is_starting,

@@ -268,7 +268,7 @@ fn proxy_down(server: &Server) -> Option<Problem> {
 }
 
 /// Reports a member with a different memory limit. Small differences are tolerated, because the default limit
-/// is half of the memory, which differs a little even between similar machines.
+/// follows the memory, which differs a little even between similar machines. It may also follow the disks.
 fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
     // The share of a group depends on the number of groups on each machine, so different limits are normal.
     if server.config.shares_memory() {
@@ -276,14 +276,18 @@ fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
     }
     let own = status.memory_bytes_max;
     let others = server.peers.reports.all();
-    let is_other = |theirs: u64| {
+    let own_base = server.settings.memory_limit.get().bytes;
+    let differ = |own: u64, theirs: u64| {
         let (low, high) = (own.min(theirs), own.max(theirs));
         (low == 0) != (high == 0) || high - low > high / LIMITS_DIFFERENCE_PART
     };
     // A server that waits to be rebuilt has no limit yet.
     let counts = |id: &NodeId| status.members.contains(id) && server.peers.reports.excluded(*id).is_none();
     let (id, heard) = others.iter().find(|(id, Heard { report, .. })| {
-        counts(id) && !report.shares_memory && is_other(report.memory_bytes_max)
+        counts(id)
+            && !report.shares_memory
+            && differ(own, report.memory_bytes_max)
+            && differ(own_base, report.memory_limit().bytes)
     })?;
     let text = format!(
         "--memory-max is {} here and {} on server {}. Give all servers the same limit: the cluster uses that of a majority",

@@ -23,7 +23,7 @@ const RESTING_LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Checks the memory as long as the server runs. The replica must be loaded already.
 pub(crate) async fn run(server: Rc<Server>) {
     loop {
-        let memory = (server.settings.memory_bytes_max.get() != 0).then(SystemMemory::read);
+        let memory = (server.memory_bytes_max() != 0).then(SystemMemory::read);
         // The servers of the other groups on this machine see the same free memory, and may all grow at the
         // same time.
         let left = memory

@@ -24,6 +24,7 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         text: problem.text.chars().take(PROBLEM_CHARS_MAX).collect(),
     };
     let address = |port| server.config.port_address(port).map_or_else(String::new, |it| it.to_string());
+    let limit = server.settings.memory_limit.get();
     Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_s: server.process.started.elapsed().as_secs(),
@@ -38,6 +39,7 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         clients: server.clients.connections.count() as u64,
         memory_bytes: status.memory.total(),
         memory_bytes_max: status.memory_bytes_max,
+        memory_limit_parts: Some((limit.bytes, limit.raise_bytes)),
         shares_memory: server.config.shares_memory(),
         memory_left_bytes: server.process.memory_left.get(),
         disk_free_bytes: disk.map_or(0, |disk| disk.free_bytes),

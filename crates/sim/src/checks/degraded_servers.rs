@@ -2,6 +2,7 @@
 //! restarts. If a majority could serve writes, the cluster must do so soon, through every healthy server.
 
 use quorate_raft::ProgressState;
+use quorate_replica::replica::OwnLimit;
 use quorate_replica::{Event, EvictionPolicy};
 use serde::{Deserialize, Serialize};
 
@@ -217,7 +218,10 @@ impl World {
         (host.slow_until, host.clock.jumps) = (0, false);
         if std::mem::take(&mut host.has_little_memory) {
             host.memory_bytes_max = 0;
-            self.give(ailing, Event::LimitMemory { bytes_max: 0, policy: EvictionPolicy::NoEviction });
+            self.give(
+                ailing,
+                Event::LimitMemory { limit: OwnLimit::fixed(0), policy: EvictionPolicy::NoEviction },
+            );
         }
         self.network.move_away(None);
         let opened = self.network.cut(|_, _| false);

@@ -2,7 +2,7 @@
 //! ([`Flags::old_level`](crate::run::flags::Flags::old_level)).
 
 use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_MIN, LEVEL_SERVED_MIN};
-use quorate_replica::replica::Config;
+use quorate_replica::replica::{Config, OwnLimit};
 use quorate_replica::{Event, EvictionPolicy};
 
 use crate::invariants::{Violation, violation};
@@ -36,7 +36,10 @@ impl World {
         }
         for host in 0..self.hosts.len() {
             self.hosts[host].memory_bytes_max = 0;
-            self.give(host, Event::LimitMemory { bytes_max: 0, policy: EvictionPolicy::NoEviction });
+            self.give(
+                host,
+                Event::LimitMemory { limit: OwnLimit::fixed(0), policy: EvictionPolicy::NoEviction },
+            );
         }
         let is_settled = |world: &Self| {
             let voters = world.invariants.members.committed().1.voters();

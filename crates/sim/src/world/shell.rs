@@ -12,7 +12,9 @@ use quorate_raft::sabotage::correctly;
 use quorate_replica::Machine;
 use quorate_replica::command::Reply;
 use quorate_replica::event::{ChangedKey, Heard};
-use quorate_replica::replica::{Actions, Answer, Event, Notice, PeerReport, Replica, Request, TICK_MS};
+use quorate_replica::replica::{
+    Actions, Answer, Event, Notice, OwnLimit, PeerReport, Replica, Request, TICK_MS,
+};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
 use quorate_replica::transfer::snapshot_worker;
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
@@ -238,7 +240,7 @@ impl World {
         }
         let report = PeerReport {
             node: node_id(host),
-            memory_bytes_max: self.hosts[host].memory_bytes_max,
+            memory_limit: OwnLimit::fixed(self.hosts[host].memory_bytes_max),
             memory_left_bytes,
             has_caught_up,
             is_starting,

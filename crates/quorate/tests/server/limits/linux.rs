@@ -55,6 +55,29 @@ fn the_data_stops_growing_while_other_programs_have_filled_the_machine_needs_pre
 }
 
 #[test]
+fn the_default_limit_follows_the_memory_and_the_disk_needs_preloading() {
+    // No disk has room for the data beside three logs of the second size.
+    for (total_mib, log_max, limit_mib) in
+        [(2_048, "1MiB", 1_365), (2_048, "100000GiB", 1_024), (2_040, "1MiB", 1_020)]
+    {
+        let directory = TempDir::new().unwrap();
+        let meminfo = directory.path().join("meminfo");
+        leave_available_of(&meminfo, total_mib, total_mib);
+        let plan = Plan::alone(&directory.path().join("data")).with_flags(&["--log-max", log_max]);
+        let server = plan.start_with(Preload::SmallMachine(&meminfo));
+        server.serving_at_newest_level();
+        assert_eq!(server.number("maxmemory"), limit_mib << 20, "{total_mib} MiB, --log-max {log_max}");
+        let mut client = server.client();
+        let setting = Frame::Array(vec![bulk("maxmemory"), bulk(&(limit_mib << 20).to_string())]);
+        assert_eq!(client.call(&words("CONFIG GET maxmemory")), setting);
+        client.call_all(&["CONFIG SET maxmemory-policy allkeys-lru", "SET k v"]);
+        assert_eq!(server.number("maxmemory"), limit_mib << 20);
+        client.call_all(&["CONFIG SET maxmemory 1gb", "SET k v"]);
+        assert_eq!(server.number("maxmemory"), 1 << 30);
+    }
+}
+
+#[test]
 fn workers_that_never_confirm_cannot_fill_a_server_needs_preloading() {
     let directory = TempDir::new().unwrap();
     let plan = Plan::alone(&directory.path().join("data"));

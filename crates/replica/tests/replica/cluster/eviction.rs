@@ -1,5 +1,6 @@
 //! Which keys a cache loses.
 
+use quorate_replica::replica::OwnLimit;
 use std::ops::Range;
 
 use super::*;
@@ -99,7 +100,13 @@ fn overwriting_evicts_only_what_the_values_grow() {
         cache.each(2_000..4_000, &["hset", "#", "field", &value]);
         if is_of_group {
             let bytes_max = cache.0.status(id(1)).memory.total() + 20_000;
-            cache.0.step(id(1), Event::LimitMemory { bytes_max, policy: "allkeys-lru".parse().unwrap() });
+            cache.0.step(
+                id(1),
+                Event::LimitMemory {
+                    limit: OwnLimit::fixed(bytes_max),
+                    policy: "allkeys-lru".parse().unwrap(),
+                },
+            );
         }
         cache.limit("allkeys-lru", if is_of_group { 0 } else { 100 });
         cache.each(0..2_000, &["set", "#", &value]);

@@ -3,7 +3,7 @@
 
 use quorate_keyspace::{CommandError, Transaction};
 use quorate_replica::EvictionPolicy;
-use quorate_replica::replica::PeerReport;
+use quorate_replica::replica::{OwnLimit, PeerReport};
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn limited() -> Cluster {
 }
 
 /// The memory limit that a reply mentions.
-fn limit_in(reply: &Reply) -> Option<u64> {
+pub(super) fn limit_in(reply: &Reply) -> Option<u64> {
     let Reply::Data(Data::Error(CommandError::OutOfMemory { limit, .. })) = reply else { return None };
     Some(*limit)
 }
@@ -105,7 +105,7 @@ fn writes_that_exceed_the_limit_of_a_full_server_do_not_raise_it() {
     for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileLru, EvictionPolicy::AllKeysLru] {
         let mut cluster = founded(3);
         let leader = cluster.leader();
-        cluster.step(leader, Event::LimitMemory { bytes_max: 0, policy });
+        cluster.step(leader, Event::LimitMemory { limit: OwnLimit::fixed(0), policy });
         (0..200).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), "")), Reply::OK));
         let used = |cluster: &Cluster| cluster.status(leader).memory.total();
         let before = used(&cluster);

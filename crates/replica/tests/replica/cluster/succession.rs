@@ -1,6 +1,6 @@
 //! A leader that stops chooses the fittest server, and a leader outside of the preferred zone hands over.
 
-use quorate_replica::replica::PeerReport;
+use quorate_replica::replica::{OwnLimit, PeerReport};
 
 use super::*;
 
@@ -8,7 +8,7 @@ use super::*;
 pub(super) fn healthy(node: NodeId) -> PeerReport {
     PeerReport {
         node,
-        memory_bytes_max: 0,
+        memory_limit: OwnLimit::fixed(0),
         memory_left_bytes: None,
         has_caught_up: true,
         has_slow_disk: false,

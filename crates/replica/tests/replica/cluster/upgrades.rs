@@ -5,7 +5,7 @@ use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_SERVED_MIN};
 use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_replica::EvictionPolicy;
 use quorate_replica::cluster::members::{ChangeStage, MembersAsk, MembersCall, MembersReply, Neighbour};
-use quorate_replica::replica::PeerReport;
+use quorate_replica::replica::{OwnLimit, PeerReport};
 
 use super::*;
 
@@ -56,7 +56,8 @@ impl Fleet {
     /// Each server tells the others its memory limit.
     fn report(&mut self, memory_bytes_max: u64) {
         for node in nodes() {
-            let report = PeerReport { memory_bytes_max, ..succession::healthy(node) };
+            let report =
+                PeerReport { memory_limit: OwnLimit::fixed(memory_bytes_max), ..succession::healthy(node) };
             others_than(node)
                 .into_iter()
                 .for_each(|to| self.cluster.step(to, Event::Reported(report.clone())));
@@ -218,9 +219,10 @@ fn an_old_level_is_raised_when_the_operator_has_raised_the_memory_limit() {
     fleet.refuses("give all servers --memory-max 2MiB or more");
     let leader = fleet.cluster.leader();
     fleet.cluster.step(leader, Event::MemoryLeft(Some(100_000)));
-    fleet
-        .cluster
-        .step(leader, Event::LimitMemory { bytes_max: 2 * LIMIT, policy: EvictionPolicy::AllKeysRandom });
+    fleet.cluster.step(
+        leader,
+        Event::LimitMemory { limit: OwnLimit::fixed(2 * LIMIT), policy: EvictionPolicy::AllKeysRandom },
+    );
     fleet.refuses(&format!("server {} has nearly no memory left", leader.get()));
     fleet.cluster.step(leader, Event::MemoryLeft(Some(LIMIT)));
     fleet.cluster.run(100);
@@ -269,4 +271,26 @@ fn the_level_stays_if_building_an_index_again_could_evict_keys() {
     assert_eq!(fleet.cluster.call(id(1), operation_in(0, &["ft.dropindex", "titles"])), Reply::OK);
     fleet.cluster.run(100);
     assert_eq!((fleet.levels(), fleet.keys()), (vec![Some(LEVEL_SERVED_MIN); 3], Reply::integer(195)));
+}
+
+/// A server that has just started cannot know the format level, so its report must not depend on it.
+#[test]
+fn a_default_limit_rises_when_the_upgrade_is_finished_as_far_as_a_majority_allows() {
+    const RAISING: Binary = |config| (config.memory_bytes_max, config.memory_raise_bytes) = (1_000, 300);
+    let mut fleet = Fleet::found(PREVIOUS);
+    fleet.install_at_once(RAISING);
+    let leader = fleet.cluster.leader();
+    for (node, raise_bytes) in others_than(leader).into_iter().zip([100, 200]) {
+        let memory_limit = OwnLimit { bytes: 1_000, raise_bytes };
+        fleet.cluster.step(leader, Event::Reported(PeerReport { memory_limit, ..succession::healthy(node) }));
+    }
+    assert_eq!(fleet.cluster.call(leader, put("k", &"x".repeat(2_000))), Reply::OK);
+    let limits = |fleet: &mut Fleet| {
+        let reply = fleet.cluster.call(leader, put("l", ""));
+        (limits::limit_in(&reply), fleet.cluster.status(leader).memory_bytes_max)
+    };
+    assert_eq!(limits(&mut fleet), (Some(1_000), 1_000));
+    fleet.finish();
+    fleet.cluster.run(100);
+    assert_eq!(limits(&mut fleet), (Some(1_200), 1_300));
 }

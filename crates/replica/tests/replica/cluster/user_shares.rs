@@ -2,6 +2,7 @@
 
 use quorate_keyspace::ErrorText;
 use quorate_keyspace::levels::LEVEL_OF_USER_SHARES;
+use quorate_replica::replica::OwnLimit;
 
 use super::*;
 
@@ -9,7 +10,10 @@ use super::*;
 fn store_large_replies(cluster: &mut Cluster, limit: &str) -> Vec<SessionId> {
     let leader = cluster.leader();
     let large = "v".repeat(100_000);
-    cluster.step(leader, Event::LimitMemory { bytes_max: 6 << 20, policy: "noeviction".parse().unwrap() });
+    cluster.step(
+        leader,
+        Event::LimitMemory { limit: OwnLimit::fixed(6 << 20), policy: "noeviction".parse().unwrap() },
+    );
     assert_eq!(
         cluster.call(leader, operation_in(1, &["database", "setlimits", "1", "maxmemory", limit])),
         Reply::OK
