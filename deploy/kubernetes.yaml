@@ -143,7 +143,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # The data may use half of this memory, and clients an eighth.
+          # The data may use up to two thirds of this memory, as far as the volume holds it, and clients an eighth.
           resources:
             requests: { cpu: 500m, memory: 4Gi }
             limits: { memory: 4Gi }

@@ -21,13 +21,14 @@ database0: ""
 # auto: a new cluster gets 3, and a running cluster keeps its number, also at its first split.
 copies: auto
 
-# For each machine. The data may use half of the memory. A proxy gets one thread for every three cores of `cpu`, unless
-# settings.proxy-threads is set.
+# For each machine. The data may use two thirds of the memory, or half below 2Gi. A proxy gets one thread for every three
+# cores of `cpu`, unless settings.proxy-threads is set.
 memory: 4Gi
 cpu: 500m
-# For each machine. Plan three times the data. The guide says how to change the size later.
+# For each machine. Plan three times the data, plus 3Gi. The guide says how to change the size later.
 disk:
-  size: 10Gi
+  # auto: a new cluster gets 12Gi, and a running cluster keeps its size.
+  size: auto
   # Empty: the default class.
   storageClass: ""
 

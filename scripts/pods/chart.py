@@ -67,7 +67,7 @@ def define_foreign_kinds(cluster: Cluster, kinds: dict[str, str]) -> None:
 
 def check_restore_values() -> None:
     """The flag is passed only on request. It does not change the name under which a cluster has recorded a restore."""
-    values = "--set=restore.from=old,archive.existingClaim=archives,disk.size=10240Mi"
+    values = "--set=restore.from=old,archive.existingClaim=archives,disk.size=12288Mi"
     for more, has_flag in (([], False), (["--set=restore.oldMachinesAreOff=true"], True)):
         objects = run(*shlex.split(UPGRADE), "--dry-run=server", values, *more)
         require(("- --old-machines-are-off" in objects) == has_flag, f"with {more}, the restore has the wrong flags")

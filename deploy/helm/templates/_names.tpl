@@ -60,6 +60,15 @@ Empty: the commands keep the number that the cluster has, which a template canno
 {{- max $count 0 -}}
 {{- end -}}
 
+{{/* The size of a machine's volume. Kubernetes cannot change it in a StatefulSet. */}}
+{{- define "quorate.diskSize" -}}
+{{- $size := "12Gi" -}}
+{{- range lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) | dig "spec" "volumeClaimTemplates" list -}}
+{{- $size = .spec.resources.requests.storage -}}
+{{- end -}}
+{{- eq .Values.disk.size "auto" | ternary $size .Values.disk.size -}}
+{{- end -}}
+
 {{/* The value that provides the certificates: chart, existingSecret or cert-manager. */}}
 {{- define "quorate.certificates" -}}
 {{- if .Values.tls.certManager.issuer -}}cert-manager

@@ -175,5 +175,5 @@ resources:
   ephemeral:
     volumeClaimTemplate:
       spec:
-        {{- include "quorate.claim" (list . (.Values.archive.scratch | default .Values.disk.size)) | nindent 8 }}
+        {{- include "quorate.claim" (list . (.Values.archive.scratch | default (include "quorate.diskSize" .))) | nindent 8 }}
 {{- end -}}

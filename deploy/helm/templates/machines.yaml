@@ -28,7 +28,7 @@ spec:
         {{- mergeOverwrite (include "quorate.podAnnotations" . | fromYaml) .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
-      # More than stop-delay and the time in which the servers hand over their leadership.
+      # More than stop-delay and the time in which the servers hand over their leadership and write a snapshot.
       terminationGracePeriodSeconds: 60
       {{- $machines := dict "matchLabels" (include "quorate.machineSelector" . | fromYaml) }}
       {{- $onSameNode := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $machines }}
@@ -106,7 +106,7 @@ spec:
     - metadata:
         name: data
       spec:
-        {{- include "quorate.claim" (list . .Values.disk.size) | nindent 8 }}
+        {{- include "quorate.claim" (list . (include "quorate.diskSize" .)) | nindent 8 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

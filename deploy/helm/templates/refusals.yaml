@@ -97,7 +97,7 @@
 
 {{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "volumeClaimTemplates" list -}}
 {{- $size := .spec.resources.requests.storage -}}
-{{- if ne (include "quorate.mebibytes" $size) (include "quorate.mebibytes" $.Values.disk.size) -}}
+{{- if ne (include "quorate.mebibytes" $size) (include "quorate.diskSize" $ | include "quorate.mebibytes") -}}
 {{- fail (printf "disk.size is %s, but the StatefulSet has %s, and Kubernetes cannot change that. To enlarge the disks, first enlarge the claims, and run `kubectl --namespace %s delete statefulset %s --cascade=orphan`, which leaves the pods running (docs/guides/kubernetes.md, Larger disks)." $.Values.disk.size $size $.Release.Namespace $name) -}}
 {{- end -}}
 {{- end -}}
