@@ -93,6 +93,9 @@ pub enum Event {
     /// Whether this server must stop applying the log, because the old versions that its snapshot keeps have
     /// used up their memory. The pause ends with that snapshot at the latest.
     PauseApplying(bool),
+    /// The bytes in a second at which this server can send snapshots without delaying its clients. Arrives
+    /// several times per second during a transfer.
+    SpareSpeed(u64),
     /// The result of one of the [`Actions::snapshot_jobs`].
     Snapshot(SnapshotNews),
     /// The result of one of the [`Actions::long_reads`].

@@ -21,6 +21,7 @@ use crate::long_read::FinishedRead;
 use crate::machine::Machine;
 use crate::member::Member;
 use crate::status::{LogDamage, Status};
+use crate::transfer::LastSnapshot;
 use crate::transfer::SnapshotNews;
 use crate::transfer::backup::BackupNews;
 use joining::Joining;
@@ -252,6 +253,9 @@ impl Replica {
                 Event::PauseApplying(is_paused) => {
                     self.with_member(|member, out| member.group.pause_applying(is_paused, out));
                 }
+                Event::SpareSpeed(speed) => {
+                    self.with_member(|member, _| member.group.transfers.set_spare_speed(speed));
+                }
                 Event::TakeSnapshot => self.with_member(|member, _| member.group.transfers.ask()),
                 Event::Snapshot(
                     SnapshotNews::Backup(BackupNews::Read { to, .. })
@@ -357,6 +361,17 @@ impl Replica {
     /// The state machine, if this server is a member.
     pub fn machine(&self) -> Option<&Machine> {
         self.group().map(|group| &group.machine)
+    }
+
+    /// Whether this server is sending a snapshot to another server.
+    pub fn is_sending_snapshot(&self) -> bool {
+        self.group().is_some_and(|group| group.transfers.is_sending(group.uptime_ms))
+    }
+
+    /// The snapshot that a stopped server should write, because it makes the next start faster. The replica
+    /// must not be stepped afterwards.
+    pub fn last_snapshot(&self) -> Option<LastSnapshot> {
+        self.group()?.last_snapshot()
     }
 
     /// Whether this server's state has all changes to users that were acknowledged before the server started.

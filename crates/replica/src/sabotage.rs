@@ -10,9 +10,7 @@ use quorate_keyspace::{Command, Context};
 use quorate_raft::sabotage::{correctly, is_on};
 use quorate_raft::{Entry, Index, Input, Load, Membership, Node, NodeId, Position, ReadToken};
 use quorate_storage::known_boots::Verdict;
-use quorate_storage::{
-    ClusterId, DiskError, Founder, Identity, Incarnation, SnapshotError, Wal, WriteError, WritePlace,
-};
+use quorate_storage::{ClusterId, DiskError, Founder, Identity, Incarnation, Wal, WriteError, WritePlace};
 
 use crate::cluster::checks::{Checks, Report};
 use crate::cluster::founding::Founding;
@@ -32,7 +30,7 @@ use crate::member::succession::Advantage;
 use crate::replica::Replica;
 use crate::replica::stale_peers::{PeerBoots, Screening};
 use crate::transfer::backup::Backups;
-use crate::transfer::snapshot_worker::Worked;
+use crate::transfer::snapshot_worker::{RestoreError, Worked};
 use crate::wire::{HeldAnswer, PeerEnvelope, ServiceMessage};
 
 mod admission;
@@ -255,8 +253,13 @@ pub(crate) fn restart_for_snapshot(has_room: bool) -> Option<Result<Worked, Disk
 }
 
 /// Claims that the whole snapshot is verified, without reading it.
-pub(crate) fn verify_block() -> Option<Result<bool, SnapshotError>> {
-    is_on("rotten-snapshot-served").then_some(Ok(false))
+pub(crate) fn is_verified() -> Option<bool> {
+    is_on("rotten-snapshot-served").then_some(true)
+}
+
+/// A snapshot counts as loaded although its last blocks are not.
+pub(crate) fn load_rest() -> Option<Result<(), RestoreError>> {
+    is_on("last-blocks-not-loaded").then_some(Ok(()))
 }
 
 /// Scrubbing finds a damaged snapshot, and leaves it on the disk.

@@ -79,6 +79,15 @@ pub struct SnapshotStatus {
     pub failure: String,
 }
 
+/// The snapshot that a server writes before its process ends.
+#[derive(Debug)]
+pub struct LastSnapshot {
+    /// `None` if the snapshot is being written already.
+    pub job: Option<SnapshotJob>,
+    /// The expected size of the file.
+    pub bytes: u64,
+}
+
 /// A snapshot that this server is receiving.
 #[derive(Debug)]
 struct Fetching {
@@ -203,6 +212,11 @@ impl Transfers {
         self.log.bytes
     }
 
+    /// The work of applying those entries again.
+    pub(crate) fn uncovered_work(&self) -> u64 {
+        self.log.work
+    }
+
     /// The index of the snapshot that is being written.
     pub(crate) fn taking(&self) -> Option<Index> {
         self.taking.as_ref().map(|taking| taking.position.index)
@@ -298,6 +312,16 @@ impl Transfers {
         self.ask_for_pieces(now_ms, out);
     }
 
+    /// Sets the speed at which transfers do not delay this server's clients.
+    pub(crate) fn set_spare_speed(&mut self, bytes_per_second: u64) {
+        self.pace.spare_bytes_per_second = bytes_per_second;
+    }
+
+    /// Whether another server has requested a piece in the last moments.
+    pub(crate) fn is_sending(&self, now_ms: u64) -> bool {
+        self.served_ms.is_some_and(|served_ms| now_ms.saturating_sub(served_ms) < GIVE_UP_MS)
+    }
+
     /// Reads the requested pieces as far as the speed limit allows it.
     fn read_pieces(&mut self, out: &mut Outbox) {
         while self.pace.allows_more()
@@ -321,11 +345,14 @@ impl Transfers {
         let Some(fetching) = self.fetching.as_mut().filter(|fetching| fetching.last == last) else { return };
         let Some(pieces) = &mut fetching.pieces else { return };
         let bytes = piece.bytes.len();
+        let total = piece.total;
         if bytes == 0 && pieces.lacks(piece.offset) {
             self.fetching = None;
+            // The part that is loaded would keep its memory.
+            out.actions.snapshot_jobs.push(SnapshotJob::Abandon { last });
         } else if bytes > 0 && bytes <= SNAPSHOT_CHUNK_BYTES_MAX {
             let ready = pieces.arrive(piece, now_ms).into_iter();
-            let store = |(offset, bytes)| SnapshotJob::Store { last, offset, bytes };
+            let store = |(offset, bytes)| SnapshotJob::Store { last, offset, total, bytes };
             out.actions.snapshot_jobs.extend(ready.map(store));
         }
     }

@@ -58,6 +58,7 @@ pub use config::ServeConfig;
 pub use config::machine::{Assignment, MachineSettings};
 pub use http::console;
 pub use http::machine::{ReadinessQuestions, take_over_readiness};
+pub use main_loop::last_snapshot::LAST_SNAPSHOT_WAIT;
 pub use problem::{Kind, degrades};
 pub use replica::running_write::machine_start;
 pub use restart::{exit_on_panic, print_ready_line, replace_process};

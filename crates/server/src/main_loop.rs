@@ -16,9 +16,11 @@
 //! When a server starts, more threads load the snapshot in parallel.
 
 pub(crate) mod disk_thread;
+pub(crate) mod last_snapshot;
 mod old_versions;
 pub(crate) mod read_thread;
 pub(crate) mod replica_loop;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot_thread;
+mod spare_speed;
 mod ticks;

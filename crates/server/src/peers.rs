@@ -164,10 +164,14 @@ impl Peers {
         lines.filter(|line| line.has_queued()).for_each(send);
     }
 
-    /// Sends the last messages of this process directly, because the process could end before the link thread
-    /// sends them.
+    /// Closes all links. Sends their last messages directly, because the process could end before the link
+    /// thread sends them.
     pub(crate) fn finish(&self) {
-        self.state.borrow().links.values().for_each(|link| link.line.flush());
+        let state = self.state.borrow();
+        for link in state.links.values().chain(&state.joins) {
+            link.line.flush();
+            link.close();
+        }
     }
 
     /// A server's address for clients, if it has connected since this process started.

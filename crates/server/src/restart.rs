@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -39,8 +40,20 @@ fn ready_line() -> MutexGuard<'static, ReadyLine> {
     READY_LINE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Restarts the server: replaces this process by the same command (`exec`).
+/// Set when the server has stopped for good.
+static HAS_STOPPED: AtomicBool = AtomicBool::new(false);
+
+/// From now on, the supervisor's thread cannot restart the process.
+pub(crate) fn forbid_restart() {
+    HAS_STOPPED.store(true, Ordering::Relaxed);
+}
+
+/// Restarts the server: replaces this process by the same command (`exec`). If the server has been stopped,
+/// waits for the end of the process instead.
 pub fn replace_process(why: &str) -> ExitCode {
+    while HAS_STOPPED.load(Ordering::Relaxed) {
+        std::thread::park();
+    }
     info!(target: LOG_TARGET, "this server restarts {why}");
     log_output::finish();
     // If a package manager has replaced the binary, its old path ends with " (deleted)". The link in `/proc`

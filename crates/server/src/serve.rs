@@ -29,13 +29,16 @@ use crate::config::machine::Assignment;
 use crate::config::{PortKind, ServeConfig};
 use crate::dispatch::{self, announcements, owner_socket};
 use crate::main_loop::disk_thread::DiskThread;
+use crate::main_loop::last_snapshot::LastWork;
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::replica_loop::{Ended, ReplicaLoop, now, steady_us};
-use crate::main_loop::shutdown::{self, StopRequests};
+use crate::main_loop::shutdown::{self, StopKind, StopRequests};
 use crate::main_loop::snapshot_thread::SnapshotThread;
 use crate::replica::loading::{self, Loaded};
 use crate::replica::running_write::RunningWrite;
-use crate::restart::{EXIT_REFUSED, exit_on_panic, print_ready_line, replace_process, wait_for_restart};
+use crate::restart::{
+    EXIT_REFUSED, exit_on_panic, forbid_restart, print_ready_line, replace_process, wait_for_restart,
+};
 use crate::server::Server;
 use crate::tls::{self, Tls};
 use crate::users::first_user;
@@ -59,22 +62,33 @@ const TURNS_PER_LOOK: u32 = 16;
 /// Exit code: the disk failed.
 const EXIT_DISK_FAILED: u8 = 4;
 
+/// Why a server that has started ends.
+enum Outcome {
+    /// It was told to stop.
+    Stopped(Option<LastWork>),
+    Ended(Ended),
+}
+
 /// Runs the server until it is told to stop, or cannot continue.
 pub fn serve(config: ServeConfig) -> ExitCode {
     exit_on_panic();
     config.log_warnings();
     let notes = config.notes.clone();
     let code = match run(config) {
-        Ok(None) => ExitCode::SUCCESS,
-        Ok(Some(Ended::Halted(reason))) => {
+        Ok(Outcome::Stopped(last_work)) => {
+            last_work.into_iter().for_each(LastWork::run);
+            info!(name: "stopped", "stopped");
+            ExitCode::SUCCESS
+        }
+        Ok(Outcome::Ended(Ended::Halted(reason))) => {
             error!("this server stops: {reason}");
             ExitCode::from(EXIT_REFUSED)
         }
-        Ok(Some(Ended::MustReinitialize)) => replace_process("with its new data folder"),
-        Ok(Some(Ended::LacksRoom)) => replace_process(
+        Ok(Outcome::Ended(Ended::MustReinitialize)) => replace_process("with its new data folder"),
+        Ok(Outcome::Ended(Ended::LacksRoom)) => replace_process(
             "to load a snapshot from another server: it has no memory for the old and the new data together",
         ),
-        Ok(Some(Ended::DiskFailed(reason))) => {
+        Ok(Outcome::Ended(Ended::DiskFailed(reason))) => {
             error!("this server stops because its disk failed: {reason}");
             ExitCode::from(EXIT_DISK_FAILED)
         }
@@ -88,8 +102,8 @@ pub fn serve(config: ServeConfig) -> ExitCode {
     code
 }
 
-/// Returns `None` if the server was told to stop.
-fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
+/// Returns after all sockets are closed.
+fn run(mut config: ServeConfig) -> anyhow::Result<Outcome> {
     if let Err(error) = system_memory::disable_huge_pages() {
         warn!(
             "transparent huge pages cannot be disabled for this process ({error}), so the memory of deleted keys may not return to the \
@@ -122,7 +136,7 @@ fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
 
 /// Runs the server, from opening the ports to the end. Clients can connect from the beginning, and are told
 /// the progress of loading.
-async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
+async fn live(config: ServeConfig) -> anyhow::Result<Outcome> {
     // The signal handlers are installed first, so that a signal after `ready` always finds its handler.
     let mut orders = StopRequests::new(config.exit_on_stdin_close)?;
     if config.exit_on_stdin_close && config.assignment.is_none() {
@@ -146,9 +160,9 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     tokio::task::spawn_local(monitor::run(Rc::clone(&server)));
     let loaded = tokio::select! {
         biased;
-        () = orders.stop() => {
+        _ = orders.stop() => {
             info!("stopped while loading the data folder");
-            return Ok(None);
+            return Ok(Outcome::Stopped(None));
         }
         loaded = loading::load(config, Arc::clone(&server.replica.load_progress)) => {
             loaded.map_err(|error| with_advice(error, config))?
@@ -177,23 +191,29 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     let mut replica_loop = ReplicaLoop::new(&server, &mut disk, &mut snapshots, &mut reads);
     // In a task of its own, the signals are not polled at each iteration of the main loop.
     let stopped = tokio::task::spawn_local(shutdown::when_requested(Rc::clone(&server), orders, accepting));
-    let ended = tokio::select! {
-        ended = replica_loop.run(first) => Some(ended),
+    let kind = tokio::select! {
+        ended = replica_loop.run(first) => Err(ended),
         Err(error) = become_ready(&server) => return Err(error),
-        _ = stopped => None,
+        kind = stopped => Ok(kind.expect("a panic ends the process")),
     };
     server.peers.finish();
-    if ended.is_none() {
-        disk.finish();
-        server.replica.finish_record();
-        info!(name: "stopped", "stopped");
-    }
     // The lock of the data directory is kept until the process has ended, because the snapshot thread may be
     // renaming a file.
     std::mem::forget(lock);
     // The state is not dropped, because the operating system frees the memory of millions of keys faster.
     std::mem::forget(Rc::clone(&server));
-    Ok(ended)
+    Ok(kind.map_or_else(Outcome::Ended, |kind| finish(&server, kind, &mut disk, snapshots)))
+}
+
+/// Makes the log durable after an orderly stop.
+fn finish(server: &Server, kind: StopKind, disk: &mut DiskThread, thread: SnapshotThread) -> Outcome {
+    forbid_restart();
+    disk.finish();
+    server.replica.finish_record();
+    let replica = server.replica.get();
+    let snapshot = replica.as_ref().filter(|_| kind == StopKind::Planned).and_then(Replica::last_snapshot);
+    let written = Arc::clone(&server.replica.snapshot_written);
+    Outcome::Stopped(snapshot.map(|snapshot| LastWork { snapshot, thread, written }))
 }
 
 /// Starts the tasks that need a running replica, and connects to the other servers.

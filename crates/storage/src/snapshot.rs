@@ -23,7 +23,7 @@ use crate::origin::Origin;
 use crate::recovery::snapshot_lost;
 pub use format::{BLOCK_BYTES_MAX, SNAPSHOT_FORMAT, is_possible};
 use format::{Fault, HEADER_BYTES};
-pub use reader::{SnapshotCheck, SnapshotReader};
+pub use reader::{ArrivingSnapshot, SnapshotCheck, SnapshotReader};
 pub use receiver::SnapshotReceiver;
 pub use stream_check::StreamCheck;
 pub use writer::SnapshotWriter;

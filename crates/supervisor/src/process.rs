@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate::Assignment;
+use quorate::{Assignment, LAST_SNAPSHOT_WAIT};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::{Notify, watch};
@@ -76,12 +76,21 @@ impl Process {
         *self.has_ended.borrow()
     }
 
-    /// Tells the child to stop, and waits for its end.
+    /// Tells the child to stop without a last snapshot, and waits for its end.
     pub(crate) async fn stop(&self) {
+        self.stop_by(Signal::INT, STOP_WAIT).await;
+    }
+
+    /// Like [`Self::stop`], but a server may write a snapshot for its next start.
+    pub(crate) async fn stop_for_restart(&self) {
+        self.stop_by(Signal::TERM, STOP_WAIT + LAST_SNAPSHOT_WAIT).await;
+    }
+
+    async fn stop_by(&self, signal: Signal, wait: Duration) {
         let mut has_ended = self.has_ended.clone();
         self.is_stopping.set(true);
-        self.signal(Signal::TERM);
-        if timeout(STOP_WAIT, has_ended.wait_for(|has_ended| *has_ended)).await.is_err() {
+        self.signal(signal);
+        if timeout(wait, has_ended.wait_for(|has_ended| *has_ended)).await.is_err() {
             self.kill();
             // The sender sets the value before it is dropped.
             let _ = has_ended.wait_for(|has_ended| *has_ended).await;

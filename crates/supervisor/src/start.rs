@@ -166,11 +166,11 @@ async fn live(supervisor: &Rc<Supervisor>, stop: Option<StopRequests>) {
     tokio::select! {
         () = look_after(supervisor, true) => {}
         () = async {
-            stop.next().await;
+            let is_planned = stop.next().await;
             supervisor.is_stopping.set(true);
             tokio::select! {
-                () = stop_in_order(supervisor) => {}
-                () = stop.next() => {
+                () = stop_in_order(supervisor, is_planned) => {}
+                _ = stop.next() => {
                     warn!("stopping at once, because of a second signal");
                     children(supervisor).iter().chain(&supervisor.proxy.borrow().process).for_each(|it| it.kill());
                 }
@@ -223,8 +223,9 @@ fn children(supervisor: &Supervisor) -> Vec<Rc<Process>> {
     supervisor.slots.values().filter_map(|slot| slot.borrow().running.as_ref()?.process.clone()).collect()
 }
 
-/// Stops the servers, each of which hands over its leadership, and then the proxy.
-async fn stop_in_order(supervisor: &Supervisor) {
+/// Stops the servers, each of which hands over its leadership, and then the proxy. If the stop is planned,
+/// the servers may write snapshots.
+async fn stop_in_order(supervisor: &Supervisor, is_planned: bool) {
     let delay = supervisor.own.settings.stop_delay;
     if !delay.is_zero() {
         info!("stopping in {delay:?}, so that load balancers can choose other machines");
@@ -232,7 +233,9 @@ async fn stop_in_order(supervisor: &Supervisor) {
     }
     let mut stopping = JoinSet::new();
     for server in children(supervisor) {
-        stopping.spawn_local(async move { server.stop().await });
+        stopping.spawn_local(async move {
+            if is_planned { server.stop_for_restart().await } else { server.stop().await }
+        });
     }
     while !proxy_may_stop(stopping.len()) {
         stopping.join_next().await;
@@ -267,7 +270,8 @@ impl StopRequests {
         })
     }
 
-    async fn next(&mut self) {
+    /// Returns whether the request is SIGTERM.
+    async fn next(&mut self) -> bool {
         let stdin = self.stdin.take();
         let closed = async {
             match stdin {
@@ -276,9 +280,9 @@ impl StopRequests {
             }
         };
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-            () = closed => {}
+            _ = self.terminate.recv() => true,
+            _ = self.interrupt.recv() => false,
+            () = closed => false,
         }
     }
 }

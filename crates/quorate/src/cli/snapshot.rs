@@ -42,7 +42,7 @@ pub(crate) fn snapshot(args: &SnapshotArgs) -> Result<(), Failed> {
 
 /// Returns the index of a snapshot that holds everything that the server had applied when it was asked.
 /// `patience` limits how long the server may make no progress.
-fn take(server: &Address, patience: Duration) -> Result<u64, Failed> {
+pub(super) fn take(server: &Address, patience: Duration) -> Result<u64, Failed> {
     let wait = patience.min(STATUS_WAIT_MAX);
     let unknown = |error: String| Failed::unknown(format!("{error}; the server may still take a snapshot"));
     let before = ask_info(server, wait)?;

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate::Kind;
+use quorate_basis::address::Address;
 use quorate_resp::Frame;
 use serde_json::Value;
 
 use super::groups::of_group;
 use super::members::{Begun, Leader, Member, Report, transfer};
-use super::{Failed, Target, complain, pause, print};
+use super::{Failed, Target, ask_info, complain, pause, print, snapshot};
 
 /// How long the leader may take to answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -21,6 +22,10 @@ const SETTLING_MAX: Duration = Duration::from_secs(2);
 
 /// The longest wait for servers to stop reporting a problem that is over.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A log is long if it has more than these bytes, and more than this fraction (1/n) of the data.
+const LONG_LOG_BYTES_MIN: u64 = 4 << 20;
+const LONG_LOG_PART: u64 = 8;
 
 /// The arguments of `quorate upgrade`.
 #[derive(Args, Debug)]
@@ -113,6 +118,7 @@ fn next(
         return Ok(false);
     };
     let id = member.id;
+    reports.iter().filter_map(|report| report.member(id)?.client()).for_each(|server| shorten_log(&server));
     in_each(leaders, |at, leader| reports[at].member(id).map_or(Ok(()), |_| check_others(leader, id)))?;
     in_each(leaders, |_, leader| {
         let report = leader.report()?;
@@ -138,6 +144,17 @@ fn next(
     let advice = if continues { "" } else { ". Continue with `quorate upgrade next`" };
     print(format!("{name} runs quorate {installed} and has caught up{advice}\n"))?;
     Ok(true)
+}
+
+/// Makes a server with a long log write a snapshot, so that it is back sooner. Unlike the snapshot at a stop,
+/// this one may take any time, and the server keeps serving. The upgrade also works without it.
+fn shorten_log(server: &Address) {
+    let is_long = ask_info(server, SETTLING_MAX).is_ok_and(|info| {
+        info.number("quorate_log_bytes") > LONG_LOG_BYTES_MIN.max(info.number("used_memory") / LONG_LOG_PART)
+    });
+    if is_long && let Err(Failed { text, .. }) = snapshot::take(server, ANSWER_WAIT_MAX) {
+        complain(&format!("{server} has written no snapshot, so its start will take longer: {text}"));
+    }
 }
 
 /// Fails if the restart of server `id` could stop its group.

@@ -39,6 +39,12 @@ const LOG_PART_WHEN_SHORT: u64 = 8;
 /// `DATA_BYTES_PER_WORK` bytes of the state. Writing the snapshot takes about a tenth of that work, so a
 /// large state is not written too often.
 const DATA_BYTES_PER_WORK: u64 = 5;
+/// Bytes of data whose snapshot takes as long to write as one unit of work.
+const WRITTEN_BYTES_PER_WORK: u64 = 40;
+/// A new snapshot is not worth its cost before a transfer, or at a stop, if the log has less than this
+/// fraction (1/n) of [`Config::replay_work_max`].
+const TRANSFER_WORK_PART: u64 = 10;
+const STOP_WORK_PART: u64 = 200;
 /// With little data, a follower or the archive may still be behind by this multiple of `--log-max`.
 const HELD_LOGS_MAX: u64 = 2;
 /// Loading a snapshot is about this many times faster than replaying a log of the same size.
@@ -151,11 +157,23 @@ impl Group {
         }
     }
 
-    /// Whether the entries after the snapshot take so much of the disk's room that a transfer should begin
-    /// with a new snapshot.
+    /// Whether a transfer should begin with a new snapshot: the entries after the present one take much of the
+    /// disk's room, or the receiver would need much longer for them than this server needs for a snapshot.
     pub(super) fn is_snapshot_too_old(&self) -> bool {
         let uncovered = self.node.outline().bytes_after(self.node.snapshot().index);
-        self.retention.log_grows && uncovered > self.retention.log_bytes_max.max(self.log_room_bytes() / 2)
+        let is_large = uncovered > self.retention.log_bytes_max.max(self.log_room_bytes() / 2);
+        let work_max = (self.retention.replay_work_max / TRANSFER_WORK_PART).max(2 * self.snapshot_work());
+        self.retention.log_grows && (is_large || self.transfers.uncovered_work() > work_max)
+    }
+
+    /// Whether the next start would take so long that writing a snapshot first saves time.
+    pub(super) fn is_start_slow(&self) -> bool {
+        self.transfers.uncovered_work()
+            > self.snapshot_work().max(self.retention.replay_work_max / STOP_WORK_PART)
+    }
+
+    fn snapshot_work(&self) -> u64 {
+        self.data_bytes() / WRITTEN_BYTES_PER_WORK
     }
 
     /// The most bytes by which the archive or a follower may fall behind before the log stops keeping its

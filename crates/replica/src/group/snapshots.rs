@@ -6,7 +6,7 @@ use quorate_raft::{Input, NodeId, Position};
 
 use super::Group;
 use crate::event::Outbox;
-use crate::transfer::{SnapshotJob, SnapshotNews};
+use crate::transfer::{LastSnapshot, SnapshotJob, SnapshotNews};
 use crate::wire::{PeerMessage, ServiceMessage};
 
 impl Group {
@@ -29,6 +29,16 @@ impl Group {
         if self.transfers.may_take(self.uptime_ms) && !self.may_be_wrong() {
             self.transfers.take(self.machine.snapshot(), out);
         }
+    }
+
+    /// `None` if the next start is quick without another snapshot, or if none may be taken.
+    pub(crate) fn last_snapshot(&self) -> Option<LastSnapshot> {
+        let is_newer = self.machine.applied() > self.node.snapshot().index;
+        let is_wanted = is_newer && !self.may_be_wrong() && self.is_start_slow();
+        let snapshot = is_wanted.then(|| self.machine.snapshot())?;
+        let bytes = snapshot.bytes_expected();
+        let job = self.transfers.taking().is_none().then(|| SnapshotJob::Take(Box::new(snapshot)));
+        Some(LastSnapshot { job, bytes })
     }
 
     /// Serves another server's request for a piece of a snapshot. If this leader's log no longer reaches back

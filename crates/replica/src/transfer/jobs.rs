@@ -22,12 +22,15 @@ pub enum SnapshotJob {
     Free(Vec<Discarded>),
     /// Write this state as a snapshot. Results: [`SnapshotNews::Taken`], [`SnapshotNews::NotTaken`].
     Take(Box<MachineSnapshot>),
+    /// The server has stopped, so the snapshot that is being written need not spare the disk.
+    Hurry,
     /// Prepare to receive this snapshot, or to continue if a part of it is here. Ends the transfer of any
     /// other snapshot. Result: [`SnapshotNews::Received`].
     Receive { cluster: ClusterId, last: Position },
-    /// Append this piece to the snapshot being received. Results: [`SnapshotNews::Received`], or after the
-    /// last piece [`SnapshotNews::Complete`], when the whole snapshot is verified, durable and loaded.
-    Store { last: Position, offset: u64, bytes: Bytes },
+    /// Append this piece to the snapshot being received, which has `total` bytes. Results:
+    /// [`SnapshotNews::Received`], or after the last piece [`SnapshotNews::Complete`], when the whole
+    /// snapshot is verified, durable and loaded.
+    Store { last: Position, offset: u64, total: u64, bytes: Bytes },
     /// Read a piece of at most `length` bytes of a local snapshot for the server `to`. Results:
     /// [`SnapshotNews::Read`], [`SnapshotNews::Damaged`].
     Read { to: NodeId, cluster: ClusterId, last: Position, offset: u64, length: usize },

@@ -1,6 +1,6 @@
 //! How fast this server sends snapshots. A transfer slows down the sender's clients, so its speed is limited.
 //! But the sender must keep the log that clients write during the transfer, so the limit follows the rate of
-//! their writes.
+//! their writes. It also rises as far as the server finds that its clients are not delayed.
 
 use crate::event::TICK_MS;
 
@@ -18,6 +18,8 @@ const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
 pub(super) struct Pace {
     /// The limit while the data is small and clients write little.
     bytes_per_second_min: u64,
+    /// The latest [`Event::SpareSpeed`](crate::Event::SpareSpeed).
+    pub(super) spare_bytes_per_second: u64,
     /// Bytes of the entries that were applied in about the last second.
     written: u64,
     /// Bytes that may be sent now. Negative if the last piece was larger than what was left.
@@ -38,7 +40,8 @@ impl Pace {
     pub(super) fn tick(&mut self, data_bytes: u64) {
         self.written -= self.written.div_ceil(TICKS_PER_SECOND);
         let needed = (self.written * WRITES_FACTOR).max(data_bytes / TRANSFER_SECONDS_MAX);
-        let bytes_per_second = needed.max(self.bytes_per_second_min).min(BYTES_PER_SECOND_MAX);
+        let allowed = self.bytes_per_second_min.max(self.spare_bytes_per_second);
+        let bytes_per_second = needed.max(allowed).min(BYTES_PER_SECOND_MAX);
         let tick_bytes = (bytes_per_second / TICKS_PER_SECOND).max(1).cast_signed();
         // Unused credit expires. Otherwise, a burst would follow each pause.
         self.credit = (self.credit + tick_bytes).min(tick_bytes);
@@ -90,6 +93,14 @@ mod tests {
             (seconds[5] + 500_000) / 1_000_000
         };
         assert_eq!([megabytes(100_000, 0), megabytes(2_000_000, 0), megabytes(0, 3_000_000_000)], [1, 8, 5]);
+    }
+
+    #[test]
+    fn a_spare_speed_raises_the_limit_and_never_lowers_it() {
+        let bytes = [0, 500_000, 3_000_000].map(|spare_bytes_per_second| {
+            second(&mut Pace { spare_bytes_per_second, ..Pace::new(1_000_000) }, 1_000, 0, 0)
+        });
+        assert_eq!(bytes, [1_000_000, 1_000_000, 3_000_000]);
     }
 
     #[test]

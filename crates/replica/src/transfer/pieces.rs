@@ -94,7 +94,8 @@ impl Pieces {
     /// The offset of the next piece to request.
     pub(super) fn ask(&mut self, now_ms: u64) -> Option<u64> {
         if self.asked > self.arrived && now_ms.saturating_sub(self.moved_ms) >= self.ask_again_ms {
-            // The first piece of a large snapshot is always late, because the sender verifies the file.
+            // A transfer that continues gets its first piece late, because the sender verifies the file up to
+            // that piece.
             if self.total > 0 {
                 (self.ahead_max, self.arrivals) = ((self.ahead / 2).max(1), 0);
                 self.ahead = self.ahead_max;

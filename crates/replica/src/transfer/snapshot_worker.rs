@@ -3,6 +3,7 @@
 //! thread.
 
 mod backups;
+mod loading;
 mod reading;
 mod scrubbing;
 
@@ -22,6 +23,7 @@ use crate::machine::snapshot::{Blocks, LoadError, LoadWorker, MachineSnapshot, S
 use crate::status::LogDamage;
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use backups::OpenBackups;
+use loading::Loading;
 use reading::{PieceRequest, SnapshotReading};
 use scrubbing::Scrubber;
 
@@ -71,14 +73,8 @@ pub fn load(file: &SnapshotFile) -> Result<Box<Machine>, RestoreError> {
 /// # Errors
 /// If the file is damaged or contains no valid state.
 pub fn restore(reader: &mut SnapshotReader<'_>) -> Result<Box<Machine>, RestoreError> {
-    restore_with(reader, LoadWorker::default())
-}
-
-fn restore_with(
-    reader: &mut SnapshotReader<'_>,
-    mut worker: LoadWorker,
-) -> Result<Box<Machine>, RestoreError> {
-    let mut parser = SnapshotParser::new(reader.cluster(), reader.position()).for_worker(&worker);
+    let mut worker = LoadWorker::default();
+    let mut parser = SnapshotParser::new(reader.cluster(), reader.position());
     let mut block = Vec::new();
     while let Some(content) = reader.block_into(&mut block)? {
         let content = &block[content];
@@ -97,15 +93,24 @@ pub fn finish(
     parser: SnapshotParser,
     workers: Vec<LoadWorker>,
 ) -> Result<Box<Machine>, RestoreError> {
-    let machine = parser.finish(workers).map_err(|error| RestoreError::content(reader, error))?;
-    let (recorded, computed) = (reader.digest(), machine.digest());
-    match recorded {
-        Some(recorded) if recorded == computed => Ok(Box::new(machine)),
-        recorded => {
-            let recorded = recorded.unwrap_or_default();
-            Err(RestoreError::content(reader, LoadError::OtherDigest { recorded, computed }))
-        }
+    verified(parser.finish(workers), reader.digest()).map_err(|error| RestoreError::content(reader, error))
+}
+
+fn verified(machine: Result<Machine, LoadError>, recorded: Option<u64>) -> Result<Box<Machine>, LoadError> {
+    let machine = machine?;
+    let computed = machine.digest();
+    if recorded != Some(computed) {
+        return Err(LoadError::OtherDigest { recorded: recorded.unwrap_or_default(), computed });
     }
+    Ok(Box::new(machine))
+}
+
+/// A snapshot that is being received.
+struct Receiving {
+    receiver: SnapshotReceiver,
+    /// `None` until a piece has told the size of the snapshot, or if its state does not fit into memory.
+    loading: Option<Loading>,
+    knows_size: bool,
 }
 
 /// A snapshot that is being written.
@@ -141,7 +146,7 @@ pub struct SnapshotWorker {
     log: LogReader,
     jobs: VecDeque<SnapshotJob>,
     writing: Option<Writing>,
-    receiving: Option<SnapshotReceiver>,
+    receiving: Option<Receiving>,
     reading: SnapshotReading,
     backups: OpenBackups,
     scrubber: Scrubber,
@@ -179,7 +184,7 @@ impl SnapshotWorker {
         Self { has_room: Box::new(has_room), ..self }
     }
 
-    /// Adds a job. Jobs are done in order, except that writing a snapshot waits while there are other jobs.
+    /// Adds a job. Jobs are done in order, except that writing and loading wait while there are other jobs.
     pub fn push(&mut self, job: SnapshotJob) {
         self.jobs.push_back(job);
     }
@@ -189,7 +194,7 @@ impl SnapshotWorker {
         self.writing.as_ref().map_or(0, |writing| writing.writer.bytes())
     }
 
-    /// Does a part of the work: writes or verifies one block, or does another job completely.
+    /// Does a part of the work: writes, verifies or loads one block, or does another job completely.
     ///
     /// # Errors
     /// If the disk fails. Its content is unknown then, and the process must end. A full disk is not an error.
@@ -204,8 +209,14 @@ impl SnapshotWorker {
                 Ok(Worked::More)
             }
             Some(SnapshotJob::Take(snapshot)) => self.begin(*snapshot),
+            Some(SnapshotJob::Hurry) => {
+                self.writing.iter_mut().for_each(|writing| writing.writer.hurry());
+                Ok(Worked::More)
+            }
             Some(SnapshotJob::Receive { cluster, last }) => self.receive(cluster, last),
-            Some(SnapshotJob::Store { last, offset, bytes }) => self.store(last, offset, &bytes),
+            Some(SnapshotJob::Store { last, offset, total, bytes }) => {
+                self.store(last, offset, total, &bytes)
+            }
             Some(SnapshotJob::Read { to, cluster, last, offset, length }) => {
                 let request = PieceRequest { to, cluster, last, offset, length };
                 self.reading.ask(&*self.disk, request)
@@ -228,7 +239,8 @@ impl SnapshotWorker {
             }
             Some(SnapshotJob::Abandon { last }) => self.abandon(last),
             None => match self.reading.work()? {
-                Worked::Idle => self.write_block(),
+                Worked::Idle if self.writing.is_some() => self.write_block(),
+                Worked::Idle => self.load_block(),
                 worked @ (Worked::More | Worked::Done(_) | Worked::MustRestart) => Ok(worked),
             },
         }
@@ -284,58 +296,72 @@ impl SnapshotWorker {
             return Ok(Worked::Done(SnapshotNews::Failed { last, why }));
         }
         match SnapshotReceiver::open(Arc::clone(&self.disk), cluster, last) {
-            Ok(receiver) if receiver.is_complete() => self.complete(receiver),
+            Ok(receiver) if receiver.is_complete() => self.complete(receiver, None),
             Ok(receiver) => {
                 let bytes = receiver.received();
-                self.receiving = Some(receiver);
+                self.receiving = Some(Receiving { receiver, loading: None, knows_size: false });
                 Ok(Worked::Done(SnapshotNews::Received { last, bytes }))
             }
             Err(error) => failed(last, error),
         }
     }
 
-    fn store(&mut self, last: Position, offset: u64, piece: &Bytes) -> Result<Worked, DiskError> {
-        let Some(mut receiver) = self.receiving.take_if(|receiver| receiver.position() == last) else {
+    fn store(&mut self, last: Position, offset: u64, total: u64, piece: &Bytes) -> Result<Worked, DiskError> {
+        let Some(Receiving { mut receiver, mut loading, knows_size }) = self.take_receiving(last) else {
             return Ok(Worked::More);
         };
+        if !knows_size && (self.has_room)(total) {
+            loading = Some(Loading::begin(&receiver, LoadWorker::default())?);
+        }
         match receiver.chunk(offset, piece) {
-            Ok(_) if receiver.is_complete() => self.complete(receiver),
+            Ok(_) if receiver.is_complete() => self.complete(receiver, loading),
             // The first block was rejected twice. The transfer may work later, or from another server.
             Err(error @ SnapshotError::Damaged { .. }) if receiver.received() == 0 => {
-                receiver.abandon()?;
-                failed(last, error)
+                give_up(receiver, error.into())
             }
             // Verified blocks are kept. The rest is requested again.
             Ok(_) | Err(SnapshotError::Damaged { .. }) => {
                 let bytes = receiver.received();
-                self.receiving = Some(receiver);
+                self.receiving = Some(Receiving { receiver, loading, knows_size: true });
                 Ok(Worked::Done(SnapshotNews::Received { last, bytes }))
             }
-            Err(error) => {
-                receiver.abandon()?;
-                failed(last, error)
-            }
+            Err(error) => give_up(receiver, error.into()),
         }
     }
 
-    fn complete(&mut self, receiver: SnapshotReceiver) -> Result<Worked, DiskError> {
+    fn take_receiving(&mut self, last: Position) -> Option<Receiving> {
+        self.receiving.take_if(|receiving| receiving.receiver.position() == last)
+    }
+
+    fn load_block(&mut self) -> Result<Worked, DiskError> {
+        let Some(Receiving { receiver, loading: Some(loading), .. }) = &mut self.receiving else {
+            return Ok(Worked::Idle);
+        };
+        match loading.load_block(receiver) {
+            Ok(true) => Ok(Worked::More),
+            Ok(false) => Ok(Worked::Idle),
+            Err(error) => give_up(self.receiving.take().expect("it was just used").receiver, error),
+        }
+    }
+
+    fn complete(
+        &mut self,
+        receiver: SnapshotReceiver,
+        loading: Option<Loading>,
+    ) -> Result<Worked, DiskError> {
         let last = receiver.position();
         // Load the state before the file gets its final name. Otherwise, the next start would rely on a
         // snapshot that cannot be loaded, and delete the log before it.
-        let has_room = (self.has_room)(receiver.received());
+        let has_room = loading.is_some() || (self.has_room)(receiver.received());
         sabotage!(restart_for_snapshot(has_room));
-        let worker = if has_room { LoadWorker::default() } else { LoadWorker::without_keys() };
-        let loaded = match receiver.file() {
-            Ok(file) => restore_with(&mut file.reader(), worker),
-            Err(error) => Err(error.into()),
+        let loading = match loading {
+            Some(loading) => loading,
+            None if has_room => Loading::begin(&receiver, LoadWorker::default())?,
+            None => Loading::begin(&receiver, LoadWorker::without_keys())?,
         };
-        let machine = match loaded {
+        let machine = match loading.finish(&receiver) {
             Ok(machine) => machine,
-            Err(RestoreError::File(SnapshotError::Disk(error))) => return Err(error),
-            Err(error) => {
-                receiver.abandon()?;
-                return Ok(Worked::Done(SnapshotNews::Failed { last, why: error.to_string() }));
-            }
+            Err(error) => return give_up(receiver, error),
         };
         match receiver.finish() {
             Ok(_) if has_room => Ok(Worked::Done(SnapshotNews::Complete { last, machine })),
@@ -344,13 +370,24 @@ impl SnapshotWorker {
         }
     }
 
-    /// Deletes what was received of this snapshot.
+    /// Deletes what was received and loaded of this snapshot.
     fn abandon(&mut self, last: Position) -> Result<Worked, DiskError> {
-        if let Some(receiver) = self.receiving.take_if(|receiver| receiver.position() == last) {
-            receiver.abandon()?;
+        if let Some(receiving) = self.take_receiving(last) {
+            receiving.receiver.abandon()?;
         }
         Ok(Worked::More)
     }
+}
+
+/// Deletes a snapshot from another server, and reports why.
+fn give_up(receiver: SnapshotReceiver, error: RestoreError) -> Result<Worked, DiskError> {
+    let last = receiver.position();
+    let why = match error {
+        RestoreError::File(error) => reason(error)?,
+        RestoreError::Content { .. } => error.to_string(),
+    };
+    receiver.abandon()?;
+    Ok(Worked::Done(SnapshotNews::Failed { last, why }))
 }
 
 /// Reports that a snapshot could not be written because the disk is full. Any other disk error stops the

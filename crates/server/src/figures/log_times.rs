@@ -47,6 +47,8 @@ pub(crate) struct LogTimes {
     /// for a sample.
     measured: Cell<Option<(u64, Instant)>>,
     commits: RefCell<Latency>,
+    /// The longest commit since [`LogTimes::take_longest_commit`].
+    longest_commit: Cell<Duration>,
 }
 
 impl LogTimes {
@@ -59,7 +61,9 @@ impl LogTimes {
         );
         match self.measured.get() {
             Some((index, since)) if committed >= index => {
-                self.commits.borrow_mut().note(begun.saturating_duration_since(since));
+                let took = begun.saturating_duration_since(since);
+                self.commits.borrow_mut().note(took);
+                self.longest_commit.set(self.longest_commit.get().max(took));
                 self.measured.set(None);
             }
             Some(_) if node.role() != Role::Leader => self.measured.set(None),
@@ -99,6 +103,11 @@ impl LogTimes {
     /// The time from the arrival of an entry in the leader's log until a majority had it.
     pub(crate) fn commits(&self) -> Latency {
         self.commits.borrow().clone()
+    }
+
+    /// The longest of those times since the last call.
+    pub(crate) fn take_longest_commit(&self) -> Duration {
+        self.longest_commit.take()
     }
 
     /// Splits the time of a write that is being answered now.

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use quorate_basis::clock::now_ms;
-use quorate_replica::replica::{Actions, Event, Notice, Now, TICK_MS};
+use quorate_replica::replica::{Actions, Event, Notice, Now, Replica, TICK_MS};
 use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 use quorate_replica::wire::PeerEnvelope;
 use rustix::time::{ClockId, clock_gettime};
@@ -20,6 +20,7 @@ use crate::main_loop::disk_thread::{DiskJob, DiskThread, Done};
 use crate::main_loop::old_versions::OldVersions;
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::snapshot_thread::{SnapshotThread, Stop};
+use crate::main_loop::spare_speed::SpareSpeed;
 use crate::main_loop::ticks::Ticks;
 use crate::server::Server;
 use crate::watch::top;
@@ -49,6 +50,7 @@ pub(crate) struct ReplicaLoop<'a> {
     reads: &'a mut ReadThread,
     ticks: Ticks,
     slow_log: SlowLog,
+    spare_speed: SpareSpeed,
     /// `None` unless a snapshot is being written, and the server watches its memory.
     old_versions: Option<OldVersions>,
     /// The replica must be stepped again even if there are no events.
@@ -76,6 +78,7 @@ impl<'a> ReplicaLoop<'a> {
                 !server.config.placement().is_alone() && server.config.sentinel_listen.is_none(),
             ),
             slow_log: SlowLog::default(),
+            spare_speed: SpareSpeed::new(Instant::now()),
             old_versions: None,
             has_more_work: false,
             events: Vec::new(),
@@ -163,6 +166,10 @@ impl<'a> ReplicaLoop<'a> {
         if let Some(late) = self.ticks.poll(context, &mut self.events) {
             self.slow_log.check("one tick of the main loop", late + Duration::from_millis(TICK_MS));
             Counters::note_longest(&self.server.figures.counters.latest_tick_us, late);
+            let delay = late.max(self.server.figures.log_times.take_longest_commit());
+            let is_sending = self.server.replica.get().as_ref().is_some_and(Replica::is_sending_snapshot);
+            self.events
+                .extend(self.spare_speed.tick(Instant::now(), delay, is_sending).map(Event::SpareSpeed));
         }
         let is_idle = self.events.is_empty() && !self.has_more_work && !self.has_more_commands;
         if is_idle && self.server.clients.sockets.may_sleep(context) {

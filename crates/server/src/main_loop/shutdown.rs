@@ -23,6 +23,15 @@ use crate::watch::monitor;
 /// election timeout.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
+/// Whether a server may take time for a last snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StopKind {
+    /// One SIGTERM, which service managers send.
+    Planned,
+    /// SIGINT, a second signal, or the end of standard input.
+    Quick,
+}
+
 /// The signals and other requests that stop the server.
 pub(crate) struct StopRequests {
     terminate: Signal,
@@ -49,7 +58,7 @@ impl StopRequests {
     }
 
     /// Waits for a signal or for the end of standard input.
-    pub(crate) async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) -> StopKind {
         let closed = async {
             match &mut self.stdin {
                 // The sender is dropped only when its thread ends, so an error also means that the input has
@@ -59,9 +68,9 @@ impl StopRequests {
             }
         };
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-            () = closed => {}
+            _ = self.terminate.recv() => StopKind::Planned,
+            _ = self.interrupt.recv() => StopKind::Quick,
+            () = closed => StopKind::Quick,
         }
     }
 
@@ -92,13 +101,15 @@ fn watch_stdin() -> anyhow::Result<oneshot::Receiver<()>> {
 
 /// Waits for a request to stop, and returns when the server may end. `accepting` are the tasks that accept
 /// clients.
-pub(crate) async fn when_requested(server: Rc<Server>, mut orders: StopRequests, mut accepting: JoinSet<()>) {
-    orders.stop().await;
+pub(crate) async fn when_requested(
+    server: Rc<Server>,
+    mut orders: StopRequests,
+    mut accepting: JoinSet<()>,
+) -> StopKind {
+    let kind = orders.stop().await;
     let is_urgent = announce(&server, &mut orders).await;
     accepting.abort_all();
-    if !is_urgent {
-        run(&server, &mut orders).await;
-    }
+    if is_urgent || run(&server, &mut orders).await { StopKind::Quick } else { kind }
 }
 
 /// Keeps serving for `--stop-delay`, while `/servez` says that the server is about to stop. Returns whether
@@ -121,8 +132,9 @@ async fn announce(server: &Server, orders: &mut StopRequests) -> bool {
     is_urgent
 }
 
-/// Hands over leadership and answers the commands that have arrived, but reads no new ones.
-async fn run(server: &Server, orders: &mut StopRequests) {
+/// Hands over leadership and answers the commands that have arrived, but reads no new ones. Returns
+/// whether the server must stop at once.
+async fn run(server: &Server, orders: &mut StopRequests) -> bool {
     info!("stopping: handing over leadership and answering the commands that have arrived");
     server.inbox.close();
     server.clients.sockets.leave();
@@ -144,6 +156,10 @@ async fn run(server: &Server, orders: &mut StopRequests) {
                 count => warn!("stopped with {count} client connections whose last commands have no answer"),
             },
         },
-        () = orders.stop_at_once() => warn!("stopping at once, because of a second signal"),
+        () = orders.stop_at_once() => {
+            warn!("stopping at once, because of a second signal");
+            return true;
+        }
     }
+    false
 }

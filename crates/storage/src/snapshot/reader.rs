@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use quorate_raft::Position;
 
-use super::format::{PART_HEAD_BYTES, Part, Walk};
-use super::{SnapshotError, SnapshotFile};
+use super::format::{HEADER_BYTES, PART_HEAD_BYTES, Part, Walk};
+use super::{SnapshotError, SnapshotFile, SnapshotReceiver};
 use crate::identity::ClusterId;
 
 /// Receives the number of verified bytes.
@@ -97,9 +97,48 @@ impl SnapshotCheck {
         self.file.position
     }
 
-    /// Returns the file.
-    pub fn into_file(self) -> SnapshotFile {
-        self.file
+    /// Whether the bytes before this offset are verified. The end of the file is verified with the trailer.
+    pub fn has_verified(&self, end: u64) -> bool {
+        self.walk.digest().is_some() || end <= self.walk.at() && end < self.file.bytes
+    }
+
+    /// Forgets what was verified.
+    pub fn rewind(&mut self) {
+        self.walk = Walk::new(self.file.cluster, self.file.position);
+    }
+
+    /// The file.
+    pub fn file(&self) -> &SnapshotFile {
+        &self.file
+    }
+}
+
+/// Reads a snapshot while it is received, and verifies each block as the disk returns it.
+pub struct ArrivingSnapshot(SnapshotCheck);
+
+impl ArrivingSnapshot {
+    pub(super) fn new(file: SnapshotFile) -> Self {
+        Self(SnapshotCheck::new(file))
+    }
+
+    /// The content of the next block; `None` if the receiver has stored no further block.
+    pub fn block(&mut self, receiver: &SnapshotReceiver) -> Result<Option<&[u8]>, SnapshotError> {
+        let check = &mut self.0;
+        check.file.bytes = receiver.stored();
+        if check.file.bytes <= check.walk.at().max(HEADER_BYTES as u64) {
+            return Ok(None);
+        }
+        Ok(check.goes_on()?.then(|| &check.part[PART_HEAD_BYTES..]))
+    }
+
+    /// The name of the file.
+    pub fn name(&self) -> &str {
+        &self.0.file.name
+    }
+
+    /// The digest of the state, once the whole snapshot was read.
+    pub fn digest(&self) -> Option<u64> {
+        self.0.walk.digest()
     }
 }
 

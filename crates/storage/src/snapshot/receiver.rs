@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_raft::Position;
 
 use super::format::{Walk, is_possible};
-use super::reader::read_part;
+use super::reader::{ArrivingSnapshot, read_part};
 use super::{Fault, SYNC_STEP_BYTES, SnapshotError, SnapshotFile, complete, positions, received_name};
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::ClusterId;
@@ -81,6 +81,23 @@ impl SnapshotReceiver {
     /// The offset of the next missing byte.
     pub fn received(&self) -> u64 {
         self.walk.at() + self.buffer.len() as u64
+    }
+
+    /// The end of the verified parts in the file.
+    pub(super) fn stored(&self) -> u64 {
+        self.walk.at()
+    }
+
+    /// A reader that follows this receiver from the beginning of the file. It must not be used after the
+    /// receiver has dropped its blocks.
+    pub fn arriving(&self) -> Result<ArrivingSnapshot, DiskError> {
+        let (cluster, position) = (self.walk.cluster(), self.walk.position());
+        SnapshotFile::open_as(&*self.disk, cluster, position, self.name.clone()).map(ArrivingSnapshot::new)
+    }
+
+    /// The cluster of the snapshot.
+    pub fn cluster(&self) -> ClusterId {
+        self.walk.cluster()
     }
 
     /// Whether all bytes have arrived. Then call [`SnapshotReceiver::finish`].

@@ -10,6 +10,9 @@ use super::{SYNC_STEP_BYTES, SnapshotError, SnapshotFile, complete, taken_name};
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::ClusterId;
 
+/// A process cannot end during a sync, so even a slow disk must write this much within seconds.
+const HURRIED_SYNC_STEP_BYTES: u64 = 64 << 20;
+
 /// A snapshot that is being written. If the writer is dropped, its file stays until the next start, or until
 /// another snapshot of this position is written; see [`SnapshotWriter::abandon`].
 pub struct SnapshotWriter {
@@ -19,6 +22,7 @@ pub struct SnapshotWriter {
     walk: Walk,
     /// The file is synced up to here.
     synced: u64,
+    sync_step_bytes: u64,
     buffer: Vec<u8>,
 }
 
@@ -41,7 +45,7 @@ impl SnapshotWriter {
         let mut walk = Walk::new(cluster, position);
         let mut buffer = Vec::new();
         walk.write_header(&mut buffer);
-        let mut writer = Self { disk, file, name, walk, synced: 0, buffer };
+        let mut writer = Self { disk, file, name, walk, synced: 0, sync_step_bytes: SYNC_STEP_BYTES, buffer };
         match writer.write() {
             Ok(()) => Ok(writer),
             Err(error) => Err(writer.give_up(error)),
@@ -55,11 +59,16 @@ impl SnapshotWriter {
     pub fn block(&mut self, content: &[u8]) -> Result<(), SnapshotError> {
         self.walk.write_block(&mut self.buffer, content);
         self.write()?;
-        if self.walk.at() - self.synced >= SYNC_STEP_BYTES {
+        if self.walk.at() - self.synced >= self.sync_step_bytes {
             self.file.sync_data()?;
             self.synced = self.walk.at();
         }
         Ok(())
+    }
+
+    /// Syncs less often from now on. That is faster, but would delay the syncs of a log.
+    pub fn hurry(&mut self) {
+        self.sync_step_bytes = HURRIED_SYNC_STEP_BYTES;
     }
 
     /// The number of written bytes.

@@ -2,10 +2,13 @@
 //! the disk has damaged them.
 
 use std::fs;
+use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, Over, eventually, ok, succeeds};
+use quorate_harness::{Client, Cluster, Over, Preload, eventually, ok, succeeds};
+use rustix::process::Signal;
+use tempfile::TempDir;
 
 use crate::backup::archive::{Keeper, directory, history};
 use crate::cluster::members::cases::join;
@@ -70,6 +73,48 @@ fn a_start_needs_little_memory_for_a_long_log_and_frees_its_snapshot() {
     let files = fs::read_dir(format!("/proc/{}/fd", cluster.server(0).pid().as_raw_nonzero())).unwrap();
     let open: Vec<_> = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect();
     assert!(!open.iter().any(|path| path.to_string_lossy().ends_with(".snap (deleted)")), "{open:?}");
+}
+
+#[test]
+fn only_sigterm_replaces_a_long_log_by_a_snapshot() {
+    let mut cluster = Cluster::start(3);
+    let stop_leader = |cluster: &mut Cluster, count, signal| {
+        let at = cluster.leader();
+        write(&mut cluster.server(at).client(), count);
+        let applied = cluster.server(at).number("raft_applied");
+        let server = cluster.take(at);
+        server.signal(signal);
+        let (code, log) = server.ended();
+        assert_eq!(code, Some(0), "{log}");
+        cluster.restart(at);
+        same_digests(cluster);
+        cluster.server(at).number("raft_snapshot") >= applied
+    };
+    assert!(!stop_leader(&mut cluster, 1, Signal::TERM), "the log is short");
+    assert!(!stop_leader(&mut cluster, 100, Signal::INT));
+    assert!(stop_leader(&mut cluster, 100, Signal::TERM));
+}
+
+#[test]
+fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
+    let directory = TempDir::new().unwrap();
+    let slow = directory.path().join("slow");
+    let mut cluster = Cluster::start(3);
+    cluster.take(0).kill();
+    let server = cluster.plans[0].start_with(Preload::SlowDisk(&slow));
+    server.serving();
+    write(&mut server.client(), KEYS);
+    fs::write(&slow, "").unwrap();
+    server.signal(Signal::TERM);
+    server.has_logged("writing a snapshot");
+    for address in [cluster.plans[0].address(), cluster.plans[0].peer_address()] {
+        assert!(TcpStream::connect(&address).is_err(), "{address} is open");
+    }
+    server.signal(Signal::TERM);
+    let (code, log) = server.ended();
+    assert!(code == Some(0) && log.contains("the next start will apply the log"), "{log}");
+    cluster.restart(0);
+    same_digests(&cluster);
 }
 
 /// Between two snapshots, the log holds a sixtieth of the data.

@@ -8,6 +8,8 @@ use std::process::{Command, Stdio};
 use quorate_harness::{Cluster, Outcome, binary, ok, quorate, run};
 use tempfile::TempDir;
 
+use crate::cluster::snapshots::same_digests;
+
 const OLD: &str = env!("CARGO_PKG_VERSION");
 
 /// A copy of the binary whose version begins with these letters. Returns the version, too.
@@ -48,6 +50,7 @@ fn upgrade_next(cluster: &mut Cluster, to: &str, program: &Path) -> usize {
     let at = at.unwrap_or_else(|| panic!("no server: {line}"));
     assert!(line.contains(&format!("Install quorate {to} there")), "{line}");
     assert_eq!(cluster.server(at).info("raft_role"), "follower", "leadership has moved away");
+    assert!(cluster.server(at).number("quorate_log_bytes") < 1 << 20, "a long log would delay the start");
     install(cluster, at, program);
     let line = lines.next().expect("the result");
     assert!(line.starts_with(&format!("Server {} runs quorate {to} and has caught up", at + 1)), "{line}");
@@ -61,6 +64,8 @@ fn an_upgrade_server_by_server_and_back() {
     let (program, new) = program_called(*b"9.9.", directory.path());
     let new = &*new;
     let mut cluster = Cluster::start(3);
+    cluster.server(0).client().set_keys(60, &"v".repeat(100_000));
+    same_digests(&cluster);
     let servers = cluster.addresses();
     let finish = ["upgrade", "finish", "--servers", &servers];
     let first = upgrade_next(&mut cluster, new, &program);

@@ -1,8 +1,5 @@
-//! Reads complete snapshots for other servers. Before a transfer begins, the whole file is verified, one
-//! block at a time. Then it stays open, so that all followers read the same file, even after a newer snapshot
-//! has replaced it.
-
-use std::collections::VecDeque;
+//! Reads complete snapshots for other servers. Each block is verified before a piece of it is sent. The file
+//! stays open, so that all followers read the same file, even after a newer snapshot has replaced it.
 
 use quorate_raft::{Index, NodeId, Position};
 use quorate_storage::snapshot::file_name;
@@ -37,95 +34,83 @@ impl PieceRequest {
     }
 }
 
-/// The snapshot files that are open for other servers, and those that are being verified.
+/// The snapshot files that are open for other servers. The one that was used last is at the end.
 #[derive(Default)]
-pub(super) struct SnapshotReading {
-    /// Verified files; the one that was used last is at the end.
-    open: Vec<SnapshotFile>,
-    checks: VecDeque<Check>,
-    /// Answers to requests that waited for a verification.
-    news: VecDeque<SnapshotNews>,
-}
+pub(super) struct SnapshotReading(Vec<Served>);
 
-/// A snapshot that is being verified.
-struct Check {
+/// An open snapshot.
+struct Served {
     check: SnapshotCheck,
+    /// Why the file is damaged, once that is known.
+    damage: Option<String>,
     waiting: Vec<PieceRequest>,
 }
 
-impl Check {
-    /// Verifies the next block. Returns whether there are more blocks.
-    fn verify_block(&mut self) -> Result<bool, SnapshotError> {
-        sabotage!(verify_block());
-        self.check.goes_on()
+impl Served {
+    fn can_answer(&self, request: &PieceRequest) -> bool {
+        sabotage!(is_verified());
+        self.damage.is_some() || self.check.has_verified(request.offset.saturating_add(request.length as u64))
+    }
+
+    /// Answers one request, after at most one further block was verified.
+    fn work(&mut self) -> Result<Worked, DiskError> {
+        if !self.waiting.iter().any(|request| self.can_answer(request)) {
+            match self.check.goes_on() {
+                Ok(_) => {}
+                Err(SnapshotError::Disk(error)) => return Err(error),
+                Err(error) => self.damage = Some(error.to_string()),
+            }
+        }
+        let Some(at) = self.waiting.iter().position(|request| self.can_answer(request)) else {
+            return Ok(Worked::More);
+        };
+        let request = self.waiting.remove(at);
+        let file = self.check.file();
+        Ok(Worked::Done(match &self.damage {
+            Some(why) => request.damaged(why.clone()),
+            None => request.answer(Some((file.bytes(), file.read_at(request.offset, request.length)?))),
+        }))
     }
 }
 
 impl SnapshotReading {
-    /// Answers at once if the file is open or does not exist. Otherwise, the file is verified first. A
-    /// request for the first byte always verifies the file again, because the request may be a new attempt
+    /// A request for the first byte begins the verification again, because the request may be a new attempt
     /// after the receiver has found damage.
     pub(super) fn ask(&mut self, disk: &dyn Disk, request: PieceRequest) -> Result<Worked, DiskError> {
         let PieceRequest { last, offset, .. } = request;
-        let open = self.open.iter().position(|file| file.position() == last);
-        if let Some(at) = open.filter(|_| offset > 0) {
-            let file = self.open.remove(at);
-            self.open.push(file);
-            return self.read(request).map(Worked::Done);
-        }
-        if let Some(check) = self.checks.iter_mut().find(|check| check.check.position() == last) {
-            check.waiting.push(request);
-            return Ok(Worked::More);
-        }
-        // The file may have been deleted from the directory, and can then be verified only through its open
-        // handle.
-        let file = match open {
-            Some(at) => self.open.remove(at),
+        // The file may have been deleted from the directory, and can then be read only through its handle.
+        let mut served = match self.0.iter().position(|served| served.check.position() == last) {
+            Some(at) => self.0.remove(at),
             None if !disk.exists(&file_name(last))? => return Ok(Worked::Done(request.answer(None))),
-            None => SnapshotFile::open(disk, request.cluster, last)?,
+            None => {
+                let check = SnapshotCheck::new(SnapshotFile::open(disk, request.cluster, last)?);
+                Served { check, damage: None, waiting: Vec::new() }
+            }
         };
-        self.checks.push_back(Check { check: SnapshotCheck::new(file), waiting: vec![request] });
-        Ok(Worked::More)
+        if offset == 0 {
+            served.check.rewind();
+        }
+        served.waiting.push(request);
+        let unused = self.0.iter().position(|served| served.waiting.is_empty());
+        if let Some(at) = unused.filter(|_| self.0.len() >= OPEN_MAX) {
+            self.0.remove(at);
+        }
+        self.0.push(served);
+        self.work()
     }
 
-    /// Verifies one block, or returns an answer that is ready.
+    /// Verifies one block, or answers a request.
     pub(super) fn work(&mut self) -> Result<Worked, DiskError> {
-        if let Some(news) = self.news.pop_front() {
-            return Ok(Worked::Done(news));
-        }
-        let Some(mut first) = self.checks.pop_front() else { return Ok(Worked::Idle) };
-        match first.verify_block() {
-            Ok(true) => self.checks.push_front(first),
-            Ok(false) => {
-                self.keep_open(first.check.into_file());
-                for request in first.waiting {
-                    let news = self.read(request)?;
-                    self.news.push_back(news);
-                }
-            }
-            Err(SnapshotError::Disk(error)) => return Err(error),
-            Err(error) => {
-                self.news.extend(first.waiting.into_iter().map(|request| request.damaged(error.to_string())));
-            }
-        }
-        Ok(self.news.pop_front().map_or(Worked::More, Worked::Done))
+        let Some(served) = self.0.iter_mut().rfind(|served| !served.waiting.is_empty()) else {
+            return Ok(Worked::Idle);
+        };
+        let worked = served.work();
+        // A new file of the same name may replace a damaged one.
+        self.0.retain(|served| served.damage.is_none() || !served.waiting.is_empty());
+        worked
     }
 
     pub(super) fn close(&mut self, except: &[Index]) {
-        self.open.retain(|file| except.contains(&file.position().index));
-    }
-
-    fn keep_open(&mut self, file: SnapshotFile) {
-        if self.open.len() == OPEN_MAX {
-            self.open.remove(0);
-        }
-        self.open.push(file);
-    }
-
-    /// Reads from the file that was used last.
-    fn read(&self, request: PieceRequest) -> Result<SnapshotNews, DiskError> {
-        let file = self.open.last().expect("the caller has just put it there");
-        let piece = file.read_at(request.offset, request.length)?;
-        Ok(request.answer(Some((file.bytes(), piece))))
+        self.0.retain(|served| !served.waiting.is_empty() || except.contains(&served.check.position().index));
     }
 }

@@ -321,6 +321,7 @@ fn a_backup_without_a_usable_snapshot_takes_a_new_one() {
                 | SnapshotJob::ReadLog { .. }
                 | SnapshotJob::Scrub(_)
                 | SnapshotJob::Close { .. }
+                | SnapshotJob::Hurry
                 | SnapshotJob::Abandon { .. }
                 | SnapshotJob::Backup(_) => continue,
             };

@@ -143,6 +143,7 @@ impl Disk {
             }
             SnapshotJob::Forget(_)
             | SnapshotJob::Free(_)
+            | SnapshotJob::Hurry
             | SnapshotJob::Close { .. }
             | SnapshotJob::Abandon { .. } => {
                 return Ok(None);
