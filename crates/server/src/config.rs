@@ -234,7 +234,8 @@ pub struct ServeConfig {
     proxy_threads: Option<usize>,
     /// Maximum memory for keys, values and sessions, such as 8GiB. At this limit, --memory-policy decides
     /// what happens. 0: no limit [default: two thirds of this machine's memory, but half if it has less than
-    /// 2GiB or a small disk; divided by the number of groups on the machine, or by --groups if --group is set]
+    /// 2GiB or a small disk; divided by the number of groups on the machine, or by --groups if --group is
+    /// set]
     #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_MAX", value_parser = parse_bytes)]
     memory_max: Option<u64>,
     /// Behaviour when the data reaches --memory-max: commands that may add data fail with OOM (noeviction),

@@ -117,7 +117,7 @@ impl KeyTable {
             (pages, skipped) = (rest, skipped - first.keys());
         }
         // Pages lie anywhere in memory. If several are touched at once, the waits for them overlap.
-        let touch = |pages: &&[Page]| _ = std::hint::black_box(pages.iter().map(Page::keys).sum::<usize>());
+        let touch = |pages: &&[Page]| _ = black_box(pages.iter().map(Page::keys).sum::<usize>());
         pages
             .chunks(TOUCHED_PAGES)
             .inspect(touch)

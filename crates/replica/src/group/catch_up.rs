@@ -18,8 +18,8 @@ const SILENT_MS: u64 = 1_000;
 /// Milliseconds for which a follower that catches up after a snapshot may stall. Long enough for a restart.
 const STALL_MS: u64 = 30_000;
 /// A follower requests no piece of a snapshot while the leader writes or verifies the file, and while the
-/// follower loads the rest. The leader waits as long as these steps would take at this speed, in bytes of data per
-/// millisecond.
+/// follower loads the rest. The leader waits as long as these steps would take at this speed, in bytes of
+/// data per millisecond.
 const SLOW_BYTES_PER_MS: u64 = 10_000;
 /// The length of a *window*, in milliseconds: the period over which the speed of a server is compared with
 /// the rate of the clients' writes.

@@ -157,8 +157,9 @@ impl Group {
         }
     }
 
-    /// Whether a transfer should begin with a new snapshot: the entries after the present one take much of the
-    /// disk's room, or the receiver would need much longer for them than this server needs for a snapshot.
+    /// Whether a transfer should begin with a new snapshot: the entries after the present one take much of
+    /// the disk's room, or the receiver would need much longer for them than this server needs for a
+    /// snapshot.
     pub(super) fn is_snapshot_too_old(&self) -> bool {
         let uncovered = self.node.outline().bytes_after(self.node.snapshot().index);
         let is_large = uncovered > self.retention.log_bytes_max.max(self.log_room_bytes() / 2);

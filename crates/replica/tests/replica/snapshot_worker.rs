@@ -95,7 +95,7 @@ fn the_pieces_before_a_flipped_bit_are_sent_and_no_others() {
     for flipped in (0..file.len()).step_by(97).chain([file.len() - 1]) {
         let mut damaged = file.clone();
         damaged[flipped] ^= 1;
-        disk.plant(&snapshot::file_name(last), damaged);
+        disk.plant(&snapshot::file_name(last), Some(damaged));
         let mut worker = worker_on(Arc::clone(&disk) as Arc<dyn Disk>);
         let is_damaged = |offset: &usize| {
             let to = NodeId::new(2).unwrap();

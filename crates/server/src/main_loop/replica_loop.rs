@@ -3,6 +3,7 @@
 
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use crate::main_loop::disk_thread::{DiskJob, DiskThread, Done};
 use crate::main_loop::old_versions::OldVersions;
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::snapshot_thread::{SnapshotThread, Stop};
-use crate::main_loop::spare_speed::SpareSpeed;
+use crate::main_loop::spare_speed::{SnapshotWork, SpareSpeed};
 use crate::main_loop::ticks::Ticks;
 use crate::server::Server;
 use crate::watch::top;
@@ -166,10 +167,7 @@ impl<'a> ReplicaLoop<'a> {
         if let Some(late) = self.ticks.poll(context, &mut self.events) {
             self.slow_log.check("one tick of the main loop", late + Duration::from_millis(TICK_MS));
             Counters::note_longest(&self.server.figures.counters.latest_tick_us, late);
-            let delay = late.max(self.server.figures.log_times.take_longest_commit());
-            let is_sending = self.server.replica.get().as_ref().is_some_and(Replica::is_sending_snapshot);
-            self.events
-                .extend(self.spare_speed.tick(Instant::now(), delay, is_sending).map(Event::SpareSpeed));
+            self.find_spare_speed(late);
         }
         let is_idle = self.events.is_empty() && !self.has_more_work && !self.has_more_commands;
         if is_idle && self.server.clients.sockets.may_sleep(context) {
@@ -177,6 +175,20 @@ impl<'a> ReplicaLoop<'a> {
         } else {
             Poll::Ready(None)
         }
+    }
+
+    /// Called at each tick, which was this late.
+    fn find_spare_speed(&mut self, late: Duration) {
+        let replica = &self.server.replica;
+        let work = if replica.snapshot_written.load(Ordering::Relaxed) > 0 {
+            SnapshotWork::Writing
+        } else if replica.get().as_ref().is_some_and(Replica::is_sending_snapshot) {
+            SnapshotWork::Sending
+        } else {
+            SnapshotWork::None
+        };
+        let delay = late.max(self.server.figures.log_times.take_longest_commit());
+        self.events.extend(self.spare_speed.tick(Instant::now(), delay, work).map(Event::SpareSpeed));
     }
 
     /// Queues votes and acknowledgements, because the state behind them is on disk now.

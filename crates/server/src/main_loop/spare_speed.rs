@@ -8,22 +8,32 @@ use quorate_replica::config::SNAPSHOT_BYTES_PER_SECOND;
 
 /// The period for which the longest delay is taken.
 const WINDOW: Duration = Duration::from_millis(100);
-/// Each window without a transfer has this share (1/n) in the usual delay.
+/// Each window without work on snapshots has this share (1/n) in the usual delay.
 const USUAL_PART: u32 = 32;
 /// A window is slow if its delay exceeds the usual delay by this factor.
 const SLOW_FACTOR: u32 = 2;
-/// The speed grows by the first fraction (1/n) after a quick window, and shrinks by the second after a slow one.
+/// The speed grows by the first fraction (1/n) after a quick window, and shrinks by the second after a slow
+/// one.
 const RISE_PART: u64 = 8;
 const FALL_PART: u64 = 4;
 /// The pieces in flight allow no more.
 const BYTES_PER_SECOND_MAX: u64 = 400 << 20;
+
+/// What the server does with snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SnapshotWork {
+    None,
+    /// Delays are not usual then. A transfer often follows.
+    Writing,
+    Sending,
+}
 
 /// The usual delay of this server, and the speed that has been found.
 #[derive(Debug)]
 pub(super) struct SpareSpeed {
     window_begun: Instant,
     longest: Duration,
-    /// The average of `longest` without a transfer.
+    /// The average of `longest` without work on snapshots.
     usual: Duration,
     bytes_per_second: u64,
 }
@@ -39,7 +49,7 @@ impl SpareSpeed {
     }
 
     /// Takes the longest delay since the last tick. Returns the speed if it has changed.
-    pub(super) fn tick(&mut self, now: Instant, delay: Duration, is_sending: bool) -> Option<u64> {
+    pub(super) fn tick(&mut self, now: Instant, delay: Duration, work: SnapshotWork) -> Option<u64> {
         self.longest = self.longest.max(delay);
         if now - self.window_begun < WINDOW {
             return None;
@@ -47,13 +57,17 @@ impl SpareSpeed {
         self.window_begun = now;
         let longest = std::mem::take(&mut self.longest);
         let before = self.bytes_per_second;
-        let speed = if !is_sending {
-            self.usual = self.usual - self.usual / USUAL_PART + longest / USUAL_PART;
-            0
-        } else if longest > self.usual * SLOW_FACTOR {
-            before - before / FALL_PART
-        } else {
-            before + before / RISE_PART
+        let slow = self.usual * SLOW_FACTOR;
+        let speed = match work {
+            SnapshotWork::None => {
+                // One long pause must not make long delays usual.
+                let counted = longest.min(slow + Duration::from_millis(1));
+                self.usual = self.usual - self.usual / USUAL_PART + counted / USUAL_PART;
+                0
+            }
+            SnapshotWork::Writing => 0,
+            SnapshotWork::Sending if longest > slow => before - before / FALL_PART,
+            SnapshotWork::Sending => before + before / RISE_PART,
         };
         self.bytes_per_second = speed.clamp(SNAPSHOT_BYTES_PER_SECOND, BYTES_PER_SECOND_MAX);
         (self.bytes_per_second != before).then_some(self.bytes_per_second)
@@ -64,21 +78,26 @@ impl SpareSpeed {
 mod tests {
     use super::*;
 
-    /// The speed in MiB a second after ten seconds of a transfer, and after its end.
+    /// The speed in MiB a second during a transfer, and after its end. A long pause and a snapshot precede it.
     fn speeds(usual_ms: u64, link_mebibytes: u64) -> [u64; 2] {
         let mut now = Instant::now();
         let mut spare = SpareSpeed::new(now);
-        let mut run = |is_sending| {
-            for _ in 0..100 {
+        let mut run = |work| {
+            for window in 0..300 {
                 now += WINDOW;
-                let is_crowded = is_sending && spare.bytes_per_second > link_mebibytes << 20;
-                let delay = Duration::from_millis(if is_crowded { 3 * usual_ms } else { usual_ms });
-                spare.tick(now, delay, is_sending);
+                let factor = match work {
+                    SnapshotWork::None if window == 299 => 100,
+                    SnapshotWork::Writing => 3,
+                    SnapshotWork::Sending if spare.bytes_per_second > link_mebibytes << 20 => 3,
+                    SnapshotWork::None | SnapshotWork::Sending => 1,
+                };
+                spare.tick(now, Duration::from_millis(factor * usual_ms), work);
             }
             spare.bytes_per_second >> 20
         };
-        run(false);
-        [run(true), run(false)]
+        run(SnapshotWork::None);
+        run(SnapshotWork::Writing);
+        [run(SnapshotWork::Sending), run(SnapshotWork::None)]
     }
 
     #[test]
