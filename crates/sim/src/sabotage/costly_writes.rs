@@ -82,6 +82,13 @@ pub(super) fn long_scripts(options: &mut Options, _: &mut Prng) {
     options.workload.pipelined_clients = 0;
 }
 
+/// The scripts are so slow that eight of them in one step outlast the keepalives.
+pub(super) fn longer_scripts(options: &mut Options, prng: &mut Prng) {
+    long_scripts(options, prng);
+    options.host.script_lasts = 400 * MS;
+    options.workload.transactions = 15;
+}
+
 /// Some writes crash every server. Later, new servers join, and get the log from the leader's disk.
 pub(super) fn poison_on_disk(options: &mut Options, prng: &mut Prng) {
     poison_for_some(options, prng);

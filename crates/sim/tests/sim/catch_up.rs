@@ -18,7 +18,10 @@ use quorate_sim::world::schedule::{Micros, SECOND};
 const AWAY: usize = 2;
 const KEYS: usize = 200;
 const VALUE_BYTES: usize = 1_000;
+/// A server has caught up if it lacks at most this many entries.
 const NEAR: u64 = 20;
+/// The entries that the clerk writes while a message is on its way to a server far away.
+const ON_THE_WAY: u64 = 22;
 /// The lowest rate of a snapshot transfer, in bytes per second. A snapshot of all keys takes ten seconds
 /// then.
 const RATE: u64 = 20_000;
@@ -43,10 +46,11 @@ fn applied(world: &World, host: usize) -> Index {
 
 /// How long the server took to catch up, and how many snapshots the leader took meanwhile.
 fn catches_up(change: impl FnOnce(&mut HostOptions)) -> Result<(Micros, u64), Violation> {
-    catches_up_on(|_| {}, change)
+    catches_up_on(NEAR, |_| {}, change)
 }
 
 fn catches_up_on(
+    near: u64,
     network: impl FnOnce(&mut Network),
     change: impl FnOnce(&mut HostOptions),
 ) -> Result<(Micros, u64), Violation> {
@@ -71,7 +75,7 @@ fn catches_up_on(
     let before = taken(&service);
     network(&mut service.world.network);
     service.heal();
-    let is_near = |world: &World| applied(world, AWAY).0 + NEAR >= last(world, leader).0;
+    let is_near = |world: &World| applied(world, AWAY).0 + near >= last(world, leader).0;
     let took = service.until("the server that was disconnected", BOUND, is_near)?;
     let others = taken(&service) - before;
     service.run_for(5 * SECOND)?;
@@ -114,6 +118,7 @@ fn a_server_catches_up_even_if_the_transfer_cannot_get_faster() {
 #[test]
 fn a_server_far_away_catches_up() {
     catches_up_on(
+        NEAR + ON_THE_WAY,
         |network| network.move_away(Some(AWAY)),
         |host| {
             host.log_bytes_max = 300_000;

@@ -62,7 +62,7 @@ bugs! {
     /// a damaged snapshot is sent to other servers
     "rotten-snapshot-served": Clusters(conditions::rotten_snapshots);
     /// the state of a received snapshot lacks the blocks that were not loaded while it arrived
-    "last-blocks-not-loaded": Clusters(conditions::snapshots);
+    "last-blocks-not-loaded": Clusters(conditions::snapshots), seed 1;
     /// a server rereads its damaged snapshot, and keeps it
     "scrub-repairs-nothing": Clusters(conditions::scrubbed_snapshots), seed 1;
     /// a server rereads entries that are not written yet, and takes them for damaged
