@@ -13,7 +13,7 @@ from harness.others import DURABLE, Redis, RedisServer
 from harness.processes import Scope
 from harness.quorate import Quorate
 from harness.servers import Cluster, Server
-from harness.steps import repeating, require, run, wait_until
+from harness.steps import attempt, repeating, require, run, wait_until
 
 # The keys of `quorate-bench` have this many bytes.
 KEY_BYTES = 16
@@ -97,7 +97,7 @@ class QuorateSystem:
         self.cluster: Cluster = self.quorate
         self.first: Server = self.quorate.servers[0]
         self.second: Server = self.quorate.servers[1 % size]
-        self.quorate.tool("members", "transfer", 1)
+        self.let_first_lead()
 
     def snapshots(self) -> int:
         return self.first.number("quorate_snapshots_taken")
@@ -113,7 +113,9 @@ class QuorateSystem:
         for server in reversed(self.quorate.servers):
             server.stop()
             server.start().await_reply()
-        self.quorate.tool("members", "transfer", 1)
+
+    def let_first_lead(self) -> None:
+        wait_until("server 1 leads", lambda: attempt(*self.quorate.command("members", "transfer", 1)).returncode == 0)
 
     def replace(self) -> None:
         """Fails unless the first transfer is enough."""

@@ -47,6 +47,7 @@ def measure(system: System, load: Load) -> dict[str, str]:
     if isinstance(system, QuorateSystem):
         lengthen_log(system, load)
         note("rolling restart, seconds", timed(system.restart_all))
+        system.let_first_lead()
     per_second = lengthen_log(system, load)
     system.second.kill()
     shutil.rmtree(system.second.data)

@@ -304,6 +304,11 @@ pub(crate) fn give_up_log() -> Option<()> {
     is_on("damaged-log-kept").then_some(())
 }
 
+/// A stopped server deletes all applied entries, even if it only finishes an earlier snapshot.
+pub(crate) fn last_compaction(applied: Position) -> Option<Compaction> {
+    is_on("last-compaction-too-far").then_some(Compaction { snapshot: applied, through: applied.index })
+}
+
 /// The disk deletes everything that the snapshot covers.
 pub(crate) fn deleted(compaction: Compaction) -> Option<Compaction> {
     is_on("kept-log-deleted").then_some(Compaction { through: compaction.snapshot.index, ..compaction })

@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 use quorate_raft::{Fetch, Index, NodeId, Position};
 
 use crate::config::{Config, SNAPSHOT_CHUNK_BYTES_MAX};
-use crate::event::{Outbox, TICK_MS};
+use crate::event::{Compaction, Outbox, TICK_MS};
 use crate::machine::Machine;
 use crate::machine::snapshot::MachineSnapshot;
 use crate::wire::{PEER_FRAME_BYTES_MAX, ServiceMessage};
@@ -82,8 +82,10 @@ pub struct SnapshotStatus {
 /// The snapshot that a server writes before its process ends.
 #[derive(Debug)]
 pub struct LastSnapshot {
-    /// `None` if the snapshot is being written already.
-    pub job: Option<SnapshotJob>,
+    /// The jobs that write it, or finish it if it is being written already.
+    pub jobs: Vec<SnapshotJob>,
+    /// What the disk may delete after [`SnapshotNews::Taken`].
+    pub compaction: Compaction,
     /// The expected size of the file.
     pub bytes: u64,
 }
@@ -219,7 +221,11 @@ impl Transfers {
 
     /// The index of the snapshot that is being written.
     pub(crate) fn taking(&self) -> Option<Index> {
-        self.taking.as_ref().map(|taking| taking.position.index)
+        self.taking_position().map(|position| position.index)
+    }
+
+    pub(crate) fn taking_position(&self) -> Option<Position> {
+        self.taking.as_ref().map(|taking| taking.position)
     }
 
     /// Begins or ends a pause of applying. Without a snapshot, nothing would end the pause, so there is none.

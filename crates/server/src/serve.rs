@@ -65,7 +65,7 @@ const EXIT_DISK_FAILED: u8 = 4;
 /// Why a server that has started ends.
 enum Outcome {
     /// It was told to stop.
-    Stopped(Option<LastWork>),
+    Stopped(Option<Box<LastWork>>),
     Ended(Ended),
 }
 
@@ -76,7 +76,7 @@ pub fn serve(config: ServeConfig) -> ExitCode {
     let notes = config.notes.clone();
     let code = match run(config) {
         Ok(Outcome::Stopped(last_work)) => {
-            last_work.into_iter().for_each(LastWork::run);
+            last_work.into_iter().for_each(|work| work.run());
             info!(name: "stopped", "stopped");
             ExitCode::SUCCESS
         }
@@ -202,18 +202,20 @@ async fn live(config: ServeConfig) -> anyhow::Result<Outcome> {
     std::mem::forget(lock);
     // The state is not dropped, because the operating system frees the memory of millions of keys faster.
     std::mem::forget(Rc::clone(&server));
-    Ok(kind.map_or_else(Outcome::Ended, |kind| finish(&server, kind, &mut disk, snapshots)))
+    Ok(kind.map_or_else(Outcome::Ended, |kind| finish(&server, kind, disk, snapshots)))
 }
 
-/// Makes the log durable after an orderly stop.
-fn finish(server: &Server, kind: StopKind, disk: &mut DiskThread, thread: SnapshotThread) -> Outcome {
+/// Ends an orderly stop, or returns the work that is left.
+fn finish(server: &Server, kind: StopKind, mut disk: DiskThread, thread: SnapshotThread) -> Outcome {
     forbid_restart();
-    disk.finish();
-    server.replica.finish_record();
     let replica = server.replica.get();
     let snapshot = replica.as_ref().filter(|_| kind == StopKind::Planned).and_then(Replica::last_snapshot);
+    if snapshot.is_none() {
+        disk.finish();
+    }
+    server.replica.finish_record();
     let written = Arc::clone(&server.replica.snapshot_written);
-    Outcome::Stopped(snapshot.map(|snapshot| LastWork { snapshot, thread, written }))
+    Outcome::Stopped(snapshot.map(|snapshot| Box::new(LastWork { snapshot, thread, disk, written })))
 }
 
 /// Starts the tasks that need a running replica, and connects to the other servers.

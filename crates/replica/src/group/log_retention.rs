@@ -39,8 +39,9 @@ const LOG_PART_WHEN_SHORT: u64 = 8;
 /// `DATA_BYTES_PER_WORK` bytes of the state. Writing the snapshot takes about a tenth of that work, so a
 /// large state is not written too often.
 const DATA_BYTES_PER_WORK: u64 = 5;
-/// Bytes of data whose snapshot takes as long to write as one unit of work.
-const WRITTEN_BYTES_PER_WORK: u64 = 40;
+/// A snapshot is quicker than a log that has a unit of work for this many bytes of data. It is measured with
+/// large values, whose work is overestimated most.
+const WRITTEN_BYTES_PER_WORK: u64 = 20;
 /// A new snapshot is not worth its cost before a transfer, or at a stop, if the log has less than this
 /// fraction (1/n) of [`Config::replay_work_max`].
 const TRANSFER_WORK_PART: u64 = 10;
@@ -163,18 +164,25 @@ impl Group {
     pub(super) fn is_snapshot_too_old(&self) -> bool {
         let uncovered = self.node.outline().bytes_after(self.node.snapshot().index);
         let is_large = uncovered > self.retention.log_bytes_max.max(self.log_room_bytes() / 2);
-        let work_max = (self.retention.replay_work_max / TRANSFER_WORK_PART).max(2 * self.snapshot_work());
-        self.retention.log_grows && (is_large || self.transfers.uncovered_work() > work_max)
+        self.retention.log_grows && (is_large || self.is_replay_slow(TRANSFER_WORK_PART))
     }
 
     /// Whether the next start would take so long that writing a snapshot first saves time.
     pub(super) fn is_start_slow(&self) -> bool {
-        self.transfers.uncovered_work()
-            > self.snapshot_work().max(self.retention.replay_work_max / STOP_WORK_PART)
+        self.is_replay_slow(STOP_WORK_PART)
     }
 
-    fn snapshot_work(&self) -> u64 {
-        self.data_bytes() / WRITTEN_BYTES_PER_WORK
+    fn is_replay_slow(&self, part: u64) -> bool {
+        let snapshot_work = self.data_bytes() / WRITTEN_BYTES_PER_WORK;
+        self.transfers.uncovered_work() > snapshot_work.max(self.retention.replay_work_max / part)
+    }
+
+    /// What a stopped server deletes after its last snapshot. It keeps nothing for servers that are away,
+    /// because its next start would have to read all of that.
+    pub(super) fn last_compaction(&self, snapshot: Position) -> Compaction {
+        sabotage!(last_compaction(self.machine.applied_position()));
+        let (kept_after, _) = self.kept_after(snapshot.index, None);
+        Compaction { snapshot, through: kept_after.min(snapshot.index) }
     }
 
     /// The most bytes by which the archive or a follower may fall behind before the log stops keeping its
@@ -214,15 +222,11 @@ impl Group {
         self.follow_archive();
         let (outline, start) = (self.node.outline(), self.node.start().index);
         let slice_end = outline.tail_start(outline.bytes_after(start).saturating_sub(TRIM_BYTES));
-        let (kept_after, lacks_room) = self.kept_after();
+        let has_others = self.node.membership().members().len() > 1;
+        let for_absent =
+            (self.retention.tail_grows && has_others).then(|| outline.tail_start(self.data_bytes()));
+        let (kept_after, lacks_room) = self.kept_after(snapshot.index, for_absent);
         let through_min = if self.is_snapshot_quicker() { start.max(Index(1)) } else { start };
-        // A child that has not taken over yet could never serve without these entries.
-        let is_committed = self.machine.split_attempt().is_some_and(|attempt| attempt.commit.is_some());
-        let kept_after = self
-            .machine
-            .needed_by_child_after()
-            .filter(|_| is_committed)
-            .map_or(kept_after, |needed| needed.min(kept_after));
         let through = kept_after.min(slice_end).max(through_min).min(snapshot.index);
         let compaction = Compaction { snapshot, through };
         self.retention.trimmed = (compaction, self.uptime_ms);
@@ -245,16 +249,22 @@ impl Group {
     }
 
     /// The index after which the disk keeps all entries, and whether it would keep more if it had room.
-    fn kept_after(&self) -> (Index, bool) {
+    /// Servers that are away need the entries after `for_absent`.
+    fn kept_after(&self, snapshot: Index, for_absent: Option<Index>) -> (Index, bool) {
+        let (kept_after, lacks_room) = self.fitting_after(snapshot, for_absent);
+        // A child that has not taken over yet could never serve without these entries.
+        let is_committed = self.machine.split_attempt().is_some_and(|attempt| attempt.commit.is_some());
+        let for_child = self.machine.needed_by_child_after().filter(|_| is_committed);
+        (for_child.map_or(kept_after, |needed| needed.min(kept_after)), lacks_room)
+    }
+
+    fn fitting_after(&self, snapshot: Index, for_absent: Option<Index>) -> (Index, bool) {
         if self.retention.is_disk_short {
             return (KEEP_NOTHING, true);
         }
         let outline = self.node.outline();
-        let uncovered = outline.bytes_after(self.node.snapshot().index);
+        let uncovered = outline.bytes_after(snapshot);
         let tail = outline.tail_start(uncovered.saturating_add(self.retention.tail_bytes));
-        let has_others = self.node.membership().members().len() > 1;
-        let for_absent =
-            (self.retention.tail_grows && has_others).then(|| outline.tail_start(self.data_bytes()));
         let for_archive = self
             .archived_ms()
             .map(|_| self.retention.archived.index.max(outline.tail_start(self.held_bytes_max())));

@@ -33,12 +33,16 @@ impl Group {
 
     /// `None` if the next start is quick without another snapshot, or if none may be taken.
     pub(crate) fn last_snapshot(&self) -> Option<LastSnapshot> {
-        let is_newer = self.machine.applied() > self.node.snapshot().index;
-        let is_wanted = is_newer && !self.may_be_wrong() && self.is_start_slow();
-        let snapshot = is_wanted.then(|| self.machine.snapshot())?;
+        let taking = self.transfers.taking_position();
+        let position = taking.unwrap_or(self.machine.applied_position());
+        if position.index <= self.node.snapshot().index || self.may_be_wrong() || !self.is_start_slow() {
+            return None;
+        }
+        let snapshot = self.machine.snapshot();
         let bytes = snapshot.bytes_expected();
-        let job = self.transfers.taking().is_none().then(|| SnapshotJob::Take(Box::new(snapshot)));
-        Some(LastSnapshot { job, bytes })
+        let take = taking.is_none().then(|| SnapshotJob::Take(Box::new(snapshot)));
+        let jobs = take.into_iter().chain([SnapshotJob::Hurry]).collect();
+        Some(LastSnapshot { jobs, bytes, compaction: self.last_compaction(position) })
     }
 
     /// Serves another server's request for a piece of a snapshot. If this leader's log no longer reaches back

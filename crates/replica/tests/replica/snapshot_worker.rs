@@ -76,11 +76,11 @@ fn the_first_blocks_are_loaded_before_the_last_arrive_if_there_is_memory_for_all
         news(&mut worker);
         worker.push(SnapshotJob::Store { last, offset: 0, total, bytes: file[..2_000].to_vec().into() });
         assert!(matches!(news(&mut worker), SnapshotNews::Received { bytes: 2_000, .. }));
-        match worker.work().unwrap() {
-            Worked::Done(SnapshotNews::Failed { why, .. }) => {
-                assert!(room_bytes == total && why.contains("format 3"), "{why}");
-            }
-            other => assert!(room_bytes < total && matches!(other, Worked::Idle), "{other:?}"),
+        let worked = worker.work().unwrap();
+        if let Worked::Done(SnapshotNews::Failed { why, .. }) = &worked {
+            assert!(room_bytes == total && why.contains("format 3"), "{why}");
+        } else {
+            assert!(room_bytes < total && matches!(worked, Worked::Idle), "{worked:?}");
         }
     }
 }

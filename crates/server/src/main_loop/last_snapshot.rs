@@ -1,15 +1,16 @@
-//! After an orderly stop, a server with a long log writes a snapshot, so that its next start need not apply
+//! After an orderly stop, a server with a long log writes a snapshot, so that its next start need not read
 //! that log. The server has closed all connections by then, so the process may be killed at any time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_replica::transfer::{LastSnapshot, SnapshotJob, SnapshotNews};
+use quorate_replica::transfer::{LastSnapshot, SnapshotNews};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::disk_thread::{DiskJob, DiskThread};
 use super::shutdown::StopRequests;
 use super::snapshot_thread::{SnapshotThread, Stop};
 
@@ -22,13 +23,14 @@ const ESTIMATE_EVERY: Duration = Duration::from_millis(2_500);
 pub(crate) struct LastWork {
     pub(crate) snapshot: LastSnapshot,
     pub(crate) thread: SnapshotThread,
+    pub(crate) disk: DiskThread,
     /// The bytes of the snapshot that the thread has written.
     pub(crate) written: Arc<AtomicU64>,
 }
 
 impl LastWork {
     /// A failure is only logged, because the log has all data.
-    pub(crate) fn run(self) {
+    pub(crate) fn run(mut self) {
         info!(
             "writing a snapshot, so that the next start is faster. Another signal stops this server at once"
         );
@@ -36,20 +38,23 @@ impl LastWork {
         if let Err(why) = written.and_then(|runtime| runtime.block_on(self.write())) {
             warn!("the next start will apply the log, because the snapshot was not written: {why:#}");
         }
+        self.disk.finish();
     }
 
-    async fn write(self) -> anyhow::Result<()> {
-        let Self { snapshot: LastSnapshot { job, bytes }, mut thread, written } = self;
+    async fn write(&mut self) -> anyhow::Result<()> {
+        let Self { snapshot: LastSnapshot { jobs, bytes, compaction }, thread, disk, written } = self;
         let mut orders = StopRequests::new(false)?;
-        job.into_iter().chain([SnapshotJob::Hurry]).for_each(|job| thread.submit(job));
+        jobs.drain(..).for_each(|job| thread.submit(job));
         let result = tokio::select! {
-            result = outcome(&mut thread) => result,
+            result = outcome(thread) => result,
             () = orders.stop_at_once() => Err("a second signal has arrived".to_owned()),
-            () = until_hopeless(&written, bytes) => Err(format!(
+            () = until_hopeless(written, *bytes) => Err(format!(
                 "it needs more than {LAST_SNAPSHOT_WAIT:?}. Run `quorate snapshot` before you stop a server with much data"
             )),
         };
-        result.map_err(anyhow::Error::msg)
+        result.map_err(anyhow::Error::msg)?;
+        disk.submit(DiskJob::Compact(*compaction));
+        Ok(())
     }
 }
 

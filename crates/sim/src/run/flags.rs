@@ -28,6 +28,9 @@ pub struct Flags {
     /// No server has room for a snapshot beside its state, so a server restarts to load a snapshot.
     #[serde(default)]
     pub restarts_for_snapshots: bool,
+    /// A server that has shut down writes a last snapshot if its log is long.
+    #[serde(default)]
+    pub last_snapshots: bool,
     /// The blocks of snapshots have this size, so that collections span many blocks.
     #[serde(default)]
     pub snapshot_block_bytes: Option<usize>,

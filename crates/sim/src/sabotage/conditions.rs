@@ -455,6 +455,16 @@ pub(super) fn snapshots(options: &mut Options, prng: &mut Prng) {
     options.faults.leader_crash = Some(prng.between(1_000, 4_000) * MS);
 }
 
+/// Servers shut down often, also while they write or receive a snapshot, and each log counts as long.
+pub(super) fn last_snapshots(options: &mut Options, prng: &mut Prng) {
+    snapshots(options, prng);
+    options.faults.leave = Some(prng.between(300, 1_000) * MS);
+    options.faults.flags.last_snapshots = true;
+    options.faults.flags.replay_work_max = Some(2_000);
+    options.faults.flags.snapshot_block_bytes = Some(100);
+    options.host.log_bytes_max *= 4;
+}
+
 /// Servers are cut off until they need snapshots, while messages are published.
 pub(super) fn subscribers(options: &mut Options, prng: &mut Prng) {
     snapshots(options, prng);

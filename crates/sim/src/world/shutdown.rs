@@ -45,7 +45,12 @@ impl World {
         }
         self.line(format_args!("n{} has shut down ({left:?})", host + 1));
         self.finish_life(host);
-        self.crash_for_a_while(host, false);
+        if self.options.faults.flags.last_snapshots {
+            self.write_last_snapshot(host)?;
+        }
+        if self.hosts[host].process.is_some() {
+            self.crash_for_a_while(host, false);
+        }
         Ok(())
     }
 

@@ -15,6 +15,9 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::MS;
 use crate::world::{ProcessEvent, SimEvent, World};
 
+/// The probability that a process is killed at one step of its last snapshot.
+const LAST_SNAPSHOT_KILLS: f64 = 0.01;
+
 impl World {
     /// Creates the snapshot worker of a starting process.
     pub(super) fn snapshot_worker(&self, host: HostIndex, log: LogReader) -> SnapshotWorker {
@@ -76,6 +79,25 @@ impl World {
                 self.counts.received += 1;
                 self.crash(host, false);
                 self.schedule.after(10 * MS, SimEvent::Start { host });
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the last snapshot of a server that has shut down, and compacts its log. The process may be killed
+    /// after any block.
+    pub(super) fn write_last_snapshot(&mut self, host: HostIndex) -> Result<(), Violation> {
+        let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
+        let Some(last) = process.replica.last_snapshot() else { return Ok(()) };
+        last.jobs.into_iter().for_each(|job| process.snapshots.push(job));
+        while !self.random.faults.chance(LAST_SNAPSHOT_KILLS) {
+            match process.snapshots.work() {
+                Ok(Worked::Done(SnapshotNews::Taken(_))) => {
+                    return self.compact_later(host, Some(last.compaction));
+                }
+                Ok(Worked::Done(SnapshotNews::NotTaken { .. }) | Worked::Idle | Worked::MustRestart) => break,
+                Ok(Worked::Done(_) | Worked::More) => {}
+                Err(error) => return self.disk_failed(host, &error),
             }
         }
         Ok(())

@@ -98,6 +98,11 @@ fn retries_of_relays_keep_their_promises() {
     pass_under_the_conditions_of("once-overtakes-retry", [1, 2, 3, 50]);
 }
 
+#[test]
+fn servers_start_from_the_snapshots_that_they_write_at_a_stop() {
+    pass_under_the_conditions_of("last-compaction-too-far", numbered(1..=20));
+}
+
 /// The conditions of these bugs once drew options with which correct code could not pass.
 #[test]
 fn conditions_ask_nothing_impossible() {

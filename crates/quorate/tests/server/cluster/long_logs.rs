@@ -96,6 +96,18 @@ fn only_sigterm_replaces_a_long_log_by_a_snapshot() {
 }
 
 #[test]
+fn a_planned_stop_deletes_the_log_that_was_kept_for_absent_servers() {
+    let mut cluster = Cluster::start(3);
+    write(&mut cluster.server(0).client(), 2 * KEYS);
+    let first = cluster.plans[0].data.join("log-0000000001");
+    assert!(first.exists());
+    assert!(cluster.take(0).stop().success());
+    assert!(!first.exists());
+    cluster.restart(0);
+    same_digests(&cluster);
+}
+
+#[test]
 fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
     let directory = TempDir::new().unwrap();
     let slow = directory.path().join("slow");
