@@ -167,7 +167,9 @@ impl World {
                 return false;
             };
             let applied = machine.applied();
-            if matches!(process.replica.standing(), Standing::Removed { .. }) {
+            // The simulator learns what a step has committed only when its long write has finished.
+            let is_busy = process.lives.finished.is_some();
+            if is_busy || matches!(process.replica.standing(), Standing::Removed { .. }) {
                 return false;
             }
             let own = (node.last(), node.commit(), applied, machine.digest());

@@ -82,11 +82,11 @@ pub(super) fn long_scripts(options: &mut Options, _: &mut Prng) {
     options.workload.pipelined_clients = 0;
 }
 
-/// The scripts are so slow that eight of them in one step outlast the keepalives.
+/// The scripts are so slow that six of them in one step outlast the keepalives.
 pub(super) fn longer_scripts(options: &mut Options, prng: &mut Prng) {
     long_scripts(options, prng);
-    options.host.script_lasts = 400 * MS;
-    options.workload.transactions = 15;
+    options.host.script_lasts = 600 * MS;
+    options.workload.transactions = 40;
 }
 
 /// Some writes crash every server. Later, new servers join, and get the log from the leader's disk.

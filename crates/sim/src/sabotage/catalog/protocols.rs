@@ -280,7 +280,7 @@ bugs! {
     /// WATCH compares log indexes, although an entry holds commands of many clients
     "watch-by-index": Clusters(conditions::crowded_entries);
     /// scripts of many clients run without a pause between them, and the leader is silent meanwhile
-    "long-writes-together": Clusters(costly_writes::longer_scripts), seed 1;
+    "long-writes-together": Clusters(costly_writes::longer_scripts), seed 6;
     /// a server sends no keepalives during a long write, so it loses its leadership
     "silent-while-busy": Clusters(costly_writes::very_long_scripts), seed 2;
     /// the bytes of a large entry on a slow link are no keepalive, so an election begins

@@ -64,7 +64,7 @@ bugs! {
     /// the state of a received snapshot lacks the blocks that were not loaded while it arrived
     "last-blocks-not-loaded": Clusters(conditions::snapshots), seed 1;
     /// a stopped server deletes entries that its last snapshot does not cover
-    "last-compaction-too-far": Clusters(conditions::last_snapshots);
+    "last-compaction-too-far": Clusters(conditions::last_snapshots), seed 1;
     /// a server rereads its damaged snapshot, and keeps it
     "scrub-repairs-nothing": Clusters(conditions::scrubbed_snapshots), seed 1;
     /// a server rereads entries that are not written yet, and takes them for damaged
