@@ -47,6 +47,8 @@ const _: () = assert!(SNAPSHOT_CHUNK_BYTES_MAX < PEER_FRAME_BYTES_MAX);
 /// Bytes of log entries that take as long to apply as one unit of
 /// [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
 const BYTES_PER_WORK: u64 = 10;
+/// The units that a server does in about a millisecond.
+const WORK_PER_MS: u64 = 10_000;
 
 /// What applied entries cost.
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,6 +88,8 @@ pub struct LastSnapshot {
     pub jobs: Vec<SnapshotJob>,
     /// What the disk may delete after [`SnapshotNews::Taken`].
     pub compaction: Compaction,
+    /// About the milliseconds by which the next start is faster.
+    pub saved_ms: u64,
     /// The expected size of the file.
     pub bytes: u64,
 }
@@ -217,6 +221,12 @@ impl Transfers {
     /// The work of applying those entries again.
     pub(crate) fn uncovered_work(&self) -> u64 {
         self.log.work
+    }
+
+    /// About the milliseconds that a start needs for those entries. Their work counts bytes twice as high as
+    /// was measured, to be safe.
+    pub(crate) fn replay_ms(&self) -> u64 {
+        self.log.work.saturating_sub(self.log.bytes / BYTES_PER_WORK / 2) / WORK_PER_MS
     }
 
     /// The index of the snapshot that is being written.

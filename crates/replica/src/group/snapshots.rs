@@ -42,7 +42,12 @@ impl Group {
         let bytes = snapshot.bytes_expected();
         let take = taking.is_none().then(|| SnapshotJob::Take(Box::new(snapshot)));
         let jobs = take.into_iter().chain([SnapshotJob::Hurry]).collect();
-        Some(LastSnapshot { jobs, bytes, compaction: self.last_compaction(position) })
+        Some(LastSnapshot {
+            jobs,
+            bytes,
+            saved_ms: self.transfers.replay_ms(),
+            compaction: self.last_compaction(position),
+        })
     }
 
     /// Serves another server's request for a piece of a snapshot. If this leader's log no longer reaches back

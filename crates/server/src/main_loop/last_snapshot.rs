@@ -16,8 +16,10 @@ use super::snapshot_thread::{SnapshotThread, Stop};
 
 /// The longest time for the snapshot. Service managers usually kill a process 30 to 90 s after SIGTERM.
 pub const LAST_SNAPSHOT_WAIT: Duration = Duration::from_secs(25);
-/// Time between two estimates of whether the snapshot will be complete in time.
-const ESTIMATE_EVERY: Duration = Duration::from_millis(2_500);
+/// Time between two estimates of whether the snapshot is still worth its time.
+const ESTIMATE_EVERY: Duration = Duration::from_secs(2);
+/// The estimates are rough, so a snapshot that needs only this much longer is finished.
+const REST_MIN: Duration = Duration::from_secs(5);
 
 /// What a stopped server needs for its last snapshot.
 pub(crate) struct LastWork {
@@ -42,15 +44,16 @@ impl LastWork {
     }
 
     async fn write(&mut self) -> anyhow::Result<()> {
-        let Self { snapshot: LastSnapshot { jobs, bytes, compaction }, thread, disk, written } = self;
+        let Self { snapshot: LastSnapshot { jobs, bytes, saved_ms, compaction }, thread, disk, written } =
+            self;
         let mut orders = StopRequests::new(false)?;
         jobs.drain(..).for_each(|job| thread.submit(job));
         let result = tokio::select! {
             result = outcome(thread) => result,
             () = orders.stop_at_once() => Err("a second signal has arrived".to_owned()),
-            () = until_hopeless(written, *bytes) => Err(format!(
-                "it needs more than {LAST_SNAPSHOT_WAIT:?}. Run `quorate snapshot` before you stop a server with much data"
-            )),
+            () = until_hopeless(written, *bytes, Duration::from_millis(*saved_ms)) => Err(
+                "it would take too long. Run `quorate snapshot` before you stop a server with much data".to_owned()
+            ),
         };
         result.map_err(anyhow::Error::msg)?;
         disk.submit(DiskJob::Compact(*compaction));
@@ -69,24 +72,24 @@ async fn outcome(thread: &mut SnapshotThread) -> Result<(), String> {
     }
 }
 
-/// Returns when the snapshot can no longer be expected within [`LAST_SNAPSHOT_WAIT`].
-async fn until_hopeless(written: &AtomicU64, bytes: u64) {
+/// Returns when the rest of the snapshot would take longer than it saves, or than [`LAST_SNAPSHOT_WAIT`]
+/// allows. On a slow disk, large values are replayed faster than they are written.
+async fn until_hopeless(written: &AtomicU64, bytes: u64, saved: Duration) {
     let begun = Instant::now();
     let before = written.load(Ordering::Relaxed);
+    let mut now = before;
     loop {
         sleep(ESTIMATE_EVERY).await;
-        let done = written.load(Ordering::Relaxed).saturating_sub(before);
-        if is_hopeless(begun.elapsed(), done, bytes.saturating_sub(before)) {
+        now = now.max(written.load(Ordering::Relaxed));
+        if is_hopeless(begun.elapsed(), now - before, bytes.saturating_sub(now), saved) {
             return;
         }
     }
 }
 
-/// The disk may have been slow for a moment, so the rest is assumed to be written twice as fast.
-fn is_hopeless(elapsed: Duration, done_bytes: u64, all_bytes: u64) -> bool {
-    let left = LAST_SNAPSHOT_WAIT.saturating_sub(elapsed);
-    let possible_bytes = done_bytes as f64 * 2.0 * left.div_duration_f64(elapsed);
-    left.is_zero() || possible_bytes < all_bytes.saturating_sub(done_bytes) as f64
+fn is_hopeless(elapsed: Duration, done_bytes: u64, rest_bytes: u64, saved: Duration) -> bool {
+    let allowed = LAST_SNAPSHOT_WAIT.saturating_sub(elapsed).min(saved.max(REST_MIN));
+    allowed.is_zero() || done_bytes as f64 * allowed.div_duration_f64(elapsed) < rest_bytes as f64
 }
 
 #[cfg(test)]
@@ -94,9 +97,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_given_up_as_soon_as_it_is_clearly_too_slow() {
-        let after = |seconds, done_bytes| is_hopeless(Duration::from_secs(seconds), done_bytes, 900);
-        assert_eq!([after(5, 0), after(5, 99), after(5, 100)], [true, true, false]);
-        assert_eq!([after(20, 599), after(20, 600), after(25, 950)], [true, false, true]);
+    fn a_snapshot_is_given_up_if_it_ends_too_late_or_takes_longer_than_it_saves() {
+        // The disk writes 100 bytes a second.
+        let rest_s_max = |elapsed_s, saved_s| {
+            let [elapsed, saved] = [elapsed_s, saved_s].map(Duration::from_secs);
+            (0..99).take_while(|rest_s| !is_hopeless(elapsed, 100 * elapsed_s, 100 * rest_s, saved)).last()
+        };
+        assert_eq!([rest_s_max(2, 0), rest_s_max(2, 12), rest_s_max(2, 60)], [Some(5), Some(12), Some(23)]);
+        assert_eq!([rest_s_max(20, 60), rest_s_max(25, 60)], [Some(5), None]);
     }
 }
