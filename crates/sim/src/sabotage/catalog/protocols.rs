@@ -102,7 +102,7 @@ bugs! {
     /// knows it
     "time-leaves-with-member": Clusters(conditions::short_memberships);
     /// a leader leaves although the others have restarted and do not know how much time has passed
-    "time-leaves-with-leader": Clusters(conditions::leaving_leaders), seed 5;
+    "time-leaves-with-leader": Clusters(conditions::leaving_leaders), seed 1;
     /// the only server of a cluster votes again at each tick, so that it never leads if its disk is slower
     "impatient-alone": Clusters(conditions::alone);
     /// a server that was frozen tells a new leader what its clocks showed before the freeze
@@ -150,7 +150,7 @@ bugs! {
     /// a changed document keeps its old entry in a search index
     "stale-index-entry": Clusters(conditions::searches), seed 1;
     /// a search returns a key that has expired, but is not removed yet
-    "search-finds-expired-key": Clusters(conditions::searches), seed 1;
+    "search-finds-expired-key": Clusters(conditions::searches), seed 2;
     /// the build of a search index skips the key between two slices
     "index-build-skips-key": Clusters(conditions::searches), seed 1;
     /// a new TTL moves a document to the end of the hits
