@@ -9,7 +9,14 @@ from collections.abc import Callable
 from harness.load import Writer
 from harness.steps import wait_until
 
-from footprint.growth import STEP_SECONDS_MAX, Load, QuorateSystem, System, commands, timed
+from footprint.growth import (
+    STEP_SECONDS_MAX,
+    Load,
+    QuorateSystem,
+    System,
+    commands,
+    timed,
+)
 
 # The part of the keys that is overwritten after a snapshot. A little more would cause the next snapshot.
 OVERWRITTEN = 0.7
