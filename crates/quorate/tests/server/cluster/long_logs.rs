@@ -110,21 +110,24 @@ fn a_planned_stop_deletes_the_log_that_was_kept_for_absent_servers() {
 #[test]
 fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
     let directory = TempDir::new().unwrap();
-    let slow = directory.path().join("slow");
-    let mut cluster = Cluster::start(3);
+    let faults = directory.path().join("faults");
+    let mut cluster = Cluster::plan(3, &[]);
+    cluster.plans[0].data = directory.path().join("group-1");
+    cluster.start_all();
     cluster.take(0).kill();
-    let server = cluster.plans[0].start_with(Preload::SlowDisk(&slow));
-    server.serving();
+    let server = cluster.plans[0].start_with(Preload::BrokenDisk(&faults));
+    server.serving_at_newest_level();
     write(&mut server.client(), KEYS);
-    fs::write(&slow, "").unwrap();
+    fs::write(&faults, "syncs-hang").unwrap();
     server.signal(Signal::TERM);
     server.has_logged("writing a snapshot");
     for address in [cluster.plans[0].address(), cluster.plans[0].peer_address()] {
         assert!(TcpStream::connect(&address).is_err(), "{address} is open");
     }
     server.signal(Signal::TERM);
-    let (code, log) = server.ended();
-    assert!(code == Some(0) && log.contains("the next start will apply the log"), "{log}");
+    server.has_logged("the next start will apply the log");
+    fs::remove_file(&faults).unwrap();
+    assert_eq!(server.ended().0, Some(0));
     cluster.restart(0);
     same_digests(&cluster);
 }
