@@ -78,7 +78,8 @@ impl SpareSpeed {
 mod tests {
     use super::*;
 
-    /// The speed in MiB a second during a transfer, and after its end. A long pause and a snapshot precede it.
+    /// The speed in MiB a second during a transfer, and after its end. A long pause and a snapshot precede
+    /// it.
     fn speeds(usual_ms: u64, link_mebibytes: u64) -> [u64; 2] {
         let mut now = Instant::now();
         let mut spare = SpareSpeed::new(now);

@@ -84,8 +84,8 @@ impl World {
         Ok(())
     }
 
-    /// Writes the last snapshot of a server that has shut down, and compacts its log. The process may be killed
-    /// after any block.
+    /// Writes the last snapshot of a server that has shut down, and compacts its log. The process may be
+    /// killed after any block.
     pub(super) fn write_last_snapshot(&mut self, host: HostIndex) -> Result<(), Violation> {
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
         let Some(last) = process.replica.last_snapshot() else { return Ok(()) };
