@@ -2,6 +2,7 @@
  * named by QUORATE_TEST_DISK:
  *
  *   syncs-hang       a sync returns only when the word is gone
+ *   snapshots-hang   the same for the syncs of snapshots only
  *   reads-are-slow   the log is read at 500 kB a second
  *   reads-are-wrong  a read of the log returns wrong bytes
  *   snapshots-fail   there is no space for a snapshot
@@ -37,6 +38,7 @@ static int path_contains(int file, const char *part) {
 
 int fdatasync(int file) {
     while (has_fault("syncs-hang") && path_contains(file, "/group-1/")) usleep(50 * 1000);
+    while (has_fault("snapshots-hang") && path_contains(file, "/group-1/snapshot-")) usleep(50 * 1000);
     return (int)syscall(SYS_fdatasync, file);
 }
 

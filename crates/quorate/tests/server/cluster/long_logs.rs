@@ -118,7 +118,7 @@ fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
     let server = cluster.plans[0].start_with(Preload::BrokenDisk(&faults));
     server.serving_at_newest_level();
     write(&mut server.client(), KEYS);
-    fs::write(&faults, "syncs-hang").unwrap();
+    fs::write(&faults, "snapshots-hang").unwrap();
     server.signal(Signal::TERM);
     server.has_logged("writing a snapshot");
     for address in [cluster.plans[0].address(), cluster.plans[0].peer_address()] {
@@ -126,7 +126,6 @@ fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
     }
     server.signal(Signal::TERM);
     server.has_logged("the next start will apply the log");
-    fs::remove_file(&faults).unwrap();
     assert_eq!(server.ended().0, Some(0));
     cluster.restart(0);
     same_digests(&cluster);
