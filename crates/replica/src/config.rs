@@ -13,6 +13,7 @@ use quorate_storage::{Incarnation, Past, QuarantinedWrites};
 
 use crate::EvictionPolicy;
 use crate::cluster::checks::CHECK_INTERVAL_MS;
+use crate::event::Raise;
 use crate::machine::entry::StateLimits;
 use crate::write_marks::{NoMarks, WriteMarks};
 use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_SERVED_MIN};
@@ -73,8 +74,8 @@ pub struct Config {
     pub level_served_min: u16,
     /// Limits the state's memory ([`crate::Memory`]) while this server leads; 0 for no limit.
     pub memory_bytes_max: u64,
-    /// [`OwnLimit::raise_bytes`](crate::replica::OwnLimit::raise_bytes).
-    pub memory_raise_bytes: u64,
+    /// [`OwnLimit::raise`](crate::replica::OwnLimit::raise).
+    pub memory_raise: Raise,
     /// Which keys are removed when `memory_bytes_max` is reached.
     pub eviction: EvictionPolicy,
     /// Bytes of the disk that must stay free. If less is free, writes that add data are refused.
@@ -233,7 +234,7 @@ impl Config {
             level_max: LEVEL_MAX,
             level_served_min: LEVEL_SERVED_MIN,
             memory_bytes_max: 0,
-            memory_raise_bytes: 0,
+            memory_raise: Raise::default(),
             eviction: EvictionPolicy::NoEviction,
             disk_reserve_bytes: 0,
             directory: "".into(),

@@ -133,18 +133,36 @@ pub struct OwnLimit {
     /// The limit in bytes; 0 = none.
     pub bytes: u64,
     /// What a default limit gains once all servers bound the memory that they need beside the data.
-    pub raise_bytes: u64,
+    pub raise: Raise,
+}
+
+/// By how many bytes a default limit rises.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Raise {
+    /// As far as the disk had room when the server started.
+    pub bytes: u64,
+    /// As far as the memory allows.
+    pub bytes_max: u64,
 }
 
 impl OwnLimit {
     /// A limit that is the same at each format level.
-    pub const fn fixed(bytes: u64) -> Self {
-        Self { bytes, raise_bytes: 0 }
+    pub fn fixed(bytes: u64) -> Self {
+        Self { bytes, raise: Raise::default() }
     }
 
     /// The limit at this format level, in bytes.
     pub fn at(self, level: u16) -> u64 {
-        self.bytes.saturating_add(if level >= LEVEL_OF_HARD_LIMITS { self.raise_bytes } else { 0 })
+        self.raised_by(self.raise.bytes, level)
+    }
+
+    /// What [`Self::at`] would be on a larger disk.
+    pub(crate) fn of_memory_at(self, level: u16) -> u64 {
+        self.raised_by(self.raise.bytes_max, level)
+    }
+
+    fn raised_by(self, bytes: u64, level: u16) -> u64 {
+        self.bytes.saturating_add(if level >= LEVEL_OF_HARD_LIMITS { bytes } else { 0 })
     }
 }
 

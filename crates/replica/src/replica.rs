@@ -40,7 +40,7 @@ pub(crate) mod stale_peers;
 pub use crate::config::{Config, LOG_BYTES_MAX, LOG_MEMORY_BYTES, LOG_TAIL_BYTES, WRITE_BYTES_MAX};
 pub use crate::event::{
     Actions, Answer, Compaction, ConnectionId, DiskSpace, DiskWrite, Event, Notice, Now, OwnLimit,
-    PeerReport, Request, Shutdown, TICK_MS,
+    PeerReport, Raise, Request, Shutdown, TICK_MS,
 };
 pub use crate::group::slow_links::{ARRIVING_EVERY_MS, TRANSIT_TIMEOUT_FACTOR};
 pub use exclusion::{Cause, Exclusion};
@@ -489,7 +489,7 @@ impl Replica {
 
     fn limit_memory(&mut self, limit: OwnLimit, policy: EvictionPolicy) {
         self.config.memory_bytes_max = limit.bytes;
-        self.config.memory_raise_bytes = limit.raise_bytes;
+        self.config.memory_raise = limit.raise;
         self.config.eviction = policy;
         self.with_member(|member, _| member.group.limit_memory(limit, policy));
     }

@@ -323,9 +323,9 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     replica.log_memory_bytes = config.log_in_memory();
     (replica.log_grows, replica.log_tail_grows) = (config.log_grows(), config.log_tail_grows());
     replica.history_bytes_max = (config.log_max() / HISTORY_PART).min(HISTORY_BYTES_MAX) as usize;
-    let OwnLimit { bytes, raise_bytes } = server.settings.memory_limit.get();
+    let OwnLimit { bytes, raise } = server.settings.memory_limit.get();
     replica.memory_bytes_max = bytes;
-    replica.memory_raise_bytes = raise_bytes;
+    replica.memory_raise = raise;
     replica.placement = config.placement();
     replica.eviction = config.memory_policy;
     replica.disk_reserve_bytes = config.disk_reserve;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use quorate_keyspace::Placement;
-use quorate_replica::replica::OwnLimit;
+use quorate_replica::replica::{OwnLimit, Raise};
 use quorate_replica::{EvictionPolicy, Status};
 
 use crate::clients::ClientSide;
@@ -128,8 +128,8 @@ pub(crate) struct Process {
 pub(crate) struct Settings {
     /// `--memory-max`.
     pub(crate) memory_limit: Cell<OwnLimit>,
-    /// [`ServeConfig::memory_raise_of_machine`] at the start. Later, a limit that falls would evict keys.
-    pub(crate) memory_raise_of_machine: u64,
+    /// [`ServeConfig::memory_raise_of_machine`] at the start.
+    pub(crate) memory_raise_of_machine: Raise,
     /// `--memory-policy`.
     pub(crate) policy: Cell<EvictionPolicy>,
     /// Settings of Redis that have no effect here.

@@ -80,7 +80,7 @@ pub(crate) struct MemoryLimit {
 impl MemoryLimit {
     pub(super) fn new(config: &Config) -> Self {
         Self {
-            own: OwnLimit { bytes: config.memory_bytes_max, raise_bytes: config.memory_raise_bytes },
+            own: OwnLimit { bytes: config.memory_bytes_max, raise: config.memory_raise },
             in_log: None,
             current: config.memory_bytes_max,
             hard: None,
@@ -120,8 +120,10 @@ impl Group {
         self.memory_limit.own.at(self.machine.level())
     }
 
-    fn reported_limit(&self, node: NodeId) -> Option<u64> {
-        self.memory_limit.others.get(&node).map(|limit| limit.at(self.machine.level()))
+    /// The limit of this server, or the one that another server has reported.
+    fn limit_of(&self, node: NodeId) -> Option<OwnLimit> {
+        let MemoryLimit { own, others, .. } = &self.memory_limit;
+        if node == self.node.id() { Some(*own) } else { others.get(&node).copied() }
     }
 
     /// Why the cluster refuses writes that add data, if memory is the reason.
@@ -251,34 +253,42 @@ impl Group {
 
     fn configured_limit(&self) -> u64 {
         let is_set = self.memory_limit.set_in == Some(self.node.term());
-        if is_set { self.own_memory_limit() } else { self.limit_of_majority() }
+        if is_set { self.own_memory_limit() } else { self.limit_of_group() }
     }
 
     /// The limit that holds whatever the servers report that have not reported yet. `None` if those servers
     /// are a majority.
     fn assured_limit(&self) -> Option<u64> {
-        let own = self.own_memory_limit();
-        let limit_of = |node| if node == self.node.id() { Some(own) } else { self.reported_limit(node) };
-        let of_majority = self.node.membership().reached(|node| limit_of(node).map(shifted));
         if self.memory_limit.set_in == Some(self.node.term()) {
-            Some(own)
-        } else {
-            of_majority.map(|it| it.wrapping_add(1))
+            return Some(self.own_memory_limit());
         }
+        let limit_of = |node| self.limit_of(node).map(|limit| shifted(limit.at(self.machine.level())));
+        self.node.membership().reached(limit_of).map(|it| it.wrapping_add(1))
     }
 
-    /// The highest limit that a majority of the servers has. An unknown limit is assumed to be at least the
-    /// limit in the log.
-    fn limit_of_majority(&self) -> u64 {
-        let own = self.own_memory_limit();
+    /// The limit of the majority. A default limit rises only as far as the smallest disk has room.
+    fn limit_of_group(&self) -> u64 {
+        let level = self.machine.level();
+        let of_memory = self.limit_of_majority(|limit| limit.of_memory_at(level));
+        let MemoryLimit { own, others, in_log, .. } = &self.memory_limit;
+        let of_members = others.iter().filter(|(node, _)| self.node.membership().contains(**node));
+        let limits = of_members.map(|(_, limit)| limit).chain([own]);
+        let of_disks = limits.filter(|it| it.at(level) < it.of_memory_at(level)).map(|it| it.at(level)).min();
+        let Some(of_disks) = of_disks else { return of_memory };
+        // A disk can lose room after the data has grown. A lower limit would then evict keys.
+        let used = self.machine.memory().total();
+        let allowed = if used > of_disks { in_log.unwrap_or(used) } else { 0 };
+        of_memory.min(of_disks.max(allowed).max(self.limit_of_majority(|limit| limit.bytes)))
+    }
+
+    /// The highest of these figures that a majority of the servers has. An unknown figure is assumed to be at
+    /// least the limit in the log.
+    fn limit_of_majority(&self, figure: impl Fn(OwnLimit) -> u64) -> u64 {
+        let own = figure(self.memory_limit.own);
         sabotage!(limit_of_majority(own));
         let unknown =
             self.memory_limit.in_log.map_or(shifted(own), |in_log| shifted(in_log).max(shifted(own)));
-        let limit_of = |node: NodeId| match self.reported_limit(node) {
-            _ if node == self.node.id() => shifted(own),
-            Some(limit) => shifted(limit),
-            None => unknown,
-        };
+        let limit_of = |node| self.limit_of(node).map_or(unknown, |limit| shifted(figure(limit)));
         self.node.membership().reached(limit_of).wrapping_add(1)
     }
 }

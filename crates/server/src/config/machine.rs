@@ -12,7 +12,7 @@ use quorate_keyspace::Sharding;
 use quorate_layout::MACHINES_MAX;
 use quorate_layout::holding::Room;
 use quorate_raft::NodeId;
-use quorate_replica::replica::OwnLimit;
+use quorate_replica::replica::{OwnLimit, Raise};
 use serde::{Deserialize, Serialize};
 
 use super::{JOIN_MAX, ServeConfig, memory, threads};
@@ -96,7 +96,7 @@ pub struct MachineSettings {
     /// The part of that memory which is for data.
     room: Room,
     /// What `room` gains once an upgrade is finished.
-    room_raise_bytes: u64,
+    room_raise: Raise,
 }
 
 impl MachineSettings {
@@ -105,7 +105,7 @@ impl MachineSettings {
 
     /// The memory for the data of all groups, if they have this format level.
     pub fn room_at(&self, level: u16) -> Room {
-        let limit = OwnLimit { bytes: self.room.bytes, raise_bytes: self.room_raise_bytes };
+        let limit = OwnLimit { bytes: self.room.bytes, raise: self.room_raise };
         Room { bytes: limit.at(level), ..self.room }
     }
 }
@@ -166,7 +166,7 @@ impl ServeConfig {
             exit_on_stdin_close: self.exit_on_stdin_close,
             memory_bytes,
             room: Room { bytes, is_shared },
-            room_raise_bytes: if is_shared { self.memory_raise_of_machine() } else { 0 },
+            room_raise: if is_shared { self.memory_raise_of_machine() } else { Raise::default() },
         }
     }
 
@@ -269,9 +269,10 @@ impl ServeConfig {
 
     /// The memory limit for the data of this server, if this number of groups shares the machine and its
     /// [`Self::memory_raise_of_machine`].
-    pub(crate) fn memory_limit_among(&self, groups: u8, raise_bytes: u64) -> OwnLimit {
+    pub(crate) fn memory_limit_among(&self, groups: u8, raise: Raise) -> OwnLimit {
         let bytes = memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(groups)).data;
-        let default = OwnLimit { bytes, raise_bytes: raise_bytes / u64::from(groups) };
-        self.memory_max.map_or(default, OwnLimit::fixed)
+        let share = |bytes: u64| bytes / u64::from(groups);
+        let raise = Raise { bytes: share(raise.bytes), bytes_max: share(raise.bytes_max) };
+        self.memory_max.map_or(OwnLimit { bytes, raise }, OwnLimit::fixed)
     }
 }

@@ -15,6 +15,7 @@ use quorate_basis::file_disk::{bytes_in, free_bytes_for};
 use quorate_basis::groups::directory_of;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_replica::config::{LOG_BYTES_MAX, LOG_MEMORY_BYTES};
+use quorate_replica::replica::Raise;
 
 use super::ServeConfig;
 use crate::system_memory::SystemMemory;
@@ -62,14 +63,15 @@ fn raise_bytes(available: u64, disk_bytes: u64) -> u64 {
 
 impl ServeConfig {
     /// [`raise_bytes`] for this machine, and for the space that its groups use or can use at present.
-    pub(crate) fn memory_raise_of_machine(&self) -> u64 {
+    pub(crate) fn memory_raise_of_machine(&self) -> Raise {
         let is_below = self.group.is_some_and(|group| self.data.ends_with(directory_of(group)));
         let top = self.data.parent().filter(|_| is_below).unwrap_or(&self.data);
         let of_groups: u64 = (1..=GROUPS_MAX).map(|group| bytes_in(&top.join(directory_of(group)))).sum();
         let space = free_bytes_for(top).unwrap_or(0).saturating_add(bytes_in(top) + of_groups);
         let logs = self.log_max.map_or(LOG_BYTES_MAX, |bytes| bytes.saturating_mul(self.groups.into()));
         let fixed = logs.saturating_mul(DISK_COPIES).saturating_add(self.disk_reserve);
-        raise_bytes(*AVAILABLE_BYTES, space.saturating_sub(fixed))
+        let on_disk = |disk_bytes| raise_bytes(*AVAILABLE_BYTES, disk_bytes);
+        Raise { bytes: on_disk(space.saturating_sub(fixed)), bytes_max: on_disk(u64::MAX) }
     }
 }
 

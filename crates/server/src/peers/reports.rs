@@ -12,7 +12,7 @@ use quorate_basis::database_figures::DatabaseFigures;
 use quorate_basis::top::Top;
 use quorate_raft::{Index, NodeId};
 use quorate_replica::Status;
-use quorate_replica::replica::{OwnLimit, PeerReport};
+use quorate_replica::replica::{OwnLimit, PeerReport, Raise};
 use quorate_replica::wire::{PeerEnvelope, PeerMessage, SERVER_REPORT_BYTES_MAX, ServiceMessage};
 use quorate_storage::ClusterId;
 use serde::{Deserialize, Serialize};
@@ -53,8 +53,8 @@ pub(crate) struct Report {
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_bytes_max: u64,
-    /// The two fields of [`OwnLimit`], from which `memory_bytes_max` follows.
-    pub(crate) memory_limit_parts: Option<(u64, u64)>,
+    /// The fields of [`OwnLimit`], from which `memory_bytes_max` follows.
+    pub(crate) memory_limit_parts: Option<(u64, u64, u64)>,
     /// `memory_bytes_max` is a share of the machine's memory, which a supervisor adjusts.
     pub(crate) shares_memory: bool,
     /// Bytes by which the server's process can grow, if the server knows that.
@@ -103,8 +103,9 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn memory_limit(&self) -> OwnLimit {
-        let (bytes, raise_bytes) = self.memory_limit_parts.unwrap_or((self.memory_bytes_max, 0));
-        OwnLimit { bytes, raise_bytes }
+        let (bytes, raise_bytes, bytes_max) =
+            self.memory_limit_parts.unwrap_or((self.memory_bytes_max, 0, 0));
+        OwnLimit { bytes, raise: Raise { bytes: raise_bytes, bytes_max } }
     }
 }
 

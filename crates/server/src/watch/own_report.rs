@@ -39,7 +39,7 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         clients: server.clients.connections.count() as u64,
         memory_bytes: status.memory.total(),
         memory_bytes_max: status.memory_bytes_max,
-        memory_limit_parts: Some((limit.bytes, limit.raise_bytes)),
+        memory_limit_parts: Some((limit.bytes, limit.raise.bytes, limit.raise.bytes_max)),
         shares_memory: server.config.shares_memory(),
         memory_left_bytes: server.process.memory_left.get(),
         disk_free_bytes: disk.map_or(0, |disk| disk.free_bytes),

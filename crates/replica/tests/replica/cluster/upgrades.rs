@@ -5,7 +5,7 @@ use quorate_keyspace::levels::{LEVEL_MAX, LEVEL_SERVED_MIN};
 use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_replica::EvictionPolicy;
 use quorate_replica::cluster::members::{ChangeStage, MembersAsk, MembersCall, MembersReply, Neighbour};
-use quorate_replica::replica::{OwnLimit, PeerReport};
+use quorate_replica::replica::{OwnLimit, PeerReport, Raise};
 
 use super::*;
 
@@ -273,24 +273,54 @@ fn the_level_stays_if_building_an_index_again_could_evict_keys() {
     assert_eq!((fleet.levels(), fleet.keys()), (vec![Some(LEVEL_SERVED_MIN); 3], Reply::integer(195)));
 }
 
-/// A server that has just started cannot know the format level, so its report must not depend on it.
-#[test]
-fn a_default_limit_rises_when_the_upgrade_is_finished_as_far_as_a_majority_allows() {
-    const RAISING: Binary = |config| (config.memory_bytes_max, config.memory_raise_bytes) = (1_000, 300);
-    let mut fleet = Fleet::found(PREVIOUS);
-    fleet.install_at_once(RAISING);
+const RAISING: Binary = |config| {
+    (config.memory_bytes_max, config.memory_raise) = (10_000, Raise { bytes: 3_000, bytes_max: 3_000 });
+};
+
+/// The followers report default limits that their disks allow to rise by so much.
+fn report_disks(fleet: &mut Fleet, raises: [u64; 2]) {
     let leader = fleet.cluster.leader();
-    for (node, raise_bytes) in others_than(leader).into_iter().zip([100, 200]) {
-        let memory_limit = OwnLimit { bytes: 1_000, raise_bytes };
+    for (node, bytes) in others_than(leader).into_iter().zip(raises) {
+        let memory_limit = OwnLimit { bytes: 10_000, raise: Raise { bytes, bytes_max: 3_000 } };
         fleet.cluster.step(leader, Event::Reported(PeerReport { memory_limit, ..succession::healthy(node) }));
     }
-    assert_eq!(fleet.cluster.call(leader, put("k", &"x".repeat(2_000))), Reply::OK);
-    let limits = |fleet: &mut Fleet| {
-        let reply = fleet.cluster.call(leader, put("l", ""));
-        (limits::limit_in(&reply), fleet.cluster.status(leader).memory_bytes_max)
-    };
-    assert_eq!(limits(&mut fleet), (Some(1_000), 1_000));
+    fleet.cluster.run(100);
+}
+
+/// Exceeds the limit with one key, and returns the limit that the next write is told.
+fn limit_in_force(fleet: &mut Fleet) -> Option<u64> {
+    let leader = fleet.cluster.leader();
+    assert_eq!(fleet.cluster.call(leader, put("large", &"x".repeat(20_000))), Reply::OK);
+    let limit = limits::limit_in(&fleet.cluster.call(leader, put("l", "")));
+    assert_eq!(fleet.cluster.call(leader, operation_in(0, &["del", "large"])), Reply::integer(1));
+    limit
+}
+
+/// A server that has just started cannot know the format level, so its report must not depend on it.
+#[test]
+fn a_default_limit_rises_when_the_upgrade_is_finished_as_far_as_the_smallest_disk_allows() {
+    let mut fleet = Fleet::found(PREVIOUS);
+    fleet.install_at_once(RAISING);
+    report_disks(&mut fleet, [1_000, 3_000]);
+    assert_eq!(limit_in_force(&mut fleet), Some(10_000));
     fleet.finish();
     fleet.cluster.run(100);
-    assert_eq!(limits(&mut fleet), (Some(1_200), 1_300));
+    assert_eq!(limit_in_force(&mut fleet), Some(11_000));
+    let leader = fleet.cluster.leader();
+    assert_eq!(fleet.cluster.status(leader).memory_bytes_max, 13_000);
+}
+
+#[test]
+fn disks_that_have_lost_room_lower_the_limit_only_if_the_data_fits() {
+    let mut fleet = Fleet::found(PREVIOUS);
+    fleet.install_at_once(RAISING);
+    fleet.finish();
+    report_disks(&mut fleet, [3_000, 3_000]);
+    let leader = fleet.cluster.leader();
+    assert_eq!(fleet.cluster.call(leader, put("k", &"x".repeat(10_100))), Reply::OK);
+    report_disks(&mut fleet, [0, 0]);
+    assert_eq!(limit_in_force(&mut fleet), Some(13_000));
+    assert_eq!(fleet.cluster.call(leader, put("k", "")), Reply::OK);
+    fleet.cluster.run(100);
+    assert_eq!(limit_in_force(&mut fleet), Some(10_000));
 }
