@@ -359,11 +359,11 @@ impl SnapshotWorker {
             None if has_room => Loading::begin(&receiver, LoadWorker::default())?,
             None => Loading::begin(&receiver, LoadWorker::without_keys())?,
         };
-        let machine = match loading.finish(&receiver) {
-            Ok(machine) => machine,
+        let (machine, reader) = match loading.finish(&receiver) {
+            Ok(loaded) => loaded,
             Err(error) => return give_up(receiver, error),
         };
-        match receiver.finish() {
+        match receiver.finish_after(&reader) {
             Ok(_) if has_room => Ok(Worked::Done(SnapshotNews::Complete { last, machine })),
             Ok(_) => Ok(Worked::MustRestart),
             Err(error) => failed(last, error),

@@ -140,6 +140,11 @@ impl ArrivingSnapshot {
     pub fn digest(&self) -> Option<u64> {
         self.0.walk.digest()
     }
+
+    /// The size of the snapshot, once all of it was read.
+    pub(super) fn verified_bytes(&self) -> Option<u64> {
+        self.digest().map(|_| self.0.walk.at())
+    }
 }
 
 /// Reads and verifies up to the end of the next block; returns false after the trailer has confirmed all

@@ -181,7 +181,16 @@ impl SnapshotReceiver {
     ///
     /// # Panics
     /// If the snapshot is not complete.
-    pub fn finish(mut self) -> Result<SnapshotFile, SnapshotError> {
+    pub fn finish(self) -> Result<SnapshotFile, SnapshotError> {
+        self.finish_with(None)
+    }
+
+    /// Like [`Self::finish`], but does not read the file again if this reader has verified all of it.
+    pub fn finish_after(self, reader: &ArrivingSnapshot) -> Result<SnapshotFile, SnapshotError> {
+        self.finish_with(reader.verified_bytes())
+    }
+
+    fn finish_with(mut self, verified_bytes: Option<u64>) -> Result<SnapshotFile, SnapshotError> {
         assert!(self.is_complete(), "a snapshot is used before it is complete");
         if let Err(error) = self.file.sync_data() {
             if error.is_full() {
@@ -191,10 +200,10 @@ impl SnapshotReceiver {
         }
         let (cluster, position) = (self.walk.cluster(), self.walk.position());
         let found = self.file()?;
-        match found.verify(&mut |_, _| {}) {
-            Ok(_) => {}
-            Err(SnapshotError::Disk(error)) => return Err(error.into()),
-            Err(error) => {
+        match (verified_bytes != Some(found.bytes())).then(|| found.verify(&mut |_, _| {})) {
+            None | Some(Ok(_)) => {}
+            Some(Err(SnapshotError::Disk(error))) => return Err(error.into()),
+            Some(Err(error)) => {
                 self.abandon()?;
                 return Err(error);
             }

@@ -369,7 +369,9 @@ fn a_leftover_file_that_is_too_long_is_rejected() {
     disk.plant("snapshot-00000000000000000005-2.part.tmp", Some([bytes.clone(), vec![9; 3]].concat()));
     let receiver = SnapshotReceiver::open(shared(&disk), cluster(), at(5, 2)).unwrap();
     assert!(receiver.is_complete());
-    assert!(matches!(receiver.finish(), Err(SnapshotError::Damaged { .. })));
+    let mut reader = receiver.arriving().unwrap();
+    while reader.block(&receiver).unwrap().is_some() {}
+    assert!(matches!(receiver.finish_after(&reader), Err(SnapshotError::Damaged { .. })));
     assert!(disk.names().is_empty());
     let mut receiver = SnapshotReceiver::open(shared(&disk), cluster(), at(5, 2)).unwrap();
     receiver.chunk(0, &bytes).unwrap();

@@ -30,11 +30,16 @@ impl Loading {
         Ok(true)
     }
 
-    /// Returns the state of a complete snapshot.
-    pub(super) fn finish(mut self, receiver: &SnapshotReceiver) -> Result<Box<Machine>, RestoreError> {
+    /// Returns the state of a complete snapshot, and the reader that has verified its file.
+    pub(super) fn finish(
+        mut self,
+        receiver: &SnapshotReceiver,
+    ) -> Result<(Box<Machine>, ArrivingSnapshot), RestoreError> {
         self.load_rest(receiver)?;
-        let machine = verified(self.parser.finish(vec![self.worker]), self.file.digest());
-        machine.map_err(|error| RestoreError::Content { name: self.file.name().to_owned(), error })
+        match verified(self.parser.finish(vec![self.worker]), self.file.digest()) {
+            Ok(machine) => Ok((machine, self.file)),
+            Err(error) => Err(RestoreError::Content { name: self.file.name().to_owned(), error }),
+        }
     }
 
     fn load_rest(&mut self, receiver: &SnapshotReceiver) -> Result<(), RestoreError> {
