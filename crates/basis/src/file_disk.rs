@@ -250,6 +250,11 @@ impl DiskFile for OpenFile {
             .map_err(|source| self.error(DiskOperation::Write, source).at(offset))
     }
 
+    fn start_writing(&self, offset: u64, length: u64) {
+        // Linux begins to write the dirty pages of the range, and keeps them in its cache.
+        let _ = rustix::fs::fadvise(&self.file, offset, length.try_into().ok(), rustix::fs::Advice::DontNeed);
+    }
+
     fn sync_data(&mut self) -> Result<(), DiskError> {
         self.file.sync_data().map_err(|source| self.error(DiskOperation::Sync, source))
     }

@@ -22,7 +22,8 @@ pub struct SnapshotWriter {
     walk: Walk,
     /// The file is synced up to here.
     synced: u64,
-    sync_step_bytes: u64,
+    /// After [`Self::hurry`]: the drive was asked to write the file up to here.
+    started: Option<u64>,
     buffer: Vec<u8>,
 }
 
@@ -45,7 +46,7 @@ impl SnapshotWriter {
         let mut walk = Walk::new(cluster, position);
         let mut buffer = Vec::new();
         walk.write_header(&mut buffer);
-        let mut writer = Self { disk, file, name, walk, synced: 0, sync_step_bytes: SYNC_STEP_BYTES, buffer };
+        let mut writer = Self { disk, file, name, walk, synced: 0, started: None, buffer };
         match writer.write() {
             Ok(()) => Ok(writer),
             Err(error) => Err(writer.give_up(error)),
@@ -59,16 +60,22 @@ impl SnapshotWriter {
     pub fn block(&mut self, content: &[u8]) -> Result<(), SnapshotError> {
         self.walk.write_block(&mut self.buffer, content);
         self.write()?;
-        if self.walk.at() - self.synced >= self.sync_step_bytes {
+        let end = self.walk.at();
+        if let Some(started) = self.started.filter(|started| end - started >= SYNC_STEP_BYTES) {
+            self.file.start_writing(started, end - started);
+            self.started = Some(end);
+        }
+        if end - self.synced >= self.started.map_or(SYNC_STEP_BYTES, |_| HURRIED_SYNC_STEP_BYTES) {
             self.file.sync_data()?;
-            self.synced = self.walk.at();
+            self.synced = end;
         }
         Ok(())
     }
 
-    /// Syncs less often from now on. That is faster, but would delay the syncs of a log.
+    /// From now on, the drive writes while the next blocks are made, and syncs are rarer. That is faster, but
+    /// would delay the syncs of a log.
     pub fn hurry(&mut self) {
-        self.sync_step_bytes = HURRIED_SYNC_STEP_BYTES;
+        self.started = Some(self.synced);
     }
 
     /// The number of written bytes.
