@@ -86,6 +86,8 @@ pub struct SnapshotStatus {
 pub struct LastSnapshot {
     /// The jobs that write it, or finish it if it is being written already.
     pub jobs: Vec<SnapshotJob>,
+    /// What the disk may delete meanwhile, whether the snapshot is finished or not.
+    pub first_compaction: Compaction,
     /// What the disk may delete after [`SnapshotNews::Taken`].
     pub compaction: Compaction,
     /// About the milliseconds by which the next start is faster.

@@ -69,14 +69,24 @@ enum Outcome {
     Ended(Ended),
 }
 
+impl Outcome {
+    fn after_last_work(self) -> Self {
+        let Self::Stopped(Some(work)) = self else { return self };
+        Self::of_last_writes(work.run())
+    }
+
+    fn of_last_writes(written: Result<(), String>) -> Self {
+        written.map_or_else(|why| Self::Ended(Ended::DiskFailed(why)), |()| Self::Stopped(None))
+    }
+}
+
 /// Runs the server until it is told to stop, or cannot continue.
 pub fn serve(config: ServeConfig) -> ExitCode {
     exit_on_panic();
     config.log_warnings();
     let notes = config.notes.clone();
-    let code = match run(config) {
-        Ok(Outcome::Stopped(last_work)) => {
-            last_work.into_iter().for_each(|work| work.run());
+    let code = match run(config).map(Outcome::after_last_work) {
+        Ok(Outcome::Stopped(_)) => {
             info!(name: "stopped", "stopped");
             ExitCode::SUCCESS
         }
@@ -210,12 +220,13 @@ fn finish(server: &Server, kind: StopKind, mut disk: DiskThread, thread: Snapsho
     forbid_restart();
     let replica = server.replica.get();
     let snapshot = replica.as_ref().filter(|_| kind == StopKind::Planned).and_then(Replica::last_snapshot);
-    if snapshot.is_none() {
-        disk.finish();
-    }
-    server.replica.finish_record();
     let written = Arc::clone(&server.replica.snapshot_written);
-    Outcome::Stopped(snapshot.map(|snapshot| Box::new(LastWork { snapshot, thread, disk, written })))
+    let outcome = match snapshot {
+        Some(snapshot) => Outcome::Stopped(Some(Box::new(LastWork { snapshot, thread, disk, written }))),
+        None => Outcome::of_last_writes(disk.finish()),
+    };
+    server.replica.finish_record();
+    outcome
 }
 
 /// Starts the tasks that need a running replica, and connects to the other servers.

@@ -3,6 +3,8 @@
  *
  *   syncs-hang       a sync returns only when the word is gone
  *   snapshots-hang   the same for the syncs of snapshots only
+ *   snapshots-break  the sync of a snapshot fails
+ *   deletions-break  the deletion of a file of the log fails
  *   reads-are-slow   the log is read at 500 kB a second
  *   reads-are-wrong  a read of the log returns wrong bytes
  *   snapshots-fail   there is no space for a snapshot
@@ -36,10 +38,21 @@ static int path_contains(int file, const char *part) {
     return readlink(link, path, sizeof path - 1) > 0 && strstr(path, part);
 }
 
+static int fail(int error) {
+    errno = error;
+    return -1;
+}
+
 int fdatasync(int file) {
     while (has_fault("syncs-hang") && path_contains(file, "/group-1/")) usleep(50 * 1000);
     while (has_fault("snapshots-hang") && path_contains(file, "/group-1/snapshot-")) usleep(50 * 1000);
+    if (has_fault("snapshots-break") && path_contains(file, "/group-1/snapshot-")) return fail(EIO);
     return (int)syscall(SYS_fdatasync, file);
+}
+
+int unlink(const char *path) {
+    if (strstr(path, "/group-1/log-") && has_fault("deletions-break")) return fail(EIO);
+    return (int)syscall(SYS_unlinkat, AT_FDCWD, path, 0);
 }
 
 ssize_t pread64(int file, void *buffer, size_t count, off64_t offset) {
@@ -57,9 +70,6 @@ int open64(const char *path, int flags, ...) {
     va_start(rest, flags);
     int mode = flags & O_CREAT ? va_arg(rest, int) : 0;
     va_end(rest);
-    if (flags & O_CREAT && strstr(path, "/group-1/snapshot-") && has_fault("snapshots-fail")) {
-        errno = ENOSPC;
-        return -1;
-    }
+    if (flags & O_CREAT && strstr(path, "/group-1/snapshot-") && has_fault("snapshots-fail")) return fail(ENOSPC);
     return (int)syscall(SYS_openat, AT_FDCWD, path, flags, mode);
 }

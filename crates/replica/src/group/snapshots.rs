@@ -46,6 +46,7 @@ impl Group {
             jobs,
             bytes,
             saved_ms: self.transfers.replay_ms(),
+            first_compaction: self.last_compaction(self.node.snapshot()),
             compaction: self.last_compaction(position),
         })
     }

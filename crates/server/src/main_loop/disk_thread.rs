@@ -115,12 +115,19 @@ impl DiskThread {
     }
 
     /// Waits until everything in the queue is synced. This blocks, so it is only for the end of the process.
-    pub(crate) fn finish(&mut self) {
+    /// The error says how the disk has failed.
+    pub(crate) fn finish(&mut self) -> Result<(), String> {
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
             // A panic of the thread has ended the process already.
             let _ = thread.join();
         }
+        while let Ok(done) = self.done.try_recv() {
+            if let Done::Failed(why) = done {
+                return Err(why);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -30,43 +30,60 @@ pub(crate) struct LastWork {
     pub(crate) written: Arc<AtomicU64>,
 }
 
+/// Why the last snapshot was not written.
+#[derive(Debug, thiserror::Error)]
+enum NotWritten {
+    #[error("{0}")]
+    DiskFailed(String),
+    #[error("{0}")]
+    DiskFull(String),
+    #[error("another snapshot has arrived")]
+    Outdated,
+    #[error("a second signal has arrived")]
+    Interrupted,
+    #[error("it would take too long. Run `quorate snapshot` before you stop a server with much data")]
+    TooSlow,
+    #[error("signals cannot be received: {0:#}")]
+    NoSignals(#[from] anyhow::Error),
+}
+
 impl LastWork {
-    /// A failure is only logged, because the log has all data.
-    pub(crate) fn run(mut self) {
+    /// The error says how the disk has failed. Other obstacles are only logged, because the log has all data.
+    pub(crate) fn run(mut self) -> Result<(), String> {
         info!(
             "writing a snapshot, so that the next start is faster. Another signal stops this server at once"
         );
-        let written = Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from);
-        if let Err(why) = written.and_then(|runtime| runtime.block_on(self.write())) {
-            warn!("the next start will apply the log, because the snapshot was not written: {why:#}");
+        self.disk.submit(DiskJob::Compact(self.snapshot.first_compaction));
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from);
+        match runtime.map_err(NotWritten::from).and_then(|runtime| runtime.block_on(self.write())) {
+            Ok(()) => self.disk.submit(DiskJob::Compact(self.snapshot.compaction)),
+            Err(NotWritten::DiskFailed(why)) => return Err(why),
+            Err(why) => {
+                warn!("the next start will apply the log, because the snapshot was not written: {why}")
+            }
         }
-        self.disk.finish();
+        self.disk.finish()
     }
 
-    async fn write(&mut self) -> anyhow::Result<()> {
-        let Self { snapshot: LastSnapshot { jobs, bytes, saved_ms, compaction }, thread, disk, written } =
-            self;
+    async fn write(&mut self) -> Result<(), NotWritten> {
+        let Self { snapshot: LastSnapshot { jobs, bytes, saved_ms, .. }, thread, written, .. } = self;
         let mut orders = StopRequests::new(false)?;
         jobs.drain(..).for_each(|job| thread.submit(job));
-        let result = tokio::select! {
+        tokio::select! {
             result = outcome(thread) => result,
-            () = orders.stop_at_once() => Err("a second signal has arrived".to_owned()),
-            () = until_hopeless(written, *bytes, Duration::from_millis(*saved_ms)) => Err(
-                "it would take too long. Run `quorate snapshot` before you stop a server with much data".to_owned()
-            ),
-        };
-        result.map_err(anyhow::Error::msg)?;
-        disk.submit(DiskJob::Compact(*compaction));
-        Ok(())
+            () = orders.stop_at_once() => Err(NotWritten::Interrupted),
+            () = until_hopeless(written, *bytes, Duration::from_millis(*saved_ms)) => Err(NotWritten::TooSlow),
+        }
     }
 }
 
-async fn outcome(thread: &mut SnapshotThread) -> Result<(), String> {
+async fn outcome(thread: &mut SnapshotThread) -> Result<(), NotWritten> {
     loop {
         match thread.news.recv().await {
             Some(Ok(SnapshotNews::Taken(_))) => return Ok(()),
-            Some(Ok(SnapshotNews::NotTaken { why, .. }) | Err(Stop::DiskFailed(why))) => return Err(why),
-            Some(Err(Stop::LacksRoom)) | None => return Err("another snapshot has arrived".to_owned()),
+            Some(Ok(SnapshotNews::NotTaken { why, .. })) => return Err(NotWritten::DiskFull(why)),
+            Some(Err(Stop::DiskFailed(why))) => return Err(NotWritten::DiskFailed(why)),
+            Some(Err(Stop::LacksRoom)) | None => return Err(NotWritten::Outdated),
             Some(Ok(_)) => {}
         }
     }

@@ -89,6 +89,8 @@ impl World {
     pub(super) fn write_last_snapshot(&mut self, host: HostIndex) -> Result<(), Violation> {
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
         let Some(last) = process.replica.last_snapshot() else { return Ok(()) };
+        self.compact_later(host, Some(last.first_compaction))?;
+        let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
         last.jobs.into_iter().for_each(|job| process.snapshots.push(job));
         while !self.random.faults.chance(LAST_SNAPSHOT_KILLS) {
             match process.snapshots.work() {

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_harness::{Client, Cluster, Over, Preload, eventually, ok, succeeds};
+use quorate_harness::{Client, Cluster, Over, Preload, Server, eventually, ok, succeeds};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -107,9 +107,8 @@ fn a_planned_stop_deletes_the_log_that_was_kept_for_absent_servers() {
     same_digests(&cluster);
 }
 
-#[test]
-fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
-    let directory = TempDir::new().unwrap();
+/// Sends SIGTERM to the first server, which has a long log, and a disk with this fault.
+fn stop_with_fault(directory: &TempDir, fault: &str) -> (Cluster, Server) {
     let faults = directory.path().join("faults");
     let mut cluster = Cluster::plan(3, &[]);
     cluster.plans[0].data = directory.path().join("group-1");
@@ -117,9 +116,28 @@ fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
     cluster.take(0).kill();
     let server = cluster.plans[0].start_with(Preload::BrokenDisk(&faults));
     server.serving_at_newest_level();
-    write(&mut server.client(), KEYS);
-    fs::write(&faults, "snapshots-hang").unwrap();
+    write(&mut server.client(), 2 * KEYS);
+    fs::write(&faults, fault).unwrap();
     server.signal(Signal::TERM);
+    (cluster, server)
+}
+
+#[test]
+fn a_disk_that_fails_during_a_planned_stop_is_reported_needs_preloading() {
+    for fault in ["snapshots-break", "deletions-break"] {
+        let directory = TempDir::new().unwrap();
+        let (mut cluster, server) = stop_with_fault(&directory, fault);
+        let (code, log) = server.ended();
+        assert!(code == Some(4) && log.contains("because its disk failed"), "{fault}: {code:?}, {log}");
+        cluster.restart(0);
+        same_digests(&cluster);
+    }
+}
+
+#[test]
+fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
+    let directory = TempDir::new().unwrap();
+    let (mut cluster, server) = stop_with_fault(&directory, "snapshots-hang");
     server.has_logged("writing a snapshot");
     for address in [cluster.plans[0].address(), cluster.plans[0].peer_address()] {
         assert!(TcpStream::connect(&address).is_err(), "{address} is open");
