@@ -1,6 +1,6 @@
 """Commands need memory beyond the limit: some add bytes although the memory is full, and others change what a snapshot or a long read
-keeps. Three servers with default settings run in containers, on slow disks. No process may end, no overwrite may get `OOM`, and the
-full servers must start again and accept `DEL`."""
+keeps. Servers with default settings run in containers, and their disks become slow once they are filled. No process may end, no overwrite
+may get `OOM`, and the full servers must start again and accept `DEL`."""
 
 import contextlib
 import itertools
@@ -8,9 +8,10 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from pathlib import Path
 
 from harness.client import Refused, encode
-from harness.control_groups import container, move, slow_disk
+from harness.control_groups import container, disk_group, move, slow_disk
 from harness.processes import Process, Scope
 from harness.quorate import Quorate
 from harness.script import row
@@ -21,6 +22,8 @@ from footprint import kinds
 
 # The elements that one pipeline adds.
 STEP = 10_000
+# The elements that one command adds, if it can add several.
+BATCH = 100
 # The commands in one pipeline of changes.
 CHANGES = 1_000
 # The part of the memory limit that the elements take.
@@ -44,6 +47,8 @@ class Case:
     change: bytes
     # The change adds bytes, so it must be refused in the end.
     grows: bool = False
+    # The elements that `add` adds.
+    batch: int = BATCH
 
 
 def command(*words: bytes) -> bytes:
@@ -51,14 +56,14 @@ def command(*words: bytes) -> bytes:
 
 
 TABLE = {
-    "XREADGROUP": Case(command(b"xadd", b"*", b"job", VALUE), b"", grows=True),
-    "EXPIRE": Case(kinds.encode(b"incr", kinds.KEY), kinds.encode(b"expire", kinds.KEY, b"86400"), grows=True),
-    "SET": Case(kinds.encode(b"set", kinds.KEY, VALUE), kinds.encode(b"set", kinds.KEY, VALUE.upper())),
-    "SPOP": Case(command(b"sadd", NAME), command(b"spop")),
-    "HSET": Case(command(b"hset", kinds.MEMBER, VALUE), command(b"hset", kinds.MEMBER, VALUE.upper())),
-    "ZINCRBY": Case(command(b"zadd", b"%09d", NAME), command(b"zincrby", b"%09d", NAME)),
-    "LSET": Case(command(b"rpush", VALUE), b""),
-    "XDEL": Case(command(b"xadd", b"1%09d-0", b"job", VALUE), command(b"xdel", b"1%09d-0")),
+    "XREADGROUP": Case(command(b"xadd", b"*", b"job", VALUE), b"", grows=True, batch=1),
+    "EXPIRE": Case(kinds.encode(b"mset", *[kinds.KEY, b"1"] * BATCH), kinds.encode(b"expire", kinds.KEY, b"86400"), grows=True),
+    "SET": Case(kinds.encode(b"mset", *[kinds.KEY, VALUE] * BATCH), kinds.encode(b"set", kinds.KEY, VALUE.upper())),
+    "SPOP": Case(command(b"sadd", *[NAME] * BATCH), command(b"spop")),
+    "HSET": Case(command(b"hset", *[kinds.MEMBER, VALUE] * BATCH), command(b"hset", kinds.MEMBER, VALUE.upper())),
+    "ZINCRBY": Case(command(b"zadd", *[b"%09d", NAME] * BATCH), command(b"zincrby", b"%09d", NAME)),
+    "LSET": Case(command(b"rpush", *[VALUE] * BATCH), b""),
+    "XDEL": Case(command(b"xadd", b"1%09d-0", b"job", VALUE), command(b"xdel", b"1%09d-0"), batch=1),
 }
 CASES = list(TABLE)
 
@@ -81,8 +86,10 @@ def refusal(server: Server, pipeline: list[bytes]) -> str:
 def fill(server: Server, case: Case) -> int:
     """Returns the number of elements."""
     bytes_max = server.number("maxmemory") * FILLED
+    places = case.add.count(b"%") // case.batch
     for end in itertools.count(STEP, STEP):
-        server.send_all(filled(case.add, range(end - STEP, end)))
+        numbers = tuple(number for number in range(end - STEP, end) for _ in range(places))
+        server.send_all([case.add * (STEP // case.batch) % numbers])
         if server.number("used_memory") > bytes_max:
             return end
     raise AssertionError
@@ -98,18 +105,20 @@ def growth(name: str, server: Server, count: int) -> Iterator[list[bytes]]:
 
 
 def changes(name: str, count: int) -> list[bytes]:
-    """Changes elements all over the data. Elements that `SPOP` or `XDEL` remove are replaced."""
+    """Changes elements all over the data. Elements that `SPOP` removes are replaced."""
     numbers = [random.randrange(count) for _ in range(CHANGES)]
     if name == "LSET":
         return [encode("LSET", KEY, number, VALUE.upper()) for number in numbers]
-    replacements = filled(TABLE[name].add, (random.randrange(10**9) for _ in numbers)) if name == "SPOP" else []
+    replacements = filled(command(b"sadd", NAME), (random.randrange(10**9) for _ in numbers)) if name == "SPOP" else []
     return filled(TABLE[name].change, iter(numbers)) + replacements
 
 
 class Trial:
-    def __init__(self, scope: Scope, size: int, disk_speed: int) -> None:
-        self.scope, self.size, self.disk_speed = scope, size, disk_speed
-        self.cluster = Quorate(scope)
+    def __init__(self, scope: Scope, size: int, servers: int) -> None:
+        self.scope, self.size = scope, size
+        self.cluster = Quorate(scope, size=servers)
+        self.disks: list[Path] = []
+        self.disk_speed: int | None = None
         self.peaks: list[int] = []
         self.rates: list[str] = []
         for server in self.cluster.servers:
@@ -119,8 +128,15 @@ class Trial:
 
     def start(self, server: Server) -> None:
         server.control_group = container(self.scope, self.size)
-        disk = slow_disk(self.scope, server.control_group, self.disk_speed)
-        move(server.start().child.pid, disk)
+        self.disks.append(disk_group(self.scope, server.control_group))
+        if self.disk_speed:
+            slow_disk(self.scope, self.disks[-1], self.disk_speed)
+        move(server.start().child.pid, self.disks[-1])
+
+    def slow_down(self, disk_speed: int) -> None:
+        self.disk_speed = disk_speed
+        for disk in self.disks:
+            slow_disk(self.scope, disk, disk_speed)
 
     def change_until(self, is_over: Callable[[], bool], name: str, count: int) -> None:
         begun, sent = time.monotonic(), 0
@@ -142,10 +158,13 @@ class Trial:
         end = time.monotonic() + READING_SECONDS
         with repeating(lambda: refusal(self.first, [LONG_READ]), 0):
             self.change_until(lambda: time.monotonic() > end, name, count)
-        fourth = self.cluster.candidate()
-        self.start(fourth)
+        new = self.cluster.candidate()
+        self.start(new)
+        if len(self.cluster.servers) == 1:
+            self.change_beside(self.cluster.addition(new), name, count)
+            return
         replaced = self.cluster.servers[1]
-        self.change_beside(self.cluster.replacement(replaced, fourth), name, count)
+        self.change_beside(self.cluster.replacement(replaced, new), name, count)
         with contextlib.suppress(ProcessLookupError):
             replaced.kill()
 
@@ -159,13 +178,14 @@ class Trial:
         return peak
 
 
-def run(names: list[str], size: int, disk_speed: int) -> None:
+def run(names: list[str], size: int, disk_speed: int, servers: int) -> None:
     print("Memory is in MB. The last column has the changes in a second beside a snapshot, a backup, long reads and a join.\n")
     row("", "limit", "counted at the end", "most of a process", "in the next start", "changes")
     for name in names:
         with Scope() as scope:
-            trial = Trial(scope, size, disk_speed)
+            trial = Trial(scope, size, servers)
             count = fill(trial.first, TABLE[name])
+            trial.slow_down(disk_speed)
             if TABLE[name].grows:
                 require(any(refusal(trial.first, it) == "OOM" for it in growth(name, trial.first, count)), f"no {name} was refused")
                 trial.peaks = [server.await_reply().memory("VmHWM") for server in trial.cluster.servers]

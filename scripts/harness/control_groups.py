@@ -46,20 +46,24 @@ def limit_cores(group: Path, cores: float) -> None:
         (group / "cpu.max").write_text(f"{quota} {PERIOD_US}")
 
 
-def slow_disk(scope: Scope, memory_group: Path, bytes_per_second: int) -> Path:
-    """A control group whose processes write this fast to the disk of the scope. In version 2, that is `memory_group`."""
+def disk_group(scope: Scope, memory_group: Path) -> Path:
+    """A control group for `slow_disk`. In version 2, that is `memory_group`."""
+    group = create(scope, "blkio" if IS_VERSION_1 else "io")
+    return group if IS_VERSION_1 else memory_group
+
+
+def slow_disk(scope: Scope, group: Path, bytes_per_second: int) -> None:
+    """From now on, the processes of a `disk_group` write this fast to the disk of the scope."""
     number = os.stat(scope.directory).st_dev
     device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
-    group = create(scope, "blkio" if IS_VERSION_1 else "io")
     try:
         disk = ((device.parent if (device / "partition").exists() else device) / "dev").read_text().strip()
-        if not IS_VERSION_1:
-            (memory_group / "io.max").write_text(f"{disk} wbps={bytes_per_second}")
-            return memory_group
-        (group / "blkio.throttle.write_bps_device").write_text(f"{disk} {bytes_per_second}")
+        if IS_VERSION_1:
+            (group / "blkio.throttle.write_bps_device").write_text(f"{disk} {bytes_per_second}")
+        else:
+            (group / "io.max").write_text(f"{disk} wbps={bytes_per_second}")
     except OSError as error:
         lacks(f"a directory on a block device ({error})")
-    return group
 
 
 def move(pid: int, group: Path) -> None:

@@ -129,19 +129,30 @@ class Quorate(Cluster):
         server.command += ["--peer-listen", beside(server, peer_port), "--peer-advertise", beside(server, "peer")]
         return server
 
-    def replacement(self, old: Server, new: Member) -> list[object]:
-        """Waits until the leader knows the candidate `new`, and returns the command that replaces `old` by it."""
+    def admit(self, new: Member) -> None:
+        """Waits until the leader knows the candidate `new`, and counts it as a server from then on."""
 
         def is_known() -> bool:
             reply = self.leader().call("MEMBERS", "LIST")
             return bool(reply[reply.index("waiting") + 1])
 
         wait_until(f"the leader knows {new.name}", is_known)
+        self.servers = [*self.servers, new]
+        self.addresses.append(new.address)
+
+    def addition(self, new: Member) -> list[object]:
+        """Returns the command that adds the candidate `new`."""
+        command = self.command("members", "add", new.node_id, beside(new, "peer"))
+        self.admit(new)
+        return command
+
+    def replacement(self, old: Server, new: Member) -> list[object]:
+        """Returns the command that replaces `old` by the candidate `new`."""
         [node_id] = [server.node_id for server in self.servers if server is old]
         self.addresses.remove(old.address)
         command = self.command("members", "replace", node_id, new.node_id, beside(new, "peer"))
-        self.servers = [*(server for server in self.servers if server is not old), new]
-        self.addresses.append(new.address)
+        self.admit(new)
+        self.servers = [server for server in self.servers if server is not old]
         return command
 
 
