@@ -59,7 +59,7 @@ impl LastWork {
             Ok(()) => self.disk.submit(DiskJob::Compact(self.snapshot.compaction)),
             Err(NotWritten::DiskFailed(why)) => return Err(why),
             Err(why) => {
-                warn!("the next start will apply the log, because the snapshot was not written: {why}")
+                warn!("the next start will apply the log, because the snapshot was not written: {why}");
             }
         }
         self.disk.finish()
