@@ -106,13 +106,13 @@ class QuorateSystem:
         self.quorate.tool("snapshot")
 
     def restart(self) -> None:
-        self.second.start().await_reply()
+        self.second.start().await_reply(seconds=STEP_SECONDS_MAX)
 
     def restart_all(self) -> None:
         """Stops and starts one server after the other, and the leader last."""
         for server in reversed(self.quorate.servers):
             server.stop()
-            server.start().await_reply()
+            server.start().await_reply(seconds=STEP_SECONDS_MAX)
 
     def let_first_lead(self) -> None:
         wait_until("server 1 leads", lambda: attempt(*self.quorate.command("members", "transfer", 1)).returncode == 0)

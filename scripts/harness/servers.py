@@ -9,7 +9,7 @@ from typing import Any, Self
 
 from harness.client import Client
 from harness.processes import HOST, Process, Scope
-from harness.steps import run, wait_until
+from harness.steps import WAIT_SECONDS, run, wait_until
 
 REPLY_SECONDS = 300
 
@@ -51,14 +51,14 @@ class Server(Process):
         """A number of `INFO`; 0 if there is none."""
         return int(self.info().get(name, 0))
 
-    def await_reply(self, command: str = "DBSIZE") -> Self:
+    def await_reply(self, command: str = "DBSIZE", seconds: float = WAIT_SECONDS) -> Self:
         """Waits until the server answers a read. In Quorate, the server is then up to date."""
 
         def answers() -> bool:
             self.check_running()
             return self.call(command) is not None
 
-        wait_until(f"{self.name} answers {command}", answers)
+        wait_until(f"{self.name} answers {command}", answers, seconds)
         return self
 
 
