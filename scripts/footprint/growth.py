@@ -223,6 +223,8 @@ def measure(system: System, load: Load) -> dict[str, str]:
     note("keys", f"{load.keys:,}")
     note("memory for the data, MB", f"{first.number('used_memory') / 1e6:,.0f}")
     note("bytes written for each byte loaded", f"{written(first) / (load.keys * load.write_bytes):.2f}")
+    # Random overwrites would miss some keys.
+    load.fill(system)
     with load.overwriting(system):
         before, after = await_snapshots(system, 1), await_snapshots(system, CYCLES)
         writes, disk_bytes, seconds = (new - old for old, new in zip(before, after, strict=True))
