@@ -60,6 +60,10 @@ impl LastWork {
             Err(NotWritten::DiskFailed(why)) => return Err(why),
             Err(why) => {
                 warn!("the next start will apply the log, because the snapshot was not written: {why}");
+                if matches!(why, NotWritten::Interrupted) {
+                    // Deleting a long log takes seconds, and may end at any point.
+                    return Ok(());
+                }
             }
         }
         self.disk.finish()
