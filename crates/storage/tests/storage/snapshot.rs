@@ -366,13 +366,20 @@ fn a_transfer_from_two_different_files_is_restarted() {
 fn a_leftover_file_that_is_too_long_is_rejected() {
     let (_, _, bytes) = small();
     let disk = SimDisk::new();
-    disk.plant("snapshot-00000000000000000005-2.part.tmp", Some([bytes.clone(), vec![9; 3]].concat()));
-    let receiver = SnapshotReceiver::open(shared(&disk), cluster(), at(5, 2)).unwrap();
-    assert!(receiver.is_complete());
-    let mut reader = receiver.arriving().unwrap();
-    while reader.block(&receiver).unwrap().is_some() {}
-    assert!(matches!(receiver.finish_after(&reader), Err(SnapshotError::Damaged { .. })));
-    assert!(disk.names().is_empty());
+    for is_read_before in [false, true] {
+        disk.plant("snapshot-00000000000000000005-2.part.tmp", Some([bytes.clone(), vec![9; 3]].concat()));
+        let receiver = SnapshotReceiver::open(shared(&disk), cluster(), at(5, 2)).unwrap();
+        assert!(receiver.is_complete());
+        let finished = if is_read_before {
+            let mut reader = receiver.arriving().unwrap();
+            while reader.block(&receiver).unwrap().is_some() {}
+            receiver.finish_after(&reader)
+        } else {
+            receiver.finish()
+        };
+        assert!(matches!(finished, Err(SnapshotError::Damaged { .. })));
+        assert!(disk.names().is_empty());
+    }
     let mut receiver = SnapshotReceiver::open(shared(&disk), cluster(), at(5, 2)).unwrap();
     receiver.chunk(0, &bytes).unwrap();
     receiver.finish().unwrap();
