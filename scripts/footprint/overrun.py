@@ -1,6 +1,6 @@
 """Commands need memory beyond the limit: some add bytes although the memory is full, and others change what a snapshot or a long read
-keeps. Servers with default settings run in containers, and their disks become slow once they are filled. No process may end, no overwrite
-may get `OOM`, and the full servers must start again and accept `DEL`."""
+keeps. Servers with default settings run in containers, on slow disks. No process may end, no overwrite may get `OOM`, and the
+full servers must start again and accept `DEL`."""
 
 import contextlib
 import functools
@@ -17,7 +17,7 @@ from harness.processes import Process, Scope
 from harness.quorate import Quorate
 from harness.script import row
 from harness.servers import Server
-from harness.steps import repeating, require
+from harness.steps import WAIT_SECONDS, repeating, require
 
 from footprint import kinds
 
@@ -32,8 +32,6 @@ CHANGES = 1_000
 FILLED = 0.95
 # How long reads run beside the changes.
 READING_SECONDS = 10
-# A killed server may have to apply a log that is as large as its data.
-START_SECONDS_MAX = 900
 TEMPORARY = ("TRYAGAIN", "INDOUBT", "CLUSTERDOWN", "LOADING")
 
 KEY = b"key:%09d" % 0
@@ -178,17 +176,21 @@ class Trial:
         self.cluster.kill()
         for server in self.cluster.servers:
             self.start(server)
-        peak = max(server.await_reply(seconds=START_SECONDS_MAX).memory("VmHWM") for server in self.cluster.servers)
+        # A killed server may have to apply a log that is as large as its data.
+        seconds = WAIT_SECONDS * max(1, self.size >> 30)
+        peak = max(server.await_reply(seconds=seconds).memory("VmHWM") for server in self.cluster.servers)
         self.first.connect().expect(1, "DEL", KEY)
         return peak
 
 
-def run(names: list[str], cases: dict[str, Case], size: int, disk_speed: int, servers: int) -> None:
+def run(names: list[str], cases: dict[str, Case], size: int, disk_speed: int, servers: int, *, fills_quickly: bool) -> None:
     print("Memory is in MB. The last column has the changes in a second beside a snapshot, a backup, long reads and a join.\n")
     row("", "limit", "counted at the end", "most of a process", "in the next start", "changes")
     for name in names:
         with Scope() as scope:
             trial = Trial(scope, size, servers)
+            if not fills_quickly:
+                trial.slow_down(disk_speed)
             count = fill(trial.first, cases[name])
             trial.slow_down(disk_speed)
             if cases[name].grows:
