@@ -116,7 +116,7 @@ struct Receiving {
 /// A snapshot that is being written.
 struct Writing {
     writer: SnapshotWriter,
-    blocks: Blocks,
+    blocks: BlockSource,
     position: Position,
     digest: u64,
 }
@@ -139,6 +139,9 @@ pub enum Worked {
 /// Says whether there is memory for the state of a snapshot of this many bytes.
 type HasRoom = Box<dyn Fn(u64) -> bool + Send>;
 
+/// The blocks of a snapshot that are not yet written.
+pub type BlockSource = Box<dyn Iterator<Item = Bytes> + Send>;
+
 /// Writes, receives and reads the snapshot files of one data directory, and reads its log, a small part per
 /// call.
 pub struct SnapshotWorker {
@@ -151,6 +154,7 @@ pub struct SnapshotWorker {
     backups: OpenBackups,
     scrubber: Scrubber,
     has_room: HasRoom,
+    encode_ahead: fn(BlockSource) -> BlockSource,
     block_bytes: usize,
 }
 
@@ -167,6 +171,7 @@ impl SnapshotWorker {
             backups: OpenBackups::default(),
             scrubber: Scrubber::default(),
             has_room: Box::new(|_| true),
+            encode_ahead: |blocks| blocks,
             block_bytes: BLOCK_BYTES_MAX,
         }
     }
@@ -182,6 +187,12 @@ impl SnapshotWorker {
     #[must_use]
     pub fn with_room(self, has_room: impl Fn(u64) -> bool + Send + 'static) -> Self {
         Self { has_room: Box::new(has_room), ..self }
+    }
+
+    /// Sets the function that moves the encoding to another thread after [`SnapshotJob::Hurry`].
+    #[must_use]
+    pub fn with_encoding_ahead(self, encode_ahead: fn(BlockSource) -> BlockSource) -> Self {
+        Self { encode_ahead, ..self }
     }
 
     /// Adds a job. Jobs are done in order, except that writing and loading wait while there are other jobs.
@@ -210,7 +221,10 @@ impl SnapshotWorker {
             }
             Some(SnapshotJob::Take(snapshot)) => self.begin(*snapshot),
             Some(SnapshotJob::Hurry) => {
-                self.writing.iter_mut().for_each(|writing| writing.writer.hurry());
+                if let Some(mut writing) = self.writing.take() {
+                    writing.writer.hurry();
+                    self.writing = Some(Writing { blocks: (self.encode_ahead)(writing.blocks), ..writing });
+                }
                 Ok(Worked::More)
             }
             Some(SnapshotJob::Receive { cluster, last }) => self.receive(cluster, last),
@@ -259,7 +273,7 @@ impl SnapshotWorker {
         }
         match SnapshotWriter::create(Arc::clone(&self.disk), cluster, position) {
             Ok(writer) => {
-                let blocks = Blocks::new(snapshot, self.block_bytes);
+                let blocks = Box::new(Blocks::new(snapshot, self.block_bytes));
                 self.writing = Some(Writing { writer, blocks, position, digest });
                 Ok(Worked::More)
             }

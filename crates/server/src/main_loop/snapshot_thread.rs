@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 
-use quorate_replica::transfer::snapshot_worker::{SnapshotWorker, Worked};
+use quorate_replica::transfer::snapshot_worker::{BlockSource, SnapshotWorker, Worked};
 use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 use quorate_storage::{Disk, DiskError, LogReader};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -25,6 +25,9 @@ const STATE_PER_SNAPSHOT_BYTE: u64 = 3;
 /// A restart to free memory is worthwhile only if it frees more than this fraction (1/n) of the memory that
 /// is left.
 const OWN_PART: u64 = 16;
+
+/// How many blocks may be encoded before they are written, in a snapshot that hurries.
+const BLOCKS_AHEAD: usize = 8;
 
 /// Why the thread has ended.
 #[derive(Debug)]
@@ -56,6 +59,7 @@ impl SnapshotThread {
                 (resident_bytes().saturating_sub(at_start), bytes.saturating_mul(STATE_PER_SNAPSHOT_BYTE));
             SystemMemory::read().left_bytes().is_none_or(|left| needed <= left || own <= left / OWN_PART)
         });
+        let worker = worker.with_encoding_ahead(encode_ahead);
         let (jobs, queue) = mpsc::channel();
         let (report, news) = unbounded_channel();
         let work = move || {
@@ -83,6 +87,20 @@ fn yield_to_others() {
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         tracing::debug!("the priority of the snapshot thread stays normal: {error}");
     }
+}
+
+/// Encodes the blocks on a thread of their own, which ends when the result is dropped.
+fn encode_ahead(blocks: BlockSource) -> BlockSource {
+    let (give, given) = mpsc::channel::<BlockSource>();
+    let (send, encoded) = mpsc::sync_channel(BLOCKS_AHEAD);
+    // The end is a message of its own, so that a thread that fails cannot shorten the snapshot.
+    let encode =
+        move || given.into_iter().flatten().map(Some).chain([None]).try_for_each(|block| send.send(block));
+    if std::thread::Builder::new().name("encoder".to_owned()).spawn(encode).is_err() {
+        return blocks;
+    }
+    give.send(blocks).expect("the thread waits for the blocks");
+    Box::new(std::iter::from_fn(move || encoded.recv().expect("the thread sends the end")).fuse())
 }
 
 fn serve(
@@ -116,5 +134,30 @@ fn serve(
                 return Ok(());
             }
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn numbered(count: usize) -> impl Iterator<Item = Bytes> {
+        (0..count).map(|number| Bytes::from(number.to_string()))
+    }
+
+    #[test]
+    fn blocks_that_are_encoded_ahead_all_arrive_in_order() {
+        for count in [0, 1, 10 * BLOCKS_AHEAD] {
+            assert!(encode_ahead(Box::new(numbered(count))).eq(numbered(count)), "{count} blocks");
+        }
+    }
+
+    #[test]
+    #[should_panic = "the thread sends the end"]
+    fn an_encoder_that_fails_does_not_look_like_the_end_of_the_snapshot() {
+        let failing = numbered(3).chain(std::iter::from_fn(|| panic!("the encoder fails")));
+        encode_ahead(Box::new(failing)).for_each(drop);
     }
 }

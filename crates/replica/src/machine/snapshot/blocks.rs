@@ -92,6 +92,10 @@ impl Iterator for Blocks {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
+        if self.buffer.len() < self.block_bytes {
+            // While the previous block is in use, the buffer would otherwise grow in many steps.
+            self.buffer.reserve(self.block_bytes + self.block_bytes / 8);
+        }
         self.clients.fill(&mut self.buffer, self.block_bytes);
         self.databases.fill(&mut self.buffer, self.block_bytes);
         self.changes.fill(&mut self.buffer, self.block_bytes);
