@@ -4,6 +4,7 @@
  *   syncs-hang       a sync returns only when the word is gone
  *   snapshots-hang   the same for the syncs of snapshots only
  *   snapshots-break  the sync of a snapshot fails
+ *   deletions-hang   the deletion of a file of the log returns only when the word is gone
  *   deletions-break  the deletion of a file of the log fails
  *   reads-are-slow   the log is read at 500 kB a second
  *   reads-are-wrong  a read of the log returns wrong bytes
@@ -51,6 +52,7 @@ int fdatasync(int file) {
 }
 
 int unlink(const char *path) {
+    while (strstr(path, "/group-1/log-") && has_fault("deletions-hang")) usleep(50 * 1000);
     if (strstr(path, "/group-1/log-") && has_fault("deletions-break")) return fail(EIO);
     return (int)syscall(SYS_unlinkat, AT_FDCWD, path, 0);
 }

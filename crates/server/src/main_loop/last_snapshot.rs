@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_replica::transfer::{LastSnapshot, SnapshotNews};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -39,46 +40,63 @@ enum NotWritten {
     DiskFull(String),
     #[error("another snapshot has arrived")]
     Outdated,
-    #[error("a second signal has arrived")]
-    Interrupted,
     #[error("it would take too long. Run `quorate snapshot` before you stop a server with much data")]
     TooSlow,
-    #[error("signals cannot be received: {0:#}")]
-    NoSignals(#[from] anyhow::Error),
 }
 
 impl LastWork {
     /// The error says how the disk has failed. Other obstacles are only logged, because the log has all data.
     pub(crate) fn run(mut self) -> Result<(), String> {
+        let (runtime, mut orders) = match listen_for_signals() {
+            Ok(listening) => listening,
+            Err(error) => {
+                warn!("no snapshot is written, because signals cannot be received: {error:#}");
+                return self.disk.finish();
+            }
+        };
         info!(
             "writing a snapshot, so that the next start is faster. Another signal stops this server at once"
         );
-        self.disk.submit(DiskJob::Compact(self.snapshot.first_compaction));
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from);
-        match runtime.map_err(NotWritten::from).and_then(|runtime| runtime.block_on(self.write())) {
-            Ok(()) => self.disk.submit(DiskJob::Compact(self.snapshot.compaction)),
-            Err(NotWritten::DiskFailed(why)) => return Err(why),
-            Err(why) => {
-                warn!("the next start will apply the log, because the snapshot was not written: {why}");
-                if matches!(why, NotWritten::Interrupted) {
-                    // Deleting a long log takes seconds, and may end at any point.
-                    return Ok(());
+        let result = runtime.block_on(async {
+            tokio::select! {
+                result = self.replace_log() => result,
+                () = orders.stop_at_once() => {
+                    warn!("stopping at once, because of a second signal");
+                    Ok(())
                 }
             }
-        }
-        self.disk.finish()
+        });
+        // Deleting a long log takes seconds, and may end at any point.
+        runtime.shutdown_background();
+        result
     }
 
-    async fn write(&mut self) -> Result<(), NotWritten> {
-        let Self { snapshot: LastSnapshot { jobs, bytes, saved_ms, .. }, thread, written, .. } = self;
-        let mut orders = StopRequests::new(false)?;
-        jobs.drain(..).for_each(|job| thread.submit(job));
-        tokio::select! {
-            result = outcome(thread) => result,
-            () = orders.stop_at_once() => Err(NotWritten::Interrupted),
-            () = until_hopeless(written, *bytes, Duration::from_millis(*saved_ms)) => Err(NotWritten::TooSlow),
+    /// Writes the snapshot, and deletes the log that it covers.
+    async fn replace_log(self) -> Result<(), String> {
+        let Self { snapshot, mut thread, mut disk, written } = self;
+        let LastSnapshot { jobs, bytes, saved_ms, first_compaction, compaction } = snapshot;
+        disk.submit(DiskJob::Compact(first_compaction));
+        jobs.into_iter().for_each(|job| thread.submit(job));
+        let result = tokio::select! {
+            result = outcome(&mut thread) => result,
+            () = until_hopeless(&written, bytes, Duration::from_millis(saved_ms)) => Err(NotWritten::TooSlow),
+        };
+        match result {
+            Ok(()) => disk.submit(DiskJob::Compact(compaction)),
+            Err(NotWritten::DiskFailed(why)) => return Err(why),
+            Err(why) => {
+                warn!("the next start will apply the log, because the snapshot was not written: {why}")
+            }
         }
+        info!("waiting until the log that is no longer needed is deleted");
+        spawn_blocking(move || disk.finish()).await.expect("a panic ends the process")
     }
+}
+
+fn listen_for_signals() -> anyhow::Result<(Runtime, StopRequests)> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let orders = runtime.block_on(async { StopRequests::new(false) })?;
+    Ok((runtime, orders))
 }
 
 async fn outcome(thread: &mut SnapshotThread) -> Result<(), NotWritten> {

@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_harness::{Client, Cluster, Over, Preload, Server, eventually, ok, succeeds};
+use quorate_resp::Frame;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -107,13 +108,11 @@ fn a_planned_stop_deletes_the_log_that_was_kept_for_absent_servers() {
     same_digests(&cluster);
 }
 
-/// Sends SIGTERM to the first server, which has a long log, and a disk with this fault.
+/// Sends SIGTERM to a single server with a long log, whose disk has this fault.
 fn stop_with_fault(directory: &TempDir, fault: &str) -> (Cluster, Server) {
     let faults = directory.path().join("faults");
-    let mut cluster = Cluster::plan(3, &[]);
+    let mut cluster = Cluster::plan(1, &[]);
     cluster.plans[0].data = directory.path().join("group-1");
-    cluster.start_all();
-    cluster.take(0).kill();
     let server = cluster.plans[0].start_with(Preload::BrokenDisk(&faults));
     server.serving_at_newest_level();
     write(&mut server.client(), 2 * KEYS);
@@ -122,31 +121,49 @@ fn stop_with_fault(directory: &TempDir, fault: &str) -> (Cluster, Server) {
     (cluster, server)
 }
 
+fn assert_restart_has_all_keys(mut cluster: Cluster) {
+    cluster.restart(0);
+    cluster.server(0).serving();
+    assert_eq!(
+        cluster.server(0).client().call(&["DBSIZE"]),
+        Frame::Integer(i64::try_from(2 * KEYS).unwrap())
+    );
+}
+
 #[test]
 fn a_disk_that_fails_during_a_planned_stop_is_reported_needs_preloading() {
     for fault in ["snapshots-break", "deletions-break"] {
         let directory = TempDir::new().unwrap();
-        let (mut cluster, server) = stop_with_fault(&directory, fault);
+        let (cluster, server) = stop_with_fault(&directory, fault);
         let (code, log) = server.ended();
         assert!(code == Some(4) && log.contains("because its disk failed"), "{fault}: {code:?}, {log}");
-        cluster.restart(0);
-        same_digests(&cluster);
+        assert_restart_has_all_keys(cluster);
     }
 }
 
 #[test]
 fn a_server_has_left_its_cluster_before_its_last_snapshot_needs_preloading() {
     let directory = TempDir::new().unwrap();
-    let (mut cluster, server) = stop_with_fault(&directory, "snapshots-hang");
+    let (cluster, server) = stop_with_fault(&directory, "snapshots-hang");
     server.has_logged("writing a snapshot");
     for address in [cluster.plans[0].address(), cluster.plans[0].peer_address()] {
         assert!(TcpStream::connect(&address).is_err(), "{address} is open");
     }
     server.signal(Signal::TERM);
-    server.has_logged("the next start will apply the log");
+    server.has_logged("stopping at once");
     assert_eq!(server.ended().0, Some(0));
-    cluster.restart(0);
-    same_digests(&cluster);
+    assert_restart_has_all_keys(cluster);
+}
+
+#[test]
+fn a_second_signal_does_not_wait_for_the_deletion_of_the_log_needs_preloading() {
+    let directory = TempDir::new().unwrap();
+    let (cluster, server) = stop_with_fault(&directory, "deletions-hang");
+    server.has_logged("waiting until the log");
+    server.signal(Signal::TERM);
+    server.has_logged("stopping at once");
+    assert_eq!(server.ended().0, Some(0));
+    assert_restart_has_all_keys(cluster);
 }
 
 /// Between two snapshots, the log holds a sixtieth of the data.
