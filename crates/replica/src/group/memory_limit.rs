@@ -136,6 +136,11 @@ impl Group {
                 "server {} has nearly no memory left, and the data needs {used} bytes: delete data, or give it more memory",
                 node.get()
             ),
+            None if let Some((node, _)) = self.smallest_disk().filter(|(_, bytes)| *bytes == limit) => format!(
+                "the data needs {used} bytes, and the disk of server {} limits it to {limit}: delete data, or \
+                 enlarge that disk and restart its server",
+                node.get()
+            ),
             None => format!(
                 "the data needs {used} bytes, and --memory-max is {limit}: delete data, or raise the limit on all servers"
             ),
@@ -270,15 +275,21 @@ impl Group {
     fn limit_of_group(&self) -> u64 {
         let level = self.machine.level();
         let of_memory = self.limit_of_majority(|limit| limit.of_memory_at(level));
-        let MemoryLimit { own, others, in_log, .. } = &self.memory_limit;
-        let of_members = others.iter().filter(|(node, _)| self.node.membership().contains(**node));
-        let limits = of_members.map(|(_, limit)| limit).chain([own]);
-        let of_disks = limits.filter(|it| it.at(level) < it.of_memory_at(level)).map(|it| it.at(level)).min();
-        let Some(of_disks) = of_disks else { return of_memory };
+        let Some((_, of_disks)) = self.smallest_disk() else { return of_memory };
         // A disk can lose room after the data has grown. A lower limit would then evict keys.
         let used = self.machine.memory().total();
-        let allowed = if used > of_disks { in_log.unwrap_or(used) } else { 0 };
+        let allowed = if used > of_disks { self.memory_limit.in_log.unwrap_or(used) } else { 0 };
         of_memory.min(of_disks.max(allowed).max(self.limit_of_majority(|limit| limit.bytes)))
+    }
+
+    /// Among the servers whose disks lack room for their default limit, the one with the lowest limit, and
+    /// that limit.
+    fn smallest_disk(&self) -> Option<(NodeId, u64)> {
+        let (level, MemoryLimit { own, others, .. }) = (self.machine.level(), &self.memory_limit);
+        let of_members = others.iter().filter(|(node, _)| self.node.membership().contains(**node));
+        let limits = of_members.map(|(node, limit)| (*node, limit)).chain([(self.node.id(), own)]);
+        let held_down = limits.filter(|(_, limit)| limit.at(level) < limit.of_memory_at(level));
+        held_down.map(|(node, limit)| (node, limit.at(level))).min_by_key(|(_, bytes)| *bytes)
     }
 
     /// The highest of these figures that a majority of the servers has. An unknown figure is assumed to be at

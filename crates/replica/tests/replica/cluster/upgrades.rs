@@ -311,6 +311,19 @@ fn a_default_limit_rises_when_the_upgrade_is_finished_as_far_as_the_smallest_dis
 }
 
 #[test]
+fn a_full_memory_names_the_disk_that_holds_the_limit_down() {
+    let mut fleet = Fleet::found(PREVIOUS);
+    fleet.install_at_once(RAISING);
+    fleet.finish();
+    report_disks(&mut fleet, [3_000, 1_000]);
+    let leader = fleet.cluster.leader();
+    assert_eq!(fleet.cluster.call(leader, put("large", &"x".repeat(20_000))), Reply::OK);
+    let why = fleet.cluster.status(leader).refuses_data.unwrap();
+    let smallest = others_than(leader)[1].get();
+    assert!(why.contains(&format!("the disk of server {smallest} limits it to 11000")), "{why}");
+}
+
+#[test]
 fn disks_that_have_lost_room_lower_the_limit_only_if_the_data_fits() {
     let mut fleet = Fleet::found(PREVIOUS);
     fleet.install_at_once(RAISING);
