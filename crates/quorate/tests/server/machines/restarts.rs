@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::process::Command;
 
 use quorate_harness::Fleet;
+use quorate_resp::Frame;
 
 use super::readiness::answers;
 
@@ -23,6 +24,24 @@ fn a_supervisor_kills_the_children_that_have_not_ended_with_its_predecessor() {
     fleet.running[&1].has_logged(&format!("the process {proxy} of proxy hangs"));
     answers(&fleet, 1, "/readyz", 200, "ready");
     fleet.says(1, "status", "Healthy: all 2 groups.");
+}
+
+#[test]
+fn each_group_of_a_machine_replaces_its_long_log_at_a_planned_stop() {
+    let mut fleet = Fleet::bootstrap(2);
+    fleet.client(1).set_keys(400, &"v".repeat(100_000));
+    let have_snapshots = |fleet: &Fleet| {
+        ["group-1", "group-2"].map(|group| {
+            let mut files = fleet.data(1).join(group).read_dir().unwrap();
+            files.any(|file| file.unwrap().path().extension().is_some_and(|it| it == "snap"))
+        })
+    };
+    assert_eq!(have_snapshots(&fleet), [false; 2]);
+    assert!(fleet.running.remove(&1).unwrap().stop().success());
+    assert_eq!(have_snapshots(&fleet), [true; 2]);
+    fleet.start([1]);
+    fleet.says(1, "status", "Healthy: all 2 groups.");
+    assert_eq!(fleet.client(1).call(&["DBSIZE"]), Frame::Integer(400));
 }
 
 /// The test runs itself as a child process, which adds a byte to a file at each of its starts.
