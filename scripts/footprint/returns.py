@@ -42,8 +42,8 @@ def p99_ms_beside(system: System, work: Callable[[], object]) -> str:
     return f"{statistics.quantiles((end - begun for begun, end in probe.periods), n=100)[-1] * 1e3:.1f}"
 
 
-def measure(system: System, load: Load) -> dict[str, str]:
-    """The figures of one system, by the names of their rows."""
+def measure(system: System, load: Load, rate: int | None) -> dict[str, str]:
+    """The figures of one system, by the names of their rows. Without a rate, clients write at half of the full speed."""
     figures: dict[str, str] = {}
 
     def note(row: str, figure: str) -> None:
@@ -58,7 +58,7 @@ def measure(system: System, load: Load) -> dict[str, str]:
     per_second = lengthen_log(system, load)
     system.second.kill()
     shutil.rmtree(system.second.data)
-    with load.overwriting(system, per_second / 2):
+    with load.overwriting(system, rate or per_second / 2):
         note("99th percentile of writes, ms", p99_ms_beside(system, lambda: time.sleep(USUAL_SECONDS)))
         count, begun = commands(system.first), time.monotonic()
         note("99th percentile beside a new server, ms", p99_ms_beside(system, lambda: note("new server, seconds", timed(system.replace))))
