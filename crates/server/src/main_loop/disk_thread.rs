@@ -129,6 +129,17 @@ impl DiskThread {
         }
         Ok(())
     }
+
+    /// Like [`Self::finish`], for a caller that must be able to stop waiting.
+    pub(crate) async fn finished(&mut self) -> Result<(), String> {
+        self.jobs = None;
+        while let Some(done) = self.done.recv().await {
+            if let Done::Failed(why) = done {
+                return Err(why);
+            }
+        }
+        Ok(())
+    }
 }
 
 struct Writer {

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use quorate_replica::transfer::{LastSnapshot, SnapshotNews};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -57,7 +56,7 @@ impl LastWork {
         info!(
             "writing a snapshot, so that the next start is faster. Another signal stops this server at once"
         );
-        let result = runtime.block_on(async {
+        runtime.block_on(async {
             tokio::select! {
                 result = self.replace_log() => result,
                 () = orders.stop_at_once() => {
@@ -65,13 +64,10 @@ impl LastWork {
                     Ok(())
                 }
             }
-        });
-        // Deleting a long log takes seconds, and may end at any point.
-        runtime.shutdown_background();
-        result
+        })
     }
 
-    /// Writes the snapshot, and deletes the log that it covers.
+    /// Writes the snapshot, and deletes the log that it covers. The process may end at any point of this.
     async fn replace_log(self) -> Result<(), String> {
         let Self { snapshot, mut thread, mut disk, written } = self;
         let LastSnapshot { jobs, bytes, saved_ms, first_compaction, compaction } = snapshot;
@@ -85,11 +81,11 @@ impl LastWork {
             Ok(()) => disk.submit(DiskJob::Compact(compaction)),
             Err(NotWritten::DiskFailed(why)) => return Err(why),
             Err(why) => {
-                warn!("the next start will apply the log, because the snapshot was not written: {why}")
+                warn!("the next start will apply the log, because the snapshot was not written: {why}");
             }
         }
         info!("waiting until the log that is no longer needed is deleted");
-        spawn_blocking(move || disk.finish()).await.expect("a panic ends the process")
+        disk.finished().await
     }
 }
 
