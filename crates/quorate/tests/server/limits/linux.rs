@@ -148,6 +148,27 @@ fn removals_wait_for_a_snapshot_that_has_no_room_for_more_old_versions_needs_pre
     assert_eq!(client.call(&["SCARD", "set"]), Frame::Integer(left));
 }
 
+/// The leaves of the stream move into smaller allocations, which cannot reuse their scattered pages.
+#[test]
+fn quick_removals_all_over_a_stream_do_not_double_the_process() {
+    let directory = TempDir::new().unwrap();
+    let server = Plan::alone(directory.path()).start();
+    server.serving();
+    let mut client = server.client();
+    let mut peak_after = |command: &str, parts: u32| {
+        let script = format!("for n = ARGV[1] * 5000, ARGV[1] * 5000 + 4999 do redis.call({command}) end");
+        for part in 0..parts {
+            assert_eq!(client.call(&["EVAL", &script, "0", &part.to_string()]), Frame::Null);
+        }
+        server.peak_bytes()
+    };
+    // The stream has about 70 MB.
+    let filled = peak_after("'xadd', 'jobs', '1-' .. n, 'job', ('x'):rep(60)", 200);
+    let growth = peak_after("'xdel', 'jobs', '1-' .. n * 618033 % 1000000", 40) - filled;
+    assert_eq!(client.call(&["XLEN", "jobs"]), Frame::Integer(800_000));
+    assert!(growth < 40_000_000, "{growth}");
+}
+
 #[test]
 fn a_server_uses_no_transparent_huge_pages() {
     let directory = TempDir::new().unwrap();
