@@ -1,10 +1,11 @@
 //! What a server needs from Linux: the memory that is really available, no huge pages, and its own binary.
 
 use std::path::Path;
+use std::time::Duration;
 
 use quorate_harness::{
     Cluster, Plan, Preload, Server, binary, bulk, eventually, ok, run, run_suggested, suggested, text,
-    wait_for, words,
+    try_for, wait_for, words,
 };
 use quorate_resp::Frame;
 use tempfile::TempDir;
@@ -150,23 +151,28 @@ fn removals_wait_for_a_snapshot_that_has_no_room_for_more_old_versions_needs_pre
 
 /// The leaves of the stream move into smaller allocations, which cannot reuse their scattered pages.
 #[test]
-fn quick_removals_all_over_a_stream_do_not_double_the_process() {
+fn quick_removals_all_over_a_stream_leave_no_freed_pages_in_the_process() {
     let directory = TempDir::new().unwrap();
     let server = Plan::alone(directory.path()).start();
     server.serving();
     let mut client = server.client();
-    let mut peak_after = |command: &str, parts: u32| {
+    let mut repeat = |command: &str, parts: u32| {
         let script = format!("for n = ARGV[1] * 5000, ARGV[1] * 5000 + 4999 do redis.call({command}) end");
         for part in 0..parts {
             assert_eq!(client.call(&["EVAL", &script, "0", &part.to_string()]), Frame::Null);
         }
-        server.peak_bytes()
     };
     // The stream has about 70 MB.
-    let filled = peak_after("'xadd', 'jobs', '1-' .. n, 'job', ('x'):rep(60)", 200);
-    let growth = peak_after("'xdel', 'jobs', '1-' .. n * 618033 % 1000000", 40) - filled;
+    repeat("'xadd', 'jobs', '1-' .. n, 'job', ('x'):rep(60)", 200);
+    let filled = server.number("used_memory_rss");
+    repeat("'xdel', 'jobs', '1-' .. n * 618033 % 1000000", 40);
     assert_eq!(client.call(&["XLEN", "jobs"]), Frame::Integer(800_000));
-    assert!(growth < 40_000_000, "{growth}");
+    // The peak depends on the speed of the machine. By default, jemalloc would keep the pages for 10 s.
+    let shrunk = try_for(Duration::from_secs(3), || {
+        let growth = server.number("used_memory_rss").saturating_sub(filled);
+        if growth < 35_000_000 { Ok(()) } else { Err(growth) }
+    });
+    assert_eq!(shrunk, Ok(()));
 }
 
 #[test]
