@@ -259,7 +259,9 @@ fn replies_that_cannot_leave_hold_back_the_later_commands_of_their_client() {
     first.signal(Signal::CONT);
     assert_eq!(client.receive(), Some(bulk("1")));
     assert!((0..COUNT).all(|_| client.receive() == value));
-    let growth = [proxy.peak_bytes() - before[0], second.peak_bytes() - before[1]];
+    // The kernel's peak is approximate, and can fall when pages return to the system.
+    let growth =
+        [proxy.peak_bytes().saturating_sub(before[0]), second.peak_bytes().saturating_sub(before[1])];
     assert!(growth.iter().all(|bytes| *bytes < COUNT * MIB / 2), "{growth:?}");
 }
 
