@@ -86,6 +86,8 @@ def enlarge_disks(cluster: Cluster) -> None:
     require("name: quorate-shrink" in run(*UPGRADE.split(), "--dry-run=server"), "a pod would be deleted with its groups")
     run("kubectl", "delete", "pod/quorate-4")
     cluster.follow_guide(f"{UPGRADE} --set disk.size={SIZE}")
+    # The default must keep a size that differs from that of a new cluster, as after an upgrade from an earlier chart.
+    cluster.follow_guide(UPGRADE, "--set=disk.size=auto")
     cluster.wait_until_healthy(3)
     require(before == machines(cluster), "the machines were restarted")
 
