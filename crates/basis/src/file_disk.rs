@@ -250,9 +250,10 @@ impl DiskFile for OpenFile {
             .map_err(|source| self.error(DiskOperation::Write, source).at(offset))
     }
 
-    fn start_writing(&self, offset: u64, length: u64) {
-        // Linux begins to write the dirty pages of the range, and keeps them in its cache.
-        let _ = rustix::fs::fadvise(&self.file, offset, length.try_into().ok(), rustix::fs::Advice::DontNeed);
+    fn evict(&self, offset: u64, length: u64) {
+        if let Ok(length) = length.try_into() {
+            let _ = rustix::fs::fadvise(&self.file, offset, Some(length), rustix::fs::Advice::DontNeed);
+        }
     }
 
     fn sync_data(&mut self) -> Result<(), DiskError> {

@@ -62,9 +62,9 @@ pub trait DiskFile: Send + Sync {
     /// [`DiskFile::sync_data`]. After an error, any part may have been written.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
-    /// Asks the operating system to begin sending these bytes to the drive, so that the next sync has less
-    /// to wait for. Promises nothing.
-    fn start_writing(&self, _offset: u64, _length: u64) {}
+    /// Asks the operating system to drop these bytes from its cache if the drive has them, and otherwise to
+    /// begin sending them to the drive. Promises nothing.
+    fn evict(&self, _offset: u64, _length: u64) {}
 
     /// Writes `length` zeros at `offset`. They must be real zeros, not a hole or an allocation: a later write
     /// into a hole changes the file's metadata, which makes each sync of the log slower by half or more.

@@ -72,5 +72,6 @@ fn read(
         let keys =
             parser.block(&buffer[content.clone()]).map_err(|error| RestoreError::content(reader, error))?;
         pieces.send(Piece { buffer, content, keys }).expect("the threads run until the reader ends");
+        reader.evict_loaded();
     }
 }

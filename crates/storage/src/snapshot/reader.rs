@@ -5,8 +5,12 @@ use std::ops::Range;
 use quorate_raft::Position;
 
 use super::format::{HEADER_BYTES, PART_HEAD_BYTES, Part, Walk};
-use super::{SnapshotError, SnapshotFile, SnapshotReceiver};
+use super::{SYNC_STEP_BYTES, SnapshotError, SnapshotFile, SnapshotReceiver};
 use crate::identity::ClusterId;
+
+/// A loaded snapshot is not read again, so only this many of the loaded bytes stay in the cache of the
+/// operating system. A receiver has synced all earlier bytes.
+const CACHED_BYTES: u64 = 4 * SYNC_STEP_BYTES;
 
 /// Receives the number of verified bytes.
 pub(super) type Progress<'a> = &'a mut dyn FnMut(u64);
@@ -40,6 +44,11 @@ impl<'a> SnapshotReader<'a> {
             progress(self.walk.at());
         }
         Ok(is_there.then_some(PART_HEAD_BYTES..part.len()))
+    }
+
+    /// Lets the growing state have the memory in which the operating system caches the earlier blocks.
+    pub fn evict_loaded(&self) {
+        evict_loaded(self.file, &self.walk);
     }
 
     /// The cluster of the snapshot.
@@ -128,6 +137,7 @@ impl ArrivingSnapshot {
         if check.file.bytes <= check.walk.at().max(HEADER_BYTES as u64) {
             return Ok(None);
         }
+        evict_loaded(&check.file, &check.walk);
         Ok(check.goes_on()?.then(|| &check.part[PART_HEAD_BYTES..]))
     }
 
@@ -145,6 +155,10 @@ impl ArrivingSnapshot {
     pub(super) fn verified_bytes(&self) -> Option<u64> {
         self.digest().map(|_| self.0.walk.at())
     }
+}
+
+fn evict_loaded(file: &SnapshotFile, walk: &Walk) {
+    file.file.evict(0, walk.at().saturating_sub(CACHED_BYTES));
 }
 
 /// Reads and verifies up to the end of the next block; returns false after the trailer has confirmed all

@@ -61,8 +61,10 @@ impl SnapshotWriter {
         self.walk.write_block(&mut self.buffer, content);
         self.write()?;
         let end = self.walk.at();
-        if let Some(started) = self.started.filter(|started| end - started >= SYNC_STEP_BYTES) {
-            self.file.start_writing(started, end - started);
+        if self.started.is_some_and(|started| end - started >= SYNC_STEP_BYTES) {
+            // A drive that keeps up leaves nothing in the cache, so the same pages serve again. What a slower
+            // drive writes only during the sync stays there, and the next start need not read it.
+            self.file.evict(self.synced, end - self.synced);
             self.started = Some(end);
         }
         if end - self.synced >= self.started.map_or(SYNC_STEP_BYTES, |_| HURRIED_SYNC_STEP_BYTES) {
