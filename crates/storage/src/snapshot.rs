@@ -10,6 +10,7 @@ mod format;
 mod reader;
 mod receiver;
 mod stream_check;
+mod syncs;
 mod writer;
 
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub use stream_check::StreamCheck;
 pub use writer::SnapshotWriter;
 
 /// Bytes that are written between two syncs. This keeps the last sync short, and limits how long a write of
-/// the log waits behind a sync of the snapshot.
+/// the log waits behind the snapshot if the drive cannot keep up.
 pub const SYNC_STEP_BYTES: u64 = 4 << 20;
 
 /// Why a snapshot could not be read or written.

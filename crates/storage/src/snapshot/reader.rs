@@ -8,7 +8,7 @@ use super::format::{HEADER_BYTES, PART_HEAD_BYTES, Part, Walk};
 use super::{SYNC_STEP_BYTES, SnapshotError, SnapshotFile, SnapshotReceiver};
 use crate::identity::ClusterId;
 
-/// A loaded snapshot is not read again, so only this many of the loaded bytes stay in the cache of the
+/// A loaded snapshot is rarely read again, so only this many of the loaded bytes stay in the cache of the
 /// operating system. A receiver has synced all earlier bytes.
 const CACHED_BYTES: u64 = 4 * SYNC_STEP_BYTES;
 

@@ -7,7 +7,8 @@ use quorate_raft::Position;
 
 use super::format::{Walk, is_possible};
 use super::reader::{ArrivingSnapshot, read_part};
-use super::{Fault, SYNC_STEP_BYTES, SnapshotError, SnapshotFile, complete, positions, received_name};
+use super::syncs::Syncs;
+use super::{Fault, SnapshotError, SnapshotFile, complete, positions, received_name};
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::ClusterId;
 
@@ -18,8 +19,7 @@ pub struct SnapshotReceiver {
     file: Box<dyn DiskFile>,
     name: String,
     walk: Walk,
-    /// The file is synced up to here.
-    synced: u64,
+    syncs: Syncs,
     /// The bytes that have arrived of the next part (the header, a block or the trailer).
     buffer: Vec<u8>,
     /// The offset in the file at which a part was last rejected.
@@ -43,7 +43,8 @@ impl SnapshotReceiver {
         let is_there = disk.exists(&name)?;
         let file = if is_there { disk.open(&name)? } else { disk.create(&name)? };
         let walk = Walk::new(cluster, position);
-        let mut receiver = Self { disk, file, name, walk, synced: 0, buffer: Vec::new(), refused_at: None };
+        let mut receiver =
+            Self { disk, file, name, walk, syncs: Syncs::default(), buffer: Vec::new(), refused_at: None };
         if is_there {
             receiver.resume()?;
         }
@@ -68,7 +69,7 @@ impl SnapshotReceiver {
                 break;
             }
             self.file.write_at(at, &part)?;
-            self.sync_step()?;
+            self.syncs.written(&mut *self.file, self.walk.at())?;
         }
         Ok(())
     }
@@ -140,15 +141,7 @@ impl SnapshotReceiver {
         }
         self.file.write_at(at, &self.buffer)?;
         self.buffer.clear();
-        self.sync_step()?;
-        Ok(())
-    }
-
-    fn sync_step(&mut self) -> Result<(), DiskError> {
-        if self.walk.at() - self.synced >= SYNC_STEP_BYTES {
-            self.file.sync_data()?;
-            self.synced = self.walk.at();
-        }
+        self.syncs.written(&mut *self.file, self.walk.at())?;
         Ok(())
     }
 
@@ -160,7 +153,7 @@ impl SnapshotReceiver {
             // The file is overwritten from its start. Leftover bytes at the end are detected when the file is
             // verified.
             self.walk = Walk::new(self.walk.cluster(), self.walk.position());
-            self.synced = 0;
+            self.syncs = Syncs::default();
             self.refused_at = None;
         }
         error

@@ -6,12 +6,10 @@ use std::sync::Arc;
 use quorate_raft::Position;
 
 use super::format::{Walk, is_possible};
-use super::{SYNC_STEP_BYTES, SnapshotError, SnapshotFile, complete, taken_name};
+use super::syncs::Syncs;
+use super::{SnapshotError, SnapshotFile, complete, taken_name};
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::ClusterId;
-
-/// A process cannot end during a sync, so even a slow disk must write this much within seconds.
-const HURRIED_SYNC_STEP_BYTES: u64 = 64 << 20;
 
 /// A snapshot that is being written. If the writer is dropped, its file stays until the next start, or until
 /// another snapshot of this position is written; see [`SnapshotWriter::abandon`].
@@ -20,10 +18,7 @@ pub struct SnapshotWriter {
     file: Box<dyn DiskFile>,
     name: String,
     walk: Walk,
-    /// The file is synced up to here.
-    synced: u64,
-    /// After [`Self::hurry`]: the drive was asked to write the file up to here.
-    started: Option<u64>,
+    syncs: Syncs,
     buffer: Vec<u8>,
 }
 
@@ -46,7 +41,7 @@ impl SnapshotWriter {
         let mut walk = Walk::new(cluster, position);
         let mut buffer = Vec::new();
         walk.write_header(&mut buffer);
-        let mut writer = Self { disk, file, name, walk, synced: 0, started: None, buffer };
+        let mut writer = Self { disk, file, name, walk, syncs: Syncs::default(), buffer };
         match writer.write() {
             Ok(()) => Ok(writer),
             Err(error) => Err(writer.give_up(error)),
@@ -60,24 +55,12 @@ impl SnapshotWriter {
     pub fn block(&mut self, content: &[u8]) -> Result<(), SnapshotError> {
         self.walk.write_block(&mut self.buffer, content);
         self.write()?;
-        let end = self.walk.at();
-        if self.started.is_some_and(|started| end - started >= SYNC_STEP_BYTES) {
-            // A drive that keeps up leaves nothing in the cache, so the same pages serve again. What a slower
-            // drive writes only during the sync stays there, and the next start need not read it.
-            self.file.evict(self.synced, end - self.synced);
-            self.started = Some(end);
-        }
-        if end - self.synced >= self.started.map_or(SYNC_STEP_BYTES, |_| HURRIED_SYNC_STEP_BYTES) {
-            self.file.sync_data()?;
-            self.synced = end;
-        }
-        Ok(())
+        Ok(self.syncs.written(&mut *self.file, self.walk.at())?)
     }
 
-    /// From now on, the drive writes while the next blocks are made, and syncs are rarer. That is faster, but
-    /// would delay the syncs of a log.
+    /// Makes syncs rarer from now on. That is faster, but would delay the syncs of a log.
     pub fn hurry(&mut self) {
-        self.started = Some(self.synced);
+        self.syncs.hurry();
     }
 
     /// The number of written bytes.
