@@ -63,6 +63,15 @@ def commands(server: Server) -> int:
     return server.number("total_commands_processed")
 
 
+def start_apart(server: Server, disk: Path | None) -> None:
+    """Starts a new server so that it disturbs the others as little as one machine allows."""
+    server.command[:0] = YIELDING
+    if disk:
+        server.data.mkdir(exist_ok=True)
+        server.data.symlink_to(shutil.move(server.data, disk))
+    server.start()
+
+
 class System(Protocol):
     """A database. Clients write to `first`; `second` is restarted and replaced."""
 
@@ -79,8 +88,8 @@ class System(Protocol):
     def restart(self) -> None:
         """Starts `second` again, and waits until it is up to date."""
 
-    def replace(self) -> None:
-        """Replaces `second` by an empty server, and waits until that server is up to date."""
+    def replace(self, disk: Path | None) -> None:
+        """Replaces `second` by an empty server with its data in this directory, and waits until that server is up to date."""
 
     def backup(self, path: Path) -> None:
         """Writes a backup."""
@@ -117,11 +126,10 @@ class QuorateSystem:
     def let_first_lead(self) -> None:
         wait_until("server 1 leads", lambda: attempt(*self.quorate.command("members", "transfer", 1)).returncode == 0)
 
-    def replace(self) -> None:
+    def replace(self, disk: Path | None) -> None:
         """Fails unless the first transfer is enough."""
         fourth = self.quorate.candidate()
-        fourth.command[:0] = YIELDING
-        fourth.start()
+        start_apart(fourth, disk)
         run(*self.quorate.replacement(self.second, fourth), seconds=None)
         installed = fourth.await_reply().number("quorate_snapshots_installed")
         require(installed <= 1, f"the new server has needed {installed} snapshots")
@@ -172,11 +180,11 @@ class RedisSystem:
         """Loads the append-only file, and then copies the data from the master."""
         self.follow(self.second.start())
 
-    def replace(self) -> None:
+    def replace(self, disk: Path | None) -> None:
         """A full synchronization."""
         self.redis.servers[1] = RedisServer(self.cluster.scope, "new", *self.SETTINGS, program=self.cluster.program, master=self.first)
-        self.redis.servers[1].command[:0] = YIELDING
-        self.follow(self.redis.servers[1].start())
+        start_apart(self.redis.servers[1], disk)
+        self.follow(self.redis.servers[1])
 
     def backup(self, path: Path) -> None:
         """`SAVE`, which takes as long as `BGSAVE`."""

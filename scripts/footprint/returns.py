@@ -5,6 +5,7 @@ import statistics
 import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 from harness.load import Writer
 from harness.steps import wait_until
@@ -42,7 +43,7 @@ def p99_ms_beside(system: System, work: Callable[[], object]) -> str:
     return f"{statistics.quantiles((end - begun for begun, end in probe.periods), n=100)[-1] * 1e3:.1f}"
 
 
-def measure(system: System, load: Load, rate: int | None) -> dict[str, str]:
+def measure(system: System, load: Load, rate: int | None, disk: Path | None) -> dict[str, str]:
     """The figures of one system, by the names of their rows. Without a rate, clients write at half of the full speed."""
     figures: dict[str, str] = {}
 
@@ -61,6 +62,6 @@ def measure(system: System, load: Load, rate: int | None) -> dict[str, str]:
     with load.overwriting(system, rate or per_second / 2):
         note("99th percentile of writes, ms", p99_ms_beside(system, lambda: time.sleep(USUAL_SECONDS)))
         count, begun = commands(system.first), time.monotonic()
-        note("99th percentile beside a new server, ms", p99_ms_beside(system, lambda: note("new server, seconds", timed(system.replace))))
+        note("99th percentile beside a new server, ms", p99_ms_beside(system, lambda: note("new server, seconds", timed(lambda: system.replace(disk)))))
         note("writes meanwhile, thousands a second", f"{(commands(system.first) - count) / (time.monotonic() - begun) / 1e3:.0f}")
     return figures
