@@ -1,4 +1,4 @@
-// For `scripts/instructions`: a preloaded library that stops the monotonic clock at SIGUSR2. A server then has no
+// For `scripts/instructions`: a preloaded library that stops the monotonic clocks at SIGUSR2. A server then has no
 // ticks, so the number of its instructions does not depend on how long it runs.
 
 #define _GNU_SOURCE
@@ -28,13 +28,14 @@ __attribute__((constructor)) static void begin(void) {
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
-    if (clock == CLOCK_MONOTONIC && is_stopped) {
+    // By the coarse clock, jemalloc empties its caches and returns pages, the more often the slower the machine is.
+    if ((clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE) && is_stopped) {
         *now = stopped_at;
         return 0;
     }
     if (!real_clock) real_clock = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     int result = real_clock(clock, now);
-    if (clock == CLOCK_MONOTONIC) now->tv_sec += AHEAD_S;
+    if (clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE) now->tv_sec += AHEAD_S;
     return result;
 }
 
