@@ -80,13 +80,14 @@
 //! | `message`, `event` | the Clerk's requests, replies and errors; its events, actions and configuration |
 //! | `clerk` | the pure Clerk: chooses the server, retries, and decides what an error may claim |
 //! | `session`, `attempts` | the sequence numbers of a session; the sends of one request |
-//! | `servers`, `pause` | the server to ask next; exponential backoff |
+//! | `servers`, `pause` | the Clerk's next server; exponential backoff |
 //! | `cause` | the causes of failed attempts, for the text of a timeout |
 //! | `wire`, `connection`, `tls` | the Clerk's requests in the Redis protocol; its sockets; TLS |
 //! | [`tcp`], [`blocking`] | the Clerk's drivers, with and without tokio |
 //! | [`relay`] | the pure state machine that retries any Redis command on another server |
-//! | [`time_limit`] | decides when the caller of a relay gives up |
-//! | [`upstream`] | connections and health checks for the caller of a relay |
+//! | [`failover`], [`time_limit`] | the pure state machines that choose a relay's server, and decide when to give up |
+//! | [`upstream`], [`prober`] | connections and health checks on tokio, for the caller of a relay |
+//! | `route` | the way of a pipeline or a subscription to its cluster |
 //! | [`conversation`] | multiplexes the batches of several callers over one relay |
 //! | [`pipeline`] | drives a conversation on tokio |
 //! | `redis`, `blocking_redis` | the interface of the crate `redis` on top of a pipeline |
@@ -114,12 +115,15 @@ mod clerk;
 mod connection;
 pub mod conversation;
 mod event;
+pub mod failover;
 mod message;
 mod pause;
 pub mod pipeline;
+pub mod prober;
 #[cfg(feature = "redis")]
 mod redis;
 pub mod relay;
+mod route;
 #[cfg(feature = "sabotage")]
 mod sabotage;
 mod servers;

@@ -2,6 +2,7 @@
 
 use quorate_raft::sabotage::is_on;
 
+use crate::failover::End;
 use crate::relay::Relay;
 
 /// The relay overlooks the subscriptions to sharded channels, so it takes a subscriber for an ordinary
@@ -39,6 +40,17 @@ pub(crate) fn set_time() -> Option<()> {
 /// A server that fails its health check does not start the time limit.
 pub(crate) fn server_failed() -> Option<()> {
     is_on("silence-is-no-failure").then_some(())
+}
+
+/// A proxy's time limit does not run while a frozen server keeps the connection open.
+pub(crate) fn is_down_since(is_connected: bool) -> Option<()> {
+    (is_connected && is_on("proxy-waits-for-frozen-servers")).then_some(())
+}
+
+/// A client library's time limit does not run while a frozen server keeps the connection open.
+#[allow(clippy::option_option, reason = "the inner option is the function's result")]
+pub(crate) fn after_silence(has_moved: bool) -> Option<Option<End>> {
+    (!has_moved && is_on("package-waits-for-frozen-servers")).then_some(None)
 }
 
 /// A client stays on a silent connection for as long as its address passes the health checks.

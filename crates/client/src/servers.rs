@@ -25,13 +25,6 @@ impl Servers {
         Self { configured: ring.len(), ring, preferred: 0 }
     }
 
-    /// Like `new`, but the seed chooses the first server to ask, so that clients spread over the servers.
-    pub(crate) fn from_any(names: &[String], seed: u64) -> Self {
-        let mut servers = Self::new(names);
-        servers.preferred = usize::try_from(seed % names.len() as u64).unwrap_or_default();
-        servers
-    }
-
     /// The server to ask next.
     pub(crate) fn preferred(&self) -> Arc<str> {
         self.ring.get(self.preferred).expect("within the ring").clone()

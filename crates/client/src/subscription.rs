@@ -7,21 +7,17 @@ use bytes::{Bytes, BytesMut};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use redis::{Msg, RedisResult};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
-use crate::connection::{Stream, Target, connect};
-use crate::conversation::Conversation;
 use crate::event::Config;
-use crate::pause::Pauses;
-use crate::pipeline::{CONNECT_TIMEOUT, PAUSE_MS, RETRY_FOR, Unanswered};
+use crate::pipeline::Unanswered;
 use crate::redis::{refused, value};
-use crate::servers::Servers;
-use crate::tcp::{now, seed};
+use crate::route::{Ended, Route};
+use crate::tcp::now;
 use crate::upstream::Socket;
 
-/// After this time without a message, the subscriber sends `PING`. If the silence lasts as long again, the
-/// subscriber leaves the server.
-const SILENCE: Duration = Duration::from_secs(5);
+/// After this time without a message, the subscriber sends `PING`, so that the server owes an answer.
+const PING_AFTER: Duration = Duration::from_secs(5);
 
 /// An event of a subscription.
 #[derive(Debug)]
@@ -52,9 +48,7 @@ pub enum Notice {
 /// ```
 #[derive(Debug)]
 pub struct Subscription {
-    config: Config,
-    servers: Servers,
-    pauses: Pauses,
+    route: Route,
     channels: Vec<Bytes>,
     patterns: Vec<Bytes>,
     connection: Option<SubscriberConnection>,
@@ -83,12 +77,11 @@ impl Subscription {
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.
+    #[allow(clippy::needless_pass_by_value, reason = "programs call it so")]
     pub fn new(config: Config) -> io::Result<Self> {
         config.check_servers()?;
-        let (servers, pauses) =
-            (Servers::from_any(&config.servers, seed()), Pauses::new(PAUSE_MS.0, PAUSE_MS.1, seed()));
         let (channels, patterns) = (Vec::new(), Vec::new());
-        Ok(Self { config, servers, pauses, channels, patterns, connection: None, was_subscribed: false })
+        Ok(Self { route: Route::new(&config), channels, patterns, connection: None, was_subscribed: false })
     }
 
     /// Adds a channel. Takes effect with the next connection, so name all channels before the first
@@ -111,40 +104,36 @@ impl Subscription {
     /// # Errors
     /// If no server answers for 30 seconds, or the user has no permission. The next call tries again.
     pub async fn receive(&mut self) -> RedisResult<Notice> {
-        let (mut failing_since, mut failures) = (None, 0);
+        self.route.uplink.restart();
         loop {
-            let server = self.servers.preferred();
-            let cause = match self.hear().await {
+            let ended = match self.hear().await {
                 Ok(notice) => return notice,
-                Err(cause) => cause,
+                Err(ended) => ended,
             };
             self.connection = None;
-            self.servers.avoid(&server);
-            failures += 1;
-            if now().duration_since(*failing_since.get_or_insert_with(now)) >= RETRY_FOR {
-                let (servers, cause) = (self.config.servers.join(", "), format!("{server}: {cause}"));
-                return Err(Unanswered::Late { servers, cause }.into());
+            match ended {
+                Ended::Refused(text) => return Err(refused(text)),
+                Ended::Failed(end, cause) if self.route.fail(end, &cause) => {
+                    let servers = self.route.upstream.servers.join(", ");
+                    return Err(Unanswered::Late { servers, cause }.into());
+                }
+                Ended::Failed(..) => {}
             }
-            sleep(Duration::from_millis(self.pauses.next_ms(failures))).await;
         }
     }
 
-    /// Waits for the next notice. After the outer error (`io::Error`), another server may answer. The inner
-    /// error is final.
-    async fn hear(&mut self) -> io::Result<RedisResult<Notice>> {
+    /// Waits for the next notice on one connection.
+    async fn hear(&mut self) -> Result<RedisResult<Notice>, Ended> {
         if self.connection.is_none() {
-            match self.subscribe().await? {
-                Ok(connection) => self.connection = Some(connection),
-                Err(text) => return refusal(text),
-            }
+            self.connection = Some(self.subscribe().await?);
         }
         let connection = self.connection.as_mut().expect("connected above");
         loop {
-            let Some(frame) = connection.next().await? else { continue };
+            let frame = connection.next(&mut self.route).await?;
             if let Frame::Error(text) = frame {
-                self.connection = None;
-                return refusal(text);
+                return Err(Ended::refused(text));
             }
+            self.route.uplink.restart();
             let Frame::Array(parts) = frame else { continue };
             let kind = parts.first().and_then(Frame::as_text).cloned().unwrap_or_default();
             if kind.ends_with(b"message") {
@@ -161,70 +150,57 @@ impl Subscription {
         }
     }
 
-    async fn subscribe(&self) -> io::Result<Result<SubscriberConnection, Bytes>> {
-        let target = Target {
-            server: self.servers.preferred(),
-            tls: self.config.tls.clone(),
-            login: self.config.login.clone(),
-        };
-        let (stream, login) =
-            timeout(CONNECT_TIMEOUT, connect(&target)).await.map_err(|_| io::ErrorKind::TimedOut)??;
-        if let Err(refusal) = login {
-            return Ok(Err(refusal.text.into()));
-        }
-        let mut socket: Box<dyn Socket> = match stream {
-            Stream::Plain(stream) => Box::new(stream),
-            Stream::Encrypted(stream) => stream,
-        };
-        let mut output = BytesMut::new();
-        for (command, names) in [("SUBSCRIBE", &self.channels), ("PSUBSCRIBE", &self.patterns)] {
-            if !names.is_empty() {
-                let words: Vec<Bytes> =
-                    std::iter::once(command.into()).chain(names.iter().cloned()).collect();
-                encode_command(&mut output, &words);
-            }
-        }
-        socket.write_all_buf(&mut output).await?;
-        socket.flush().await?;
-        Ok(Ok(SubscriberConnection {
-            socket,
+    async fn subscribe(&mut self) -> Result<SubscriberConnection, Ended> {
+        let mut connection = SubscriberConnection {
+            socket: self.route.connect().await?,
             decoder: ReplyDecoder::new(ReplyLimits::default()),
             input: BytesMut::new(),
             missing: self.channels.len() + self.patterns.len(),
             heard_at: now(),
             has_asked: false,
-        }))
+        };
+        for (command, names) in [("SUBSCRIBE", &self.channels), ("PSUBSCRIBE", &self.patterns)] {
+            if !names.is_empty() {
+                let words = std::iter::once(command.into()).chain(names.iter().cloned());
+                connection.send(&Vec::from_iter(words)).await?;
+            }
+        }
+        Ok(connection)
     }
-}
-
-/// Converts a server's error. A temporary error becomes an `io::Error`, after which another server is tried.
-fn refusal(text: Bytes) -> io::Result<RedisResult<Notice>> {
-    if Conversation::is_temporary(&text) {
-        return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));
-    }
-    Ok(Err(refused(text)))
 }
 
 impl SubscriberConnection {
-    /// The next frame; `None` if there is none yet.
-    async fn next(&mut self) -> io::Result<Option<Frame>> {
-        if let Some(frame) = self.decoder.decode(&mut self.input).map_err(io::Error::other)? {
-            return Ok(Some(frame));
-        }
-        match timeout_at(self.heard_at + SILENCE, self.socket.read_buf(&mut self.input)).await {
-            Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(Ok(_)) => self.has_asked = false,
-            Ok(Err(error)) => return Err(error),
-            Err(_) if self.has_asked => return Err(io::ErrorKind::TimedOut.into()),
-            Err(_) => {
-                let mut ping = BytesMut::new();
-                encode_command(&mut ping, &["PING"]);
-                self.has_asked = true;
-                self.socket.write_all_buf(&mut ping).await?;
-                self.socket.flush().await?;
+    async fn send(&mut self, words: &[Bytes]) -> Result<(), Ended> {
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, words);
+        let sent = async {
+            self.socket.write_all_buf(&mut bytes).await?;
+            self.socket.flush().await
+        };
+        sent.await.map_err(|error| Ended::unavailable(&error))
+    }
+
+    async fn next(&mut self, route: &mut Route) -> Result<Frame, Ended> {
+        loop {
+            if let Some(frame) = self.decoder.decode(&mut self.input).map_err(|it| Ended::unavailable(&it))? {
+                return Ok(frame);
             }
+            let owes_answer = self.has_asked || self.missing > 0;
+            tokio::select! {
+                biased;
+                read = self.socket.read_buf(&mut self.input) => match read {
+                    Ok(0) => return Err(Ended::unavailable(&"the connection was closed")),
+                    Ok(_) => self.has_asked = false,
+                    Err(error) => return Err(Ended::unavailable(&error)),
+                },
+                ended = route.watch_silence(|| false), if owes_answer => return Err(ended),
+                () = sleep_until(self.heard_at + PING_AFTER), if !owes_answer => {
+                    self.has_asked = true;
+                    self.send(&["PING".into()]).await?;
+                }
+            }
+            self.heard_at = now();
+            route.end_silence();
         }
-        self.heard_at = now();
-        Ok(None)
     }
 }

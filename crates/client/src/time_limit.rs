@@ -16,11 +16,6 @@ use std::time::Duration;
 /// longer than this time, the server has accepted the command.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
-/// The shortest and the longest time that a health check may take.
-const PATIENCE_MS_MIN: u64 = 1_000;
-const PATIENCE_MS_MAX: u64 = 4_000;
-/// A health check that takes longer than [`PATIENCE_MS_MIN`] takes at most this part of the limit.
-const CHECKS_PER_LIMIT: u64 = 8;
 /// A silent connection is replaced after its address has passed this many health checks, which are a second
 /// apart. A blocking command gets more time, because its retry loses its place among the waiting clients.
 const CHECKS_UNTIL_STALLED: u64 = 10;
@@ -61,8 +56,6 @@ pub struct TimeLimit {
     prospect: Prospect,
     /// The highest number of groups that an error has named.
     groups: u8,
-    /// How long a health check needs, as far as the earlier checks show.
-    check_ms: u64,
     /// The health checks that were passed since the last answer on this connection.
     passed_checks: u64,
     /// The number of checks after which a command that does not block gets another connection.
@@ -79,7 +72,6 @@ impl TimeLimit {
             connected_at_ms: 0,
             prospect: Prospect::Trying,
             groups: 0,
-            check_ms: 0,
             passed_checks: 0,
             checks_until_stalled: CHECKS_UNTIL_STALLED,
         }
@@ -92,20 +84,8 @@ impl TimeLimit {
 
     /// Restarts the limit, because a command has received its answer or no command is waiting.
     pub fn restart(&mut self) {
-        (self.failing_since_ms, self.check_ms) = (None, 0);
+        self.failing_since_ms = None;
         (self.passed_checks, self.checks_until_stalled) = (0, CHECKS_UNTIL_STALLED);
-    }
-
-    /// How long the next health check of a client library may take. This time grows while all servers are
-    /// slow, because slow servers must not use up the limit.
-    pub(crate) fn patience(&self) -> Duration {
-        let longest_ms = (self.limit_ms / CHECKS_PER_LIMIT).clamp(PATIENCE_MS_MIN, PATIENCE_MS_MAX);
-        Duration::from_millis(self.check_ms.saturating_mul(2).clamp(PATIENCE_MS_MIN, longest_ms))
-    }
-
-    /// Reports how long a health check has taken, whatever its result.
-    pub(crate) fn check_took(&mut self, time: Duration) {
-        self.check_ms = milliseconds(time);
     }
 
     /// Reports that a connection to a server has begun.
@@ -207,20 +187,6 @@ mod tests {
         assert_eq!([false; 3].map(|it| checks(&mut limit, it)), [10, 20, 40].map(Some));
         limit.restart();
         assert_eq!(checks(&mut limit, false), Some(10));
-    }
-
-    #[test]
-    fn the_patience_follows_the_checks_until_a_command_is_answered() {
-        let patience = |limit: &mut TimeLimit, took_ms| {
-            limit.check_took(Duration::from_millis(took_ms));
-            milliseconds(limit.patience())
-        };
-        let mut limit = TimeLimit::new(30_000);
-        let times = [1_000, 2_000, 3_750, 1_200, 5, 2_000].map(|took_ms| patience(&mut limit, took_ms));
-        assert_eq!(times, [2_000, 3_750, 3_750, 2_400, 1_000, 3_750]);
-        limit.restart();
-        assert_eq!(limit.patience(), Duration::from_secs(1));
-        assert_eq!(patience(&mut TimeLimit::new(2_000), 1_000), 1_000);
     }
 
     #[test]

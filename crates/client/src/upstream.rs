@@ -1,9 +1,4 @@
 //! Connections and health checks for callers that speak the Redis protocol themselves, such as the proxy.
-//!
-//! A command may take any time, because it may block. So a missing reply is no reason to leave a server. A
-//! client leaves a server that fails a health check on a separate connection, if another server passes the
-//! check. [`TimeLimit`](crate::time_limit::TimeLimit) decides when a connection has been silent for too long
-//! nevertheless.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -13,16 +8,16 @@ use bytes::{Bytes, BytesMut};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::{Stream, Target, connect, log_in};
 use crate::event::Login;
+use crate::failover::Finding;
 use crate::message::Refusal;
 use crate::relay::{Relay, ReleasedSession};
 use crate::tls::Tls;
 
-/// How long a server may be silent before it gets a health check, and how long the check may take.
+/// How long a server may be silent before a client library checks it, and how long a question may take.
 pub const SILENCE: Duration = Duration::from_secs(1);
 
 /// How long closing a session may take when its client has left. After that, the session is left to expire.
@@ -31,22 +26,10 @@ pub(crate) const CLOSING_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without a command, a connection may have ended unnoticed ([`Relay::was_idle`]).
 pub const IDLE_AFTER: Duration = Duration::from_secs(5);
 
-/// How a proxy begins its answer to `DBSIZE` while one of its groups is down.
-const NEEDS_ALL_GROUPS: &[u8] = b"CLUSTERDOWN this command needs all groups";
 /// How a server without a majority begins its answer to `GROUP VERDICT`.
 const NOT_SERVING: &str = "Not serving";
 /// The pause before a server without a majority is asked again. An election may be about to end.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
-
-/// The result of a health check, from the worst to the best.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Condition {
-    /// The server hangs, cannot be reached, or has no majority.
-    Unwell,
-    /// The server is a proxy that works, but cannot reach all of its groups.
-    LacksGroups,
-    Well,
-}
 
 /// A connection, encrypted or not.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -112,37 +95,15 @@ impl Upstream {
         matches!(timeout(SILENCE, TcpStream::connect(&**server)).await, Ok(Err(error)) if refused(&error))
     }
 
-    /// Checks that the server can serve, and answers within `patience`.
-    ///
-    /// # Errors
-    /// If the server fails the check. The error gives the reason.
-    pub async fn check(&self, server: &Arc<str>, patience: Duration) -> io::Result<()> {
-        self.check_login(server, patience).await.map(|_| ())
-    }
-
-    /// Like [`Self::check`], but also returns the server's refusal of the login, if any. A server that only
-    /// refuses the login counts as healthy.
-    ///
-    /// # Errors
-    /// If the server fails the check.
-    pub async fn check_login(&self, server: &Arc<str>, patience: Duration) -> io::Result<Option<String>> {
-        let Ok(answer) = timeout(patience, self.ask(server)).await else {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {patience:?}")));
-        };
-        let (text, refusal) = match answer? {
-            Ok(Frame::Error(text)) => (text, None),
-            Ok(_) => return Ok(None),
-            Err(Refusal { text, .. }) => (text.clone().into(), Some(text)),
-        };
-        if Relay::is_temporary(&text) {
-            return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));
+    /// Checks that the server can serve. Also returns the server's refusal of the login, if any. A server that
+    /// only refuses the login counts as healthy.
+    pub async fn check(&self, server: &Arc<str>) -> (Finding, Option<String>) {
+        match self.ask(server).await {
+            Ok(Ok(Frame::Error(text))) => (Finding::of_error(&text), None),
+            Ok(Ok(_)) => (Finding::Passed, None),
+            Ok(Err(Refusal { text, .. })) => (Finding::of_error(text.as_bytes()), Some(text)),
+            Err(error) => (Finding::Failed(error.to_string()), None),
         }
-        Ok(refusal)
-    }
-
-    /// Whether to leave a silent server, because another server is in a better condition.
-    pub async fn is_worse(&self, server: &Arc<str>) -> bool {
-        self.better_than(server, self.condition(server, SILENCE).await, SILENCE).await.is_some()
     }
 
     /// Closes a session on a new connection to this server, or to another if this server is down. If that
@@ -162,42 +123,6 @@ impl Upstream {
             call(&mut socket, &[&b"SESSION"[..], b"CLOSE", &session.id]).await.ok()
         };
         drop(timeout(CLOSING_TIMEOUT, closing).await);
-    }
-
-    pub(crate) async fn condition(&self, server: &Arc<str>, patience: Duration) -> Condition {
-        match timeout(patience, self.ask(server)).await {
-            Ok(Ok(Ok(Frame::Error(text)))) if text.starts_with(NEEDS_ALL_GROUPS) => Condition::LacksGroups,
-            Ok(Ok(Ok(Frame::Error(text)))) if Relay::is_temporary(&text) => Condition::Unwell,
-            Ok(Ok(Err(Refusal { text, .. }))) if Relay::is_temporary(text.as_bytes()) => Condition::Unwell,
-            Ok(Ok(_)) => Condition::Well,
-            Ok(Err(_)) | Err(_) => Condition::Unwell,
-        }
-    }
-
-    /// Checks the other servers in parallel, and returns the first server whose condition is better than
-    /// `condition`.
-    pub(crate) async fn better_than(
-        &self,
-        server: &Arc<str>,
-        condition: Condition,
-        patience: Duration,
-    ) -> Option<Arc<str>> {
-        if condition == Condition::Well {
-            return None;
-        }
-        let mut checks = JoinSet::new();
-        for other in self.servers.iter().filter(|other| *other != server).cloned() {
-            let upstream = self.clone();
-            checks.spawn(
-                async move { (upstream.condition(&other, patience).await > condition).then_some(other) },
-            );
-        }
-        while let Some(check) = checks.join_next().await {
-            if let Ok(Some(other)) = check {
-                return Some(other);
-            }
-        }
-        None
     }
 
     /// Sends a read, for which a server needs a majority. The read names no key, because a proxy would ask

@@ -47,16 +47,16 @@ pub(crate) fn begin(group: Arc<Group>, origin: ClientOrigin, failures: u32, may_
             && origin.user.is_none()
             && let Some(spare) = group.spare_sockets.own().take(server)
         {
-            let clean_up = spare.clean_up(group.health.upstream().login.as_ref());
+            let clean_up = spare.clean_up(group.servers.upstream().login.as_ref());
             return Outcome::Connected { transport: Transport::Own(spare.socket), server, clean_up };
         }
         // The semaphore is never closed.
         let _place = group.connecting.acquire().await;
-        let wait = group.health.patience().for_connection();
+        let wait = Duration::from_millis(group.health.patience().for_connection_ms());
         let connected = tokio::select! {
             connected = timeout(wait, Box::pin(connector::connect(&group, server, &origin))) => connected,
             () = is_replaced(&group, server) => {
-                return Outcome::Failed(format!("no connection to {}", group.health.server(server)));
+                return Outcome::Failed(format!("no connection to {}", group.servers.name(server)));
             }
         };
         match connected {
@@ -65,7 +65,7 @@ pub(crate) fn begin(group: Arc<Group>, origin: ClientOrigin, failures: u32, may_
             Ok(Err(_)) | Err(_) => {
                 // Run a health check, so that the next attempt gets a better server.
                 group.health.is_well(server).await;
-                Outcome::Failed(format!("no connection to {}", group.health.server(server)))
+                Outcome::Failed(format!("no connection to {}", group.servers.name(server)))
             }
         }
     })

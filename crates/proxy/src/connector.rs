@@ -84,14 +84,14 @@ pub(crate) async fn connect(
         if user.is_some() {
             return Ok(Err(NEEDS_SHARING.to_owned()));
         }
-        let connected = Box::pin(group.health.connect(server)).await?;
+        let connected = Box::pin(group.servers.connect(server)).await?;
         return Ok(connected.map(Transport::Own).map_err(|refusal| refusal.text));
     };
     connection.write_all(name).await?;
-    if let Err(refusal) = group.health.upstream().log_in(&mut connection).await? {
+    if let Err(refusal) = group.servers.upstream().log_in(&mut connection).await? {
         return Ok(Err(refusal.text));
     }
-    if let Some(known) = group.health.group() {
+    if let Some(known) = group.servers.group() {
         known.verify_for(&mut connection, *address).await?;
     }
     Ok(Ok(Transport::Virtual(connection)))
@@ -100,11 +100,11 @@ pub(crate) async fn connect(
 /// Whether a client may need a TCP connection of its own to the server that the group uses at present.
 pub(crate) async fn needs_own_connections(group: &Arc<Group>) -> bool {
     let choice = group.health.chosen();
-    if choice.is_well && !group.is_sharing.load(Ordering::Relaxed) {
+    if choice.is_well() && !group.is_sharing.load(Ordering::Relaxed) {
         // The attempt updates `is_sharing`.
         let _ = timeout(SILENCE, open_virtual(group, choice.server, 0)).await;
     }
-    choice.is_well && !group.is_sharing.load(Ordering::Relaxed)
+    choice.is_well() && !group.is_sharing.load(Ordering::Relaxed)
 }
 
 /// `None` if the server does not share connections.
@@ -113,9 +113,9 @@ async fn open_virtual(
     server: usize,
     name_bytes: u8,
 ) -> io::Result<Option<VirtualConnection>> {
-    let slot = group.connectors.own().slot(group.health.server(server));
+    let slot = group.connectors.own().slot(group.servers.name(server));
     let mut sharing = slot.lock().await;
-    let upstream = Arc::downgrade(&group.health.upstream());
+    let upstream = Arc::downgrade(&group.servers.upstream());
     match &*sharing {
         Sharing::Shared { connection, upstream: opened_with } if opened_with.ptr_eq(&upstream) => {
             if let Some(opened) = connection.upgrade().and_then(|connection| connection.open(name_bytes)) {
@@ -127,7 +127,7 @@ async fn open_virtual(
     }
     // The box keeps the state of a TLS handshake out of the attempts of all other clients.
     let begin = Box::pin(async {
-        SharedConnection::begin(group, server, group.health.connect_as_stranger(server).await?).await
+        SharedConnection::begin(group, server, group.servers.connect_as_stranger(server).await?).await
     });
     let begun = begin.await?;
     group.is_sharing.store(begun.is_some(), Ordering::Relaxed);

@@ -31,7 +31,7 @@ const SEARCH_EVERY: Duration = Duration::from_millis(500);
 const CHILD_SEARCH_EVERY: Duration = Duration::from_millis(50);
 /// After the proxy's start, its supervisor has this long to hear from the other machines. Only then does the
 /// proxy look for a group by itself, because that group's machines may run no supervisor.
-const SUPERVISOR_WAIT: Duration = Duration::from_secs(3);
+const SUPERVISOR_WAIT_MS: u64 = 3_000;
 
 /// The connection to the supervisor of the proxy's machine. The proxy answers each map with a report.
 pub struct Supervisor {
@@ -121,14 +121,14 @@ fn learn(groups: &Groups, heard: &[Heard]) {
             parent
                 .is_some_and(|it| map.cluster_of(it).is_some_and(|known| other.cluster_of(it) == Some(known)))
         };
-        let awaits = state.health.group().is_some_and(|it| it.awaits_supervisor.load(Ordering::Relaxed));
+        let awaits = state.servers.group().is_some_and(|it| it.awaits_supervisor.load(Ordering::Relaxed));
         let may_name = |heard: &&Heard| {
             heard.source == Source::Supervisor
                 || !awaits && (heard.source == Source::Given || knows_parent(&heard.map))
         };
         let given = heard.iter().filter(may_name).filter_map(|heard| heard.map.cluster_of(group));
         let given: Vec<((), Bytes)> = given.map(|cluster| ((), cluster.to_owned().into())).collect();
-        let cluster = match state.health.claim() {
+        let cluster = match state.servers.claim() {
             Some(claim) => {
                 // If the maps disagree, no cluster id is adopted, and the health check reports the rivals.
                 let _ = claim.learn(&given);
@@ -146,7 +146,10 @@ fn learn(groups: &Groups, heard: &[Heard]) {
         {
             map.merge_group(group, other);
         }
-        map.groups.get(&group).inspect(|members| state.health.follow(members));
+        let has_changed = map.groups.get(&group).is_some_and(|members| state.servers.follow(members));
+        if has_changed && !state.health.chosen().is_well() {
+            state.health.hurry();
+        }
     }
     if groups.is_sharded() {
         groups.sharding.hear_of_groups(map.count_groups(founding));
@@ -161,7 +164,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
     loop {
         // While the first group is down after its split, only its child can tell the sharding.
         if groups.is_sharded() && groups.count() == 1 && groups.discovery.map().count_groups(1) > 1 {
-            let child = &groups.at(1).health;
+            let child = &groups.at(1).servers;
             for server in child.places() {
                 child.said_by(server).await.inspect(|said| child.hear(said));
             }
@@ -178,12 +181,13 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
                 if !is_located && !is_supervised {
                     addresses.extend(fastrand::choice(proxies(&groups)));
                 }
-            } else if !choice.is_well {
-                addresses.extend(health.addresses());
+            } else if !choice.is_well() {
+                addresses.extend(health.servers.addresses());
                 addresses.extend(proxies(&groups));
             } else if is_due && !(is_supervised && is_located) {
-                let server = health.server(choice.server);
-                addresses.extend(health.addresses().into_iter().filter(|(address, _)| *address == server));
+                let server = health.servers.name(choice.server);
+                addresses
+                    .extend(health.servers.addresses().into_iter().filter(|(address, _)| *address == server));
             }
         }
         if is_due {
@@ -191,7 +195,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
         }
         let mut questions = JoinSet::new();
         for (address, is_learned) in addresses {
-            let upstream = groups.at(0).health.upstream();
+            let upstream = groups.at(0).health.servers.upstream();
             questions.spawn(async move {
                 let source = if is_learned { Source::Learned } else { Source::Given };
                 Some(Heard { map: questions::map(&upstream, &address).await?, source })
@@ -249,8 +253,8 @@ pub(crate) async fn obey(
 async fn answer(groups: &Groups, supervisor: &mut Supervisor) -> bool {
     let Some((map, is_removed)) = supervisor.maps.recv().await else { return false };
     groups.tell_removed(is_removed);
-    let is_starting = groups.at(0).started_at.elapsed() < SUPERVISOR_WAIT;
-    for (number, group) in (1..).zip(groups.all().iter().filter_map(|state| state.health.group())) {
+    let is_starting = groups.at(0).clock.now_ms() < SUPERVISOR_WAIT_MS;
+    for (number, group) in (1..).zip(groups.all().iter().filter_map(|state| state.servers.group())) {
         let named = map.cluster_of(number);
         let was_replaced = map.retired.values().any(|retired| *retired == number);
         group.awaits_supervisor.store(is_starting || was_replaced || named.is_some(), Ordering::Relaxed);

@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Leave, Output, RawReply, Relay, Reply as _, UNSENT};
@@ -99,7 +98,7 @@ pub(crate) struct Room {
 impl GroupConnection {
     pub(crate) fn new(group: Arc<Group>, splits: u8, origin: ClientOrigin) -> Self {
         let wait_ms = milliseconds(group.settings.wait);
-        let mut relay = Relay::default().with_pool().behind_router(group.health.is_of_group());
+        let mut relay = Relay::default().with_pool().behind_router(group.servers.is_of_group());
         relay.retry_for(wait_ms);
         Self {
             splits,
@@ -205,7 +204,7 @@ impl GroupConnection {
             return false;
         }
         let now = Instant::now();
-        self.relay.set_time(self.group.clock_ms(now));
+        self.relay.set_time(self.group.clock.now_ms());
         if now - std::mem::replace(&mut self.used_at, now) > IDLE_AFTER {
             self.relay.was_idle();
         }
@@ -265,7 +264,7 @@ impl GroupConnection {
             self.timer = None;
             return false;
         };
-        if !self.limit.is_over(self.group.clock_ms(Instant::now())) {
+        if !self.limit.is_over(self.group.clock.now_ms()) {
             self.timer.take_if(|timer| timer.deadline() != deadline);
             return self
                 .timer
@@ -297,10 +296,10 @@ impl GroupConnection {
         if self.is_down {
             // Commands for other groups wait behind this command. So the time limit counts from the failure
             // of the group. Otherwise each command of a series would wait for the full time.
-            let since = self.group.health.group_is_down_since().unwrap_or_else(Instant::now);
-            self.limit.server_failed(self.group.clock_ms(since));
+            let since_ms = self.group.health.down_since_ms().filter(|_| self.group.servers.is_of_group());
+            self.limit.server_failed(since_ms.unwrap_or_else(|| self.group.clock.now_ms()));
         }
-        self.group.started_at.checked_add(Duration::from_millis(self.limit.deadline_ms()?))
+        self.group.clock.at(self.limit.deadline_ms()?)
     }
 
     // ---- the server's side ----
@@ -336,13 +335,13 @@ impl GroupConnection {
             let mut is_login = false;
             if !self.relay.awaits_access() {
                 is_login = self.relay.awaits_login() && reply.error().is_none();
-                self.relay.set_time(self.group.clock_ms(Instant::now()));
+                self.relay.set_time(self.group.clock.now_ms());
                 self.note_ids(&reply, context.waker());
             }
             // The proxy's previous password was removed. The next connection uses the current password.
             let is_outdated = reply.0.starts_with(b"-NOAUTH")
                 && !self.relay.has_login()
-                && self.group.health.upstream().login.is_some();
+                && self.group.servers.upstream().login.is_some();
             let received = if is_outdated {
                 Err(Leave(reply.0.slice(1..)))
             } else if groups_in_refusal(&reply.0).is_some_and(|groups| self.is_known_split(groups)) {
@@ -372,7 +371,7 @@ impl GroupConnection {
     /// Whether the proxy knows that a split after the opening of this group connection has led to this number
     /// of groups. If it knows fewer groups, it asks the server, and the refusal counts as a temporary error.
     fn is_known_split(&self, groups: u8) -> bool {
-        let Some(known) = self.group.health.group() else { return false };
+        let Some(known) = self.group.servers.group() else { return false };
         let is_known = groups <= known.sharding.groups_in_use();
         if !is_known {
             self.group.health.hurry();
@@ -418,7 +417,7 @@ impl GroupConnection {
         match outcome {
             Outcome::Connected { transport, server, clean_up: mut first } => {
                 self.link = Some(Link::new(transport, server, context));
-                let now_ms = self.group.clock_ms(Instant::now());
+                let now_ms = self.group.clock.now_ms();
                 self.limit.connected(now_ms);
                 self.relay.set_time(now_ms);
                 self.out.server.clear();
@@ -429,7 +428,7 @@ impl GroupConnection {
             }
             Outcome::Failed(reason) => {
                 self.reason = reason;
-                self.limit.server_failed(self.group.clock_ms(Instant::now()));
+                self.limit.server_failed(self.group.clock.now_ms());
                 self.count_failure();
             }
         }
@@ -439,7 +438,7 @@ impl GroupConnection {
     /// The command that tells a server by how many splits the commands on this connection are routed. The
     /// server assumes the number in its own answer to `GROUP`, which is right until a server reports a split.
     fn expectation(&self) -> Option<Bytes> {
-        self.group.health.group()?.sharding.heard().filter(|heard| heard.splits() > 0)?;
+        self.group.servers.group()?.sharding.heard().filter(|heard| heard.splits() > 0)?;
         let mut bytes = BytesMut::new();
         encode_command(&mut bytes, &["GROUP", "EXPECT", &self.splits.to_string()]);
         Some(bytes.freeze())

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_basis::address::Address;
+use quorate_client::prober::Clock;
 use quorate_client::upstream::Upstream;
 use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::GROUPS_MAX;
@@ -29,6 +30,7 @@ use crate::nodes::{self, NodePort, Proxy};
 use crate::overview::Overview;
 use crate::questions::KnownGroup;
 use crate::secrets::ClientTls;
+use crate::servers::Servers;
 use crate::sessions::{self, Sessions};
 use crate::spare_sockets::SpareSockets;
 use crate::threads::PerThread;
@@ -85,10 +87,13 @@ impl Groups {
     pub(crate) fn new(settings: &Settings) -> Self {
         let (threads, memory) = (settings.threads, Memory::new(settings.client_memory_max));
         let metrics = Metrics::new(threads);
-        let state = |health| {
+        let clock = Clock::start();
+        let state = |upstream, claim| {
+            let servers = Arc::new(Servers::new(upstream, claim, settings.avoids_loopback));
             Arc::new(Group {
                 settings: settings.clone(),
-                health,
+                health: Health::new(servers.clone(), clock),
+                servers,
                 sessions: Sessions::default(),
                 login_proofs: LoginProofs::default(),
                 known_ids: KnownIds::default(),
@@ -97,7 +102,7 @@ impl Groups {
                 is_sharing: AtomicBool::new(false),
                 metrics: metrics.clone(),
                 connecting: Semaphore::new(CONNECTING_MAX),
-                started_at: Instant::now(),
+                clock,
             })
         };
         let count = u8::try_from(settings.groups.len()).expect("there are few groups");
@@ -107,13 +112,10 @@ impl Groups {
             let servers = given.unwrap_or_else(|| servers_of_child(&settings.upstream.servers, group));
             let upstream =
                 Upstream::new(servers, settings.upstream.tls.clone(), settings.upstream.login.clone());
-            let mut health =
-                Health::new(upstream, Some(KnownGroup::new([group, count], Arc::clone(&sharding))));
-            health.avoids_loopback = settings.avoids_loopback;
-            state(health)
+            state(upstream, Some(KnownGroup::new([group, count], Arc::clone(&sharding))))
         };
         let possible = match count {
-            0 => vec![state(Health::new(settings.upstream.clone(), None))],
+            0 => vec![state(settings.upstream.clone(), None)],
             _ => (1..=GROUPS_MAX).map(one_of_several).collect(),
         };
         let (id, tls) = (format!("{:032x}", fastrand::u128(..)), Mutex::new(settings.for_clients.clone()));
@@ -146,7 +148,10 @@ impl Groups {
     /// Makes future connections use these certificates and this password.
     pub(crate) fn renew(&self, secrets: &Secrets) {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&secrets.for_clients);
-        self.possible.iter().for_each(|state| state.health.renew(secrets.clone()));
+        for state in &self.possible {
+            state.servers.renew(secrets.clone());
+            state.health.hurry();
+        }
     }
 
     pub(crate) fn tell_proxies(&self, proxies: &Arc<[Option<Proxy>]>) {
@@ -169,7 +174,7 @@ impl Groups {
 
     /// For each group, whether a server answers.
     pub(crate) fn serving(&self) -> Vec<bool> {
-        self.all().iter().map(|state| state.health.choice().borrow().is_well).collect()
+        self.all().iter().map(|state| state.health.choice().borrow().is_well()).collect()
     }
 
     /// The groups that exist, as far as the proxy knows. Never empty.
@@ -230,7 +235,7 @@ impl Groups {
     fn tell_serving(&self, change: impl FnOnce(&mut News)) {
         self.news.send_modify(|news| {
             change(news);
-            let well = (1..).zip(&self.possible).filter(|(_, state)| state.health.chosen().is_well);
+            let well = (1..).zip(&self.possible).filter(|(_, state)| state.health.chosen().is_well());
             news.serving = well.map(|(group, _)| group).chain(news.young.iter()).collect();
             let groups = news.young.iter().fold(self.count(), u8::max);
             news.sharding = self.sharding.heard().and_then(|heard| heard.at_founding().grown_to(groups));
@@ -329,7 +334,7 @@ impl Groups {
             let outage = async {
                 sleep_until(grace_end).await;
                 // The sender is part of `group`.
-                let _ = group.health.choice().wait_for(|choice| !choice.is_well).await;
+                let _ = group.health.choice().wait_for(|choice| !choice.is_well()).await;
             };
             tokio::select! {
                 biased;
@@ -348,7 +353,7 @@ impl Groups {
             let trouble = health.trouble();
             is_ready |= trouble.is_empty();
             let name = if self.count() == 1 { String::new() } else { format!("group {group}: ") };
-            let answers = format!("{} answers", health.server(health.choice().borrow().server));
+            let answers = format!("{} answers", health.servers.name(health.choice().borrow().server));
             text += &format!("{name}{}\n", if trouble.is_empty() { answers } else { trouble });
         }
         (is_ready, text)

@@ -15,8 +15,8 @@
 //! | `shared_connection` | one connection to a server, which the clients of a thread share |
 //! | `batching` | decides when a shared connection sends |
 //! | `input`, `wakeups` | a read buffer, and the reasons for which the task of a client is woken |
-//! | `health` | checks the servers, and chooses the server to use |
-//! | `patience` | decides how long a health check may take |
+//! | `servers` | the addresses of a group's servers, and whether a server belongs to the group |
+//! | `health`, `checks` | run the health checks that choose the server to use |
 //! | `discovery` | learns where the groups are, and follows them when they move |
 //! | `sessions` | keeps the sessions of clients that have left for later clients, or closes them |
 //! | `spare_sockets` | keeps their TCP connections, if the other end shares no connections |
@@ -41,6 +41,7 @@
 
 mod attempt;
 mod batching;
+mod checks;
 mod client;
 mod client_socket;
 mod connector;
@@ -60,9 +61,9 @@ mod memory;
 mod metrics;
 mod nodes;
 mod overview;
-mod patience;
 mod questions;
 mod secrets;
+mod servers;
 mod sessions;
 mod shared_connection;
 mod spare_sockets;
@@ -79,7 +80,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_basis::address::Address as HostAndPort;
-use quorate_client::time_limit::milliseconds;
+use quorate_client::prober::Clock;
 use quorate_client::upstream::Upstream;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -173,6 +174,7 @@ pub struct Settings {
 /// What all clients of one group share.
 struct Group {
     settings: Settings,
+    servers: Arc<servers::Servers>,
     health: Health,
     sessions: Sessions,
     login_proofs: login_proofs::LoginProofs,
@@ -185,14 +187,8 @@ struct Group {
     /// Limits how many clients connect to a server at the same time. Connections beyond what the server
     /// accepts at once would wait for a second or longer.
     connecting: Semaphore,
-    started_at: Instant,
-}
-
-impl Group {
-    /// Converts a time to milliseconds since the start, the unit of the clients' time limits.
-    fn clock_ms(&self, time: Instant) -> u64 {
-        milliseconds(time - self.started_at)
-    }
+    /// The same in all groups.
+    clock: Clock,
 }
 
 /// The most clients that may be connecting to a server at the same time.

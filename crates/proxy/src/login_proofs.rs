@@ -104,7 +104,7 @@ async fn fetch(group: Arc<Group>, credentials: Credentials, right: Fetch, proof:
 /// Keeps a proof for the proxy's own login, as long as the proxy runs.
 pub(crate) async fn watch_own(group: Arc<Group>) {
     // The login is replaced when its file changes, but it never appears or disappears.
-    while let upstream = group.health.upstream()
+    while let upstream = group.servers.upstream()
         && let Some(login) = &upstream.login
     {
         if upstream.proof.get().is_none() {

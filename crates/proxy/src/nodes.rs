@@ -74,7 +74,7 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
     loop {
         let first = groups.at(0);
         // The other proxies have the same settings, so they use TLS if this proxy does.
-        let tls = first.health.upstream().tls.clone().filter(|_| groups.tls().is_some());
+        let tls = first.servers.upstream().tls.clone().filter(|_| groups.tls().is_some());
         let held = groups.discovery.machines();
         let mut servers = first.settings.upstream.servers.clone();
         let learned: Vec<Arc<str>> =

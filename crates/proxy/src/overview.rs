@@ -47,12 +47,14 @@ impl Overview {
 /// Returns the condition of a group, and the address of the group's console.
 async fn state(known: Arc<Group>) -> (Condition, Option<Address>) {
     let (health, choice) = (&known.health, *known.health.choice().borrow());
-    if !choice.is_well {
+    if !choice.is_well() {
         return (Condition::NotServing, None);
     }
     let ask = async {
-        questions::verdict(&mut questions::connect(&health.upstream(), &health.server(choice.server)).await?)
-            .await
+        questions::verdict(
+            &mut questions::connect(&health.servers.upstream(), &health.servers.name(choice.server)).await?,
+        )
+        .await
     };
     timeout(SILENCE, ask).await.ok().and_then(Result::ok).unwrap_or((Condition::Unknown, None))
 }

@@ -4,7 +4,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_basis::address::Address;
@@ -16,12 +15,9 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::Claim;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::timeout;
 
 use crate::known_sharding::KnownSharding;
-
-/// How often [`until_unwell`] asks within the time for which a server may be silent.
-const VERDICTS_PER_SILENCE: u32 = 4;
 
 /// An answer to `GROUP`, and the connection on which it has come.
 pub(crate) type Heard = io::Result<(GroupReply, Box<dyn Socket>)>;
@@ -184,22 +180,6 @@ pub(crate) async fn verdict(socket: &mut dyn Socket) -> io::Result<(Condition, O
     let text = |at: usize| Some(String::from_utf8_lossy(items.get(at)?.as_text()?).into_owned());
     let verdict = Verdict::parse(&text(0).ok_or(io::ErrorKind::InvalidData)?);
     Ok((verdict.condition, text(1).and_then(|address| address.parse().ok())))
-}
-
-/// Asks a server for its verdict again and again. Returns when the server says that its group does not serve,
-/// or has been silent for this time. A server that is behind with its log still answers at once.
-pub(crate) async fn until_unwell(upstream: &Upstream, server: &Arc<str>, silence: Duration) {
-    let mut deadline = Instant::now() + silence;
-    let pause = silence / VERDICTS_PER_SILENCE;
-    // Most callers stop waiting during this pause, and so cause no connection.
-    sleep(pause).await;
-    let Ok(Ok(mut socket)) = timeout_at(deadline, connect(upstream, server)).await else { return };
-    while let Ok(Ok((condition, _))) = timeout_at(deadline, verdict(&mut socket)).await
-        && condition != Condition::NotServing
-    {
-        deadline = Instant::now() + silence;
-        sleep(pause).await;
-    }
 }
 
 /// Asks a server or a proxy where the groups are. `None` if it does not answer, or its version has no map.

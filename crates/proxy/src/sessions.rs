@@ -143,7 +143,7 @@ impl Sessions {
 
 /// Records that the child of a split may have a copy of each session that its parent has now.
 pub(crate) fn inherit(parent: &Group, child: Arc<Group>) {
-    parent.sessions.lock().children.push((child, parent.clock_ms(Instant::now())));
+    parent.sessions.lock().children.push((child, parent.clock.now_ms()));
 }
 
 /// Keeps or closes a session that a relay has released.
@@ -233,7 +233,7 @@ impl Closer {
     /// Hands the session to the closers of the children that may have a copy. A group refuses to close a
     /// session for a connection that does not know its splits, so the proxy has heard of all these children.
     async fn close_copies(&mut self, session: &Unused) {
-        let Some(known) = self.group.health.group() else { return };
+        let Some(known) = self.group.servers.group() else { return };
         // Without the children, the copies expire.
         let _ = timeout(ANSWER_WAIT, known.sharding.await_use_of_all()).await;
         let children = self.group.sessions.lock().children.clone();
@@ -272,7 +272,7 @@ impl Closer {
         let origin = ClientOrigin { user: self.owner.certified.clone(), address: None };
         let attempt = attempt::begin(self.group.clone(), origin, failures, false);
         let Outcome::Connected { mut transport, .. } = attempt.await else { return Err(Failure::Temporary) };
-        let heard = self.group.health.group().and_then(|known| known.sharding.heard());
+        let heard = self.group.servers.group().and_then(|known| known.sharding.heard());
         if let Some(splits @ 1..) = heard.map(Sharding::splits) {
             call(&mut transport, &["GROUP".into(), "EXPECT".into(), splits.to_string().into()]).await?;
         }

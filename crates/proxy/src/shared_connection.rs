@@ -83,7 +83,7 @@ impl SharedConnection {
         tokio::select! {
             biased;
             error = transfer => if error.kind() == io::ErrorKind::InvalidData {
-                warn!("closed the shared connection to {}: {error}", group.health.server(server));
+                warn!("closed the shared connection to {}: {error}", group.servers.name(server));
             },
             () = self.watch(&group, server) => {}
         }
@@ -164,7 +164,7 @@ impl SharedConnection {
     /// Whether a silent connection must be given up. If no server answers, the clients stay where they are.
     async fn has_stalled(&self, group: &Group, server: usize) -> bool {
         let choice = group.health.chosen();
-        if !choice.is_well {
+        if !choice.is_well() {
             return false;
         }
         if choice.server != server {
@@ -175,11 +175,11 @@ impl SharedConnection {
             return false;
         }
         // The answer to the ping may be just behind that of the health check.
-        let last_chance = 2 * group.health.patience().lead();
+        let last_chance = Duration::from_millis(2 * group.health.patience().lead_ms());
         sleep(last_chance).await;
         let is_silent = self.lock().is_silent();
         if is_silent {
-            let server = group.health.server(server);
+            let server = group.servers.name(server);
             warn!(
                 "a connection to {server} has stalled, although that server answers on others. Connecting again"
             );

@@ -50,7 +50,7 @@ pub(crate) async fn watch(state: Arc<Group>) {
         let before = std::mem::replace(&mut found, better_server(health, zone).await);
         in_vain = if found.is_some() { Duration::ZERO } else { (in_vain + IN_VAIN_STEP).min(IN_VAIN_MAX) };
         if let Some(near) = found.take_if(|near| before == Some(*near)) {
-            info!("continuing on {}, because it is in the zone {zone}", health.server(near));
+            info!("continuing on {}, because it is in the zone {zone}", health.servers.name(near));
             health.change_to(near);
             health.is_well(near).await;
             pause = (pause * 2).min(COMPARE_EVERY_MAX);
@@ -61,11 +61,11 @@ pub(crate) async fn watch(state: Arc<Group>) {
 /// A server in this zone that is no slower than the server in use, unless the server in use is in the zone.
 pub(crate) async fn better_server(health: &Health, zone: &str) -> Option<usize> {
     let choice = *health.choice().borrow();
-    if zone.is_empty() || !choice.is_well || is_in_zone(health, choice.server, zone).await {
+    if zone.is_empty() || !choice.is_well() || is_in_zone(health, choice.server, zone).await {
         return None;
     }
     let current = read_time(health, choice.server).await?;
-    for server in health.places().into_iter().filter(|server| *server != choice.server) {
+    for server in health.servers.places().into_iter().filter(|server| *server != choice.server) {
         if is_in_zone(health, server, zone).await
             && read_time(health, server).await.is_some_and(|time| time <= current + current / 4 + NOISE)
         {
@@ -76,13 +76,13 @@ pub(crate) async fn better_server(health: &Health, zone: &str) -> Option<usize> 
 }
 
 async fn is_in_zone(health: &Health, server: usize, zone: &str) -> bool {
-    health.said_by(server).await.is_some_and(|said| said.zone == zone)
+    health.servers.said_by(server).await.is_some_and(|said| said.zone == zone)
 }
 
 /// How long a linearizable read takes at this server. `None` if the server does not serve. A proxy without a
 /// login cannot read, so it times the way to the server, and moves only while the whole group is healthy.
 async fn read_time(health: &Health, server: usize) -> Option<Duration> {
-    let mut socket = timeout(SILENCE, health.connect(server)).await.ok()?.ok()?.ok()?;
+    let mut socket = timeout(SILENCE, health.servers.connect(server)).await.ok()?.ok()?.ok()?;
     let mut quickest = Duration::MAX;
     for _ in 0..READS {
         let begun = Instant::now();

@@ -73,7 +73,7 @@ impl GroupConnection {
         }
         let words: Vec<&[u8]> = words.collect();
         let mark: &[u8] = match words[..] {
-            _ if self.group.health.is_of_group() || self.is_killed() => return,
+            _ if self.group.servers.is_of_group() || self.is_killed() => return,
             [name, ..] if is_word(name, "hello") => b"$2\r\nid\r\n:",
             [_, verb] if is_word(verb, "id") => b":",
             [_, verb] if is_word(verb, "info") => b"\r\nid=",

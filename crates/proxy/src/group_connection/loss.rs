@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use quorate_client::upstream::SILENCE;
 use quorate_multiplex::Ending;
-use tokio::time::Instant;
 
 use super::GroupConnection;
 
@@ -37,8 +36,8 @@ impl GroupConnection {
         let Some(link) = &self.link else { return };
         let (group, server) = (self.group.clone(), link.server);
         self.reason = match ending {
-            Ending::Closed => format!("{} has closed the connection", group.health.server(server)),
-            Ending::Lost => format!("the connection to {} was lost", group.health.server(server)),
+            Ending::Closed => format!("{} has closed the connection", group.servers.name(server)),
+            Ending::Lost => format!("the connection to {} was lost", group.servers.name(server)),
         };
         if !self.relay.is_waiting() || self.is_ending {
             return self.end_link(End::Left);
@@ -47,7 +46,7 @@ impl GroupConnection {
         let shared = link.shared().filter(|_| ending == Ending::Lost).cloned();
         self.inquiry = Some(Box::pin(async move {
             let has_ended =
-                || Box::pin(async { group.health.upstream().has_ended(&group.health.server(server)).await });
+                || Box::pin(async { group.servers.upstream().has_ended(&group.servers.name(server)).await });
             let has_crashed = match shared {
                 Some(shared) => *shared.has_crashed.get_or_init(has_ended).await,
                 None => has_ended().await,
@@ -76,15 +75,15 @@ impl GroupConnection {
         let choice = self.group.health.chosen();
         match self.link.as_ref().map(|link| link.server) {
             None => {}
-            Some(server) if choice.is_well && server != choice.server => self.end_link(End::Left),
-            Some(_) if choice.is_well && self.is_down => self.limit.server_is_well(),
-            Some(_) if choice.is_well => {}
+            Some(server) if choice.is_well() && server != choice.server => self.end_link(End::Left),
+            Some(_) if choice.is_well() && self.is_down => self.limit.server_is_well(),
+            Some(_) if choice.is_well() => {}
             // The servers may keep running although this proxy cannot reach them, and a caching client would
             // then miss invalidations.
             Some(_) if self.may_cache => self.end_link(End::Left),
             Some(_) => self.credit_link(),
         }
-        self.is_down = !choice.is_well;
+        self.is_down = !choice.is_well();
     }
 
     /// Records in the client's `TimeLimit` that the server is healthy, if this connection has lasted long
@@ -97,7 +96,7 @@ impl GroupConnection {
 
     pub(super) fn end_link(&mut self, end: End) {
         self.credit_link();
-        let now_ms = self.group.clock_ms(Instant::now());
+        let now_ms = self.group.clock.now_ms();
         match end {
             End::Left | End::Crashed { .. } => self.limit.server_failed(now_ms),
             End::Refused | End::ClosedByCommand => self.limit.server_refused(now_ms),

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_basis::address::Address;
+use quorate_client::failover::Chooser;
 use quorate_resp::Frame;
 
 use super::super::{Failed, STATUS_WAIT_MAX, ServerConnection, ask_info, pause};
@@ -14,7 +15,7 @@ const REDIRECTS_MAX: u32 = 3;
 /// A connection to whichever server is currently the leader.
 pub(crate) struct Leader {
     servers: Vec<Address>,
-    next: usize,
+    chooser: Chooser,
     /// The connection to the server that answered last.
     connection: Option<(Address, ServerConnection)>,
     patience: Duration,
@@ -23,7 +24,7 @@ pub(crate) struct Leader {
 impl Leader {
     /// `servers` are some servers of the cluster. The remaining servers are learned from their replies.
     pub(crate) fn new(servers: Vec<Address>, patience: Duration) -> Self {
-        Self { servers, next: 0, connection: None, patience }
+        Self { chooser: Chooser::on_demand(servers.len(), 0), servers, connection: None, patience }
     }
 
     fn learn(&mut self, servers: impl IntoIterator<Item = Address>) {
@@ -32,6 +33,17 @@ impl Leader {
                 self.servers.push(server);
             }
         }
+        self.chooser.set_servers((0..self.servers.len()).collect());
+    }
+
+    /// Asks this server next, because a redirect names it.
+    fn follow(&mut self, leader: &Address) {
+        self.learn([leader.clone()]);
+        self.servers
+            .iter()
+            .position(|server| server == leader)
+            .into_iter()
+            .for_each(|at| self.chooser.trust(at));
     }
 
     /// Learns the members from this server. A server that waits to join cannot answer requests, but it knows
@@ -57,10 +69,10 @@ impl Leader {
         let mut may_be_executed = false;
         let (mut redirects, mut tried) = (0, 0);
         let mut reason = String::new();
-        let mut leader = self.connection.as_ref().map(|(server, _)| server.clone());
+        // After redirects that lead nowhere, the search continues behind the server at which they began.
+        let mut first = self.chooser.choice().server;
         loop {
-            let server =
-                leader.take().unwrap_or_else(|| self.servers[self.next % self.servers.len()].clone());
+            let (server, mut leader) = (self.servers[self.chooser.choice().server].clone(), None);
             let why = match self.call(&server, request) {
                 Ok(Frame::Error(text)) => {
                     let text = String::from_utf8_lossy(&text).into_owned();
@@ -100,8 +112,12 @@ impl Leader {
                     false => Failed::not_executed(reason),
                 });
             }
-            if leader.is_none() {
-                self.next += 1;
+            if let Some(leader) = leader {
+                self.follow(&leader);
+            } else {
+                self.chooser.trust(first);
+                self.chooser.avoid(first);
+                first = self.chooser.choice().server;
                 tried += 1;
                 redirects = 0;
                 if tried % self.servers.len() == 0 {

@@ -3,78 +3,79 @@
 //! slow server for another helps no client, and neither does an error. The time shrinks again when the checks
 //! become quick.
 
-use std::time::Duration;
-
 /// The usual time for the server in use. Together with the time between two checks, this makes the clients of
 /// a hanging server wait for less than a second.
-const USUAL: Duration = Duration::from_millis(400);
+const USUAL_MS: u64 = 400;
 /// The longest time for the server in use.
-const LONGEST: Duration = Duration::from_secs(8);
+const LONGEST_MS: u64 = 8_000;
 /// The longest time for any check.
-pub(crate) const CHECK_TIME_MAX: Duration = LONGEST.saturating_mul(5).checked_div(2).expect("2 is not 0");
+pub(super) const CHECK_MS_MAX: u64 = LONGEST_MS * 5 / 2;
 /// A check may take this many times as long as the slowest of the recent checks.
-const RESERVE: u32 = 4;
+const RESERVE: u64 = 4;
 /// The number of checks that count as recent.
 const RECENT_CHECKS: usize = 4;
 
 /// The time limits for the health checks of one group.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub struct Patience {
     /// The most that the time of the fastest server justifies.
-    ceiling: Duration,
+    ceiling_ms: u64,
     /// How long the latest passed checks have taken.
-    recent: [Duration; RECENT_CHECKS],
+    recent_ms: [u64; RECENT_CHECKS],
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { ceiling: USUAL, recent: [Duration::ZERO; RECENT_CHECKS] }
+        Self { ceiling_ms: USUAL_MS, recent_ms: [0; RECENT_CHECKS] }
     }
 }
 
 impl Patience {
     /// How long the server in use may take to answer before all servers are checked.
-    pub(crate) fn for_one(&self) -> Duration {
-        (RESERVE * self.recent.into_iter().max().unwrap_or_default()).clamp(USUAL, self.ceiling)
+    pub(super) fn for_one_ms(&self) -> u64 {
+        (RESERVE * self.recent_ms.into_iter().max().unwrap_or_default()).clamp(USUAL_MS, self.ceiling_ms)
     }
 
     /// How long the server in use may take if it is only behind. This check and the recent ones may use each
     /// other's time. So a single lag may last almost two seconds, but a server that stays slow gains nothing.
-    pub(crate) fn for_lag(&self) -> Duration {
-        let unused: Duration = (USUAL * RECENT_CHECKS as u32).saturating_sub(self.recent.into_iter().sum());
-        self.for_one().max(USUAL + unused)
+    pub(super) fn for_lag_ms(&self) -> u64 {
+        let unused_ms: u64 =
+            (USUAL_MS * RECENT_CHECKS as u64).saturating_sub(self.recent_ms.into_iter().sum());
+        self.for_one_ms().max(USUAL_MS + unused_ms)
     }
 
     /// How long all servers may then take, on new connections. Usually a second.
-    pub(crate) fn for_all(&self) -> Duration {
-        self.for_one() * 5 / 2
+    pub(super) fn for_all_ms(&self) -> u64 {
+        self.for_one_ms() * 5 / 2
     }
 
     /// How long a client's connection may take, including its login. Usually three seconds.
-    pub(crate) fn for_connection(&self) -> Duration {
-        3 * self.for_all()
+    #[must_use]
+    pub fn for_connection_ms(&self) -> u64 {
+        3 * self.for_all_ms()
     }
 
     /// Another server replaces the server in use only if it answers this much sooner, usually by 50 ms.
     /// During an election, all servers answer when the election ends, and the clients then need not change
     /// servers.
-    pub(crate) fn lead(&self) -> Duration {
-        self.for_one() / 8
+    #[must_use]
+    pub fn lead_ms(&self) -> u64 {
+        self.for_one_ms() / 8
     }
 
     /// Records that the server in use has passed a check in this time.
-    pub(crate) fn one_took(&mut self, time: Duration) {
-        self.recent.rotate_left(1);
-        self.recent[RECENT_CHECKS - 1] = time;
-        if self.for_one() == USUAL {
-            self.ceiling = USUAL;
+    pub(super) fn one_took(&mut self, time_ms: u64) {
+        self.recent_ms.rotate_left(1);
+        self.recent_ms[RECENT_CHECKS - 1] = time_ms;
+        if self.for_one_ms() == USUAL_MS {
+            self.ceiling_ms = USUAL_MS;
         }
     }
 
     /// Records that all servers were checked, and that the fastest has passed in this time.
-    pub(crate) fn fastest_took(&mut self, time: Duration) {
-        self.ceiling = (RESERVE * time).clamp(USUAL, LONGEST);
-        self.one_took(time);
+    pub(super) fn fastest_took(&mut self, time_ms: u64) {
+        self.ceiling_ms = (RESERVE * time_ms).clamp(USUAL_MS, LONGEST_MS);
+        self.one_took(time_ms);
     }
 }
 
@@ -82,48 +83,44 @@ impl Patience {
 mod tests {
     use super::*;
 
-    fn ms(count: u64) -> Duration {
-        Duration::from_millis(count)
-    }
-
     #[test]
     fn one_slow_server_gains_no_time() {
         let mut patience = Patience::default();
-        patience.one_took(ms(390));
-        patience.fastest_took(ms(3));
-        assert_eq!([patience.for_one(), patience.for_all(), patience.lead()], [ms(400), ms(1_000), ms(50)]);
+        patience.one_took(390);
+        patience.fastest_took(3);
+        assert_eq!([patience.for_one_ms(), patience.for_all_ms(), patience.lead_ms()], [400, 1_000, 50]);
     }
 
     #[test]
     fn the_time_grows_while_all_servers_are_slow_and_shrinks_afterwards() {
         let mut patience = Patience::default();
-        patience.fastest_took(ms(1_500));
-        assert_eq!(patience.for_one(), ms(6_000));
+        patience.fastest_took(1_500);
+        assert_eq!(patience.for_one_ms(), 6_000);
         for time in [600, 20, 900, 300, 20] {
-            patience.one_took(ms(time));
+            patience.one_took(time);
         }
-        assert_eq!(patience.for_one(), ms(3_600), "a single quick check changes nothing");
-        (0..RECENT_CHECKS).for_each(|_| patience.one_took(ms(2)));
-        patience.one_took(ms(390));
-        assert_eq!(patience.for_one(), USUAL);
+        assert_eq!(patience.for_one_ms(), 3_600, "a single quick check changes nothing");
+        (0..RECENT_CHECKS).for_each(|_| patience.one_took(2));
+        patience.one_took(390);
+        assert_eq!(patience.for_one_ms(), USUAL_MS);
     }
 
     #[test]
     fn only_a_rare_lag_may_be_long() {
         let mut patience = Patience::default();
-        assert_eq!(patience.for_lag(), ms(2_000));
-        patience.one_took(ms(900));
-        assert_eq!([patience.for_one(), patience.for_lag()], [USUAL, ms(1_100)]);
-        patience.one_took(ms(900));
-        assert_eq!(patience.for_lag(), USUAL);
-        (0..RECENT_CHECKS).for_each(|_| patience.one_took(ms(1)));
-        assert_eq!(patience.for_lag(), ms(1_996));
+        assert_eq!(patience.for_lag_ms(), 2_000);
+        patience.one_took(900);
+        assert_eq!([patience.for_one_ms(), patience.for_lag_ms()], [USUAL_MS, 1_100]);
+        patience.one_took(900);
+        assert_eq!(patience.for_lag_ms(), USUAL_MS);
+        (0..RECENT_CHECKS).for_each(|_| patience.one_took(1));
+        assert_eq!(patience.for_lag_ms(), 1_996);
     }
 
     #[test]
     fn the_time_has_a_limit() {
         let mut patience = Patience::default();
-        patience.fastest_took(ms(60_000));
-        assert_eq!([patience.for_one(), patience.for_all()], [LONGEST, CHECK_TIME_MAX]);
+        patience.fastest_took(60_000);
+        assert_eq!([patience.for_one_ms(), patience.for_all_ms()], [LONGEST_MS, CHECK_MS_MAX]);
     }
 }
