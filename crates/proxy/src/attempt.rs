@@ -15,9 +15,6 @@ use crate::{Group, connector};
 /// A connection that takes longer causes a health check. The address of a pod that has stopped answers
 /// nothing, and a proxy without clients checks its servers only every few seconds.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(200);
-/// The bounds of the exponential backoff between attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// An attempt in progress.
 pub(crate) type Attempt = Pin<Box<dyn Future<Output = Outcome> + Send>>;
@@ -33,13 +30,16 @@ pub(crate) enum Outcome {
     Failed(String),
 }
 
-/// Pauses according to the number of earlier failures, waits until a server is healthy, and connects to that
-/// server.
-pub(crate) fn begin(group: Arc<Group>, origin: ClientOrigin, failures: u32, may_use_spare: bool) -> Attempt {
+/// Pauses, waits until a server is healthy, and connects to that server.
+pub(crate) fn begin(
+    group: Arc<Group>,
+    origin: ClientOrigin,
+    pause: Duration,
+    may_use_spare: bool,
+) -> Attempt {
     Box::pin(async move {
-        if failures > 0 {
-            let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
-            sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
+        if !pause.is_zero() {
+            sleep(pause).await;
         }
         let server = group.health.well_server().await;
         // A spare connection would make the user of a certificate the default user.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use quorate_client::upstream::Socket;
+use quorate_forwarding::ClientSide;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 use quorate_routing::Words;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
@@ -26,7 +27,6 @@ const QUEUED_BYTES_MIN: usize = 64 << 10;
 /// How long writing the last answers may take before the client is disconnected.
 const LAST_WAIT: Duration = Duration::from_secs(3);
 
-#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct ClientSocket {
     socket: Box<dyn Socket>,
     input: Input,
@@ -36,12 +36,7 @@ pub(crate) struct ClientSocket {
     queued_bytes: usize,
     /// With TLS, written bytes may stay in a buffer until they are flushed.
     is_flushed: bool,
-    /// The client will send nothing more.
-    pub(crate) is_leaving: bool,
-    /// The client no longer reads. The commands that it has sent still run.
-    pub(crate) is_deaf: bool,
-    /// The bytes of answers that the client has taken.
-    pub(crate) written_bytes: u64,
+    pub(crate) side: ClientSide,
     /// Runs for [`NOT_READING_AFTER`] while neither side takes what the other sends.
     patience: Option<Pin<Box<Sleep>>>,
     /// Bytes were read only to find out whether the client has more to send, and are not decoded yet.
@@ -60,9 +55,7 @@ impl ClientSocket {
             queue: VecDeque::new(),
             queued_bytes: 0,
             is_flushed: true,
-            is_leaving: false,
-            is_deaf: false,
-            written_bytes: 0,
+            side: ClientSide::default(),
             patience: None,
             has_read_ahead: false,
             sends_all_first: false,
@@ -76,7 +69,7 @@ impl ClientSocket {
             return true;
         }
         let read = self.input.poll_read(&mut self.socket, context);
-        self.is_leaving |= matches!(read, Poll::Ready(Ok(0) | Err(_)));
+        self.side.is_leaving |= matches!(read, Poll::Ready(Ok(0) | Err(_)));
         if self.input.bytes.is_empty() {
             self.input.bytes = BytesMut::new();
         }
@@ -94,7 +87,7 @@ impl ClientSocket {
             Ok(Some(Incoming::TooLarge(refusal))) => Some(Err(refusal.to_string())),
             Ok(None) => None,
             Err(error) => {
-                (self.is_leaving, self.last_words) = (true, Some(error.to_string()));
+                (self.side.is_leaving, self.last_words) = (true, Some(error.to_string()));
                 None
             }
         }
@@ -109,20 +102,20 @@ impl ClientSocket {
         }
         let is_queued = !self.queue.is_empty();
         let next = self.queue.front_mut().unwrap_or(answers);
-        if !next.is_empty() && !self.is_deaf {
+        if !next.is_empty() && !self.side.is_deaf {
             match Pin::new(&mut self.socket).poll_write(context, next) {
                 Poll::Pending => return false,
-                Poll::Ready(Ok(0) | Err(_)) => self.is_deaf = true,
+                Poll::Ready(Ok(0) | Err(_)) => self.side.is_deaf = true,
                 Poll::Ready(Ok(bytes)) => {
                     next.advance(bytes);
                     self.queue.pop_front_if(|first| first.is_empty());
                     self.queued_bytes -= if is_queued { bytes } else { 0 };
-                    self.written_bytes += bytes as u64;
+                    self.side.written_bytes += bytes as u64;
                     (self.is_flushed, self.sends_all_first, self.patience) = (false, false, None);
                 }
             }
         }
-        if self.is_deaf {
+        if self.side.is_deaf {
             (*answers, self.queue, self.queued_bytes, self.is_flushed) =
                 (BytesMut::new(), VecDeque::new(), 0, true);
         }
@@ -130,19 +123,20 @@ impl ClientSocket {
         if !has_more && !self.is_flushed {
             *answers = BytesMut::new();
             let flushed = Pin::new(&mut self.socket).poll_flush(context);
-            (self.is_flushed, self.is_deaf) = (flushed.is_ready(), matches!(flushed, Poll::Ready(Err(_))));
+            (self.is_flushed, self.side.is_deaf) =
+                (flushed.is_ready(), matches!(flushed, Poll::Ready(Err(_))));
         }
         has_more
     }
 
-    /// Whether the client may get further answers, if the caller holds `answer_bytes` for it.
-    pub(crate) fn takes_answers(&self, answer_bytes: usize) -> bool {
-        self.queued_bytes + answer_bytes < ANSWER_BYTES_MAX || self.sends_all_first
+    /// The client gets no further answers while the caller holds this many bytes for it.
+    pub(crate) fn room_for_answers(&self) -> usize {
+        if self.sends_all_first { usize::MAX } else { ANSWER_BYTES_MAX.saturating_sub(self.queued_bytes) }
     }
 
     /// Finds out whether the client reads at all. `is_read` says whether the proxy reads its commands.
     pub(crate) fn prevent_deadlock(&mut self, answer_bytes: usize, is_read: bool, context: &mut Context<'_>) {
-        if is_read || self.is_leaving || self.takes_answers(answer_bytes) {
+        if is_read || self.side.is_leaving || answer_bytes < self.room_for_answers() {
             self.patience = None;
             return;
         }

@@ -19,10 +19,10 @@ use tracing::info;
 use crate::connector::Connector;
 use crate::cross_slots::{CrossSlots, ForecastCounts};
 use crate::discovery::Discovery;
-use crate::group_connection::KnownIds;
 use crate::group_waits::GroupWaits;
 use crate::health::Health;
 use crate::known_sharding::KnownSharding;
+use crate::line::KnownIds;
 use crate::login_proofs::{self, LoginProofs};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -63,6 +63,7 @@ pub(crate) struct News {
 pub(crate) struct Groups {
     /// The groups in the order of their numbers, including those that splits can still create. Never empty.
     possible: Vec<Arc<Group>>,
+    pub(crate) clock: Clock,
     pub(crate) memory: Memory,
     pub(crate) metrics: Metrics,
     pub(crate) overview: Overview,
@@ -122,6 +123,7 @@ impl Groups {
         let description = nodes::describe(&id, settings.cluster_listen.as_ref().map(|address| address.port));
         Self {
             possible,
+            clock,
             memory,
             waits: GroupWaits::new(metrics.clone(), settings.parallel_groups),
             metrics,
@@ -206,6 +208,10 @@ impl Groups {
         let founding = self.sharding.heard().map(Sharding::at_founding);
         let founding = founding.or_else(|| Sharding::new(self.founding_count(), false));
         founding.and_then(|it| it.grown_to(self.count())).expect("the settings have a valid number of groups")
+    }
+
+    pub(crate) fn latest_news(&self) -> News {
+        self.news.borrow().clone()
     }
 
     pub(crate) fn news(&self) -> watch::Receiver<News> {

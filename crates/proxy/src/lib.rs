@@ -7,9 +7,9 @@
 //! |---|---|
 //! | `listener` | accepts clients |
 //! | `threads` | spreads the clients over threads |
-//! | `client` | serves one client: passes bytes between its socket, its router and its group connections |
+//! | `client` | the task of one client: passes bytes between its socket and its [`Forwarder`] |
 //! | `client_socket` | reads the commands of one client, and writes its answers |
-//! | `group_connection` | drives the [`Relay`] of one client for one group |
+//! | `line` | gives the forwarder its sockets, timers and health checks |
 //! | `link` | the connection of one relay to one server |
 //! | `attempt`, `connector` | connect to a server for one client |
 //! | `shared_connection` | one connection to a server, which the clients of a thread share |
@@ -33,9 +33,9 @@
 //! | `metrics` | defines the metrics for Prometheus |
 //! | `overview` | renders the status page of a sharded cluster |
 //!
-//! The [`Relay`] decides which commands are retried, and when. The Rust client library uses it too.
+//! The [`Forwarder`] decides what happens to each command, so that the simulator can run the same code.
 //!
-//! [`Relay`]: quorate_client::relay::Relay
+//! [`Forwarder`]: quorate_forwarding::Forwarder
 
 #![forbid(unsafe_code)]
 
@@ -47,13 +47,13 @@ mod client_socket;
 mod connector;
 mod cross_slots;
 mod discovery;
-mod group_connection;
 mod group_waits;
 mod groups;
 mod health;
 mod http;
 mod input;
 mod known_sharding;
+mod line;
 mod link;
 mod listener;
 mod login_proofs;
@@ -178,7 +178,7 @@ struct Group {
     health: Health,
     sessions: Sessions,
     login_proofs: login_proofs::LoginProofs,
-    known_ids: group_connection::KnownIds,
+    known_ids: line::KnownIds,
     spare_sockets: PerThread<SpareSockets>,
     connectors: PerThread<Connector>,
     /// Whether the server that was asked last shares connections.

@@ -2,14 +2,13 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf as _, BytesMut};
 use quorate_client::relay::{NotRedis, RawReplies, RawReply};
 use quorate_client::upstream::Socket;
 use quorate_multiplex::Ending;
 use tokio::io::AsyncWrite as _;
-use tokio::time::Instant;
 
 use crate::input::Input;
 use crate::shared_connection::{SharedConnection, VirtualConnection};
@@ -47,12 +46,11 @@ pub(crate) struct Link {
     is_flushed: bool,
     farewell: Farewell,
     pub(crate) server: usize,
-    pub(crate) since: Instant,
 }
 
 impl Link {
-    /// All later calls must get a context with the same waker.
-    pub(crate) fn new(transport: Transport, server: usize, context: &Context<'_>) -> Self {
+    /// All later calls must get a context with this waker.
+    pub(crate) fn new(transport: Transport, server: usize, waker: &Waker) -> Self {
         let link = Self {
             transport,
             input: Input::default(),
@@ -60,16 +58,15 @@ impl Link {
             is_flushed: true,
             farewell: Farewell::None,
             server,
-            since: Instant::now(),
         };
-        link.follow_task(context);
+        link.follow_task(waker);
         link
     }
 
-    /// Allows the next calls to use the waker of this context.
-    pub(crate) fn follow_task(&self, context: &Context<'_>) {
+    /// Allows the next calls to use this waker.
+    pub(crate) fn follow_task(&self, waker: &Waker) {
         if let Transport::Virtual(connection) = &self.transport {
-            connection.wakes(context.waker());
+            connection.wakes(waker);
         }
     }
 
@@ -123,10 +120,6 @@ impl Link {
             self.is_flushed = Pin::new(socket).poll_flush(context).map_err(|_| Ending::Closed)?.is_ready();
         }
         Ok(())
-    }
-
-    pub(crate) fn is_virtual(&self) -> bool {
-        matches!(self.transport, Transport::Virtual(_))
     }
 
     /// Tells the server that the client has left, as early as the transport can. `has_sent_all` means that no

@@ -118,7 +118,7 @@ pub(crate) async fn watch_own(group: Arc<Group>) {
 /// Asks a server for the proof. Returns whether the answer is final.
 async fn ask(group: &Arc<Group>, [user, password]: &Credentials, proof: &LoginProof) -> bool {
     let answer = timeout(ANSWER_WAIT, async {
-        let attempt = attempt::begin(group.clone(), ClientOrigin::default(), 0, false);
+        let attempt = attempt::begin(group.clone(), ClientOrigin::default(), Duration::ZERO, false);
         let Outcome::Connected { mut transport, .. } = attempt.await else { return None };
         let words: [&[u8]; 4] = [b"AUTH", user, password, b"PROOF"];
         call_within(transport.socket(), &words, REPLY_BYTES_MAX).await.ok()

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_client::failover::{End, Uplink};
 use quorate_client::relay::{ReleasedSession, SESSION_TTL_MS};
 use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
@@ -244,33 +245,33 @@ impl Closer {
 
     /// Retries until the session is closed. Returns false if that is impossible.
     async fn close(&mut self, id: &Bytes) -> bool {
-        let mut failures: u32 = 0;
+        let mut uplink = Uplink::new(u64::MAX, fastrand::u64(..));
         loop {
-            match self.try_to_close(id, failures).await {
+            match self.try_to_close(id, Duration::from_millis(uplink.pause_ms())).await {
                 Ok(()) => return true,
                 Err(Failure::Final) => return false,
                 Err(Failure::Temporary) => {
                     // The cause may be a split.
                     self.group.health.hurry();
-                    failures = failures.saturating_add(1);
+                    uplink.ended(End::Refused, false, self.group.clock.now_ms());
                 }
             }
         }
     }
 
-    async fn try_to_close(&mut self, id: &Bytes, failures: u32) -> Result<(), Failure> {
+    async fn try_to_close(&mut self, id: &Bytes, pause: Duration) -> Result<(), Failure> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.connect(failures).await?,
+            None => self.connect(pause).await?,
         };
         call(&mut connection, &[Bytes::from("SESSION"), Bytes::from("CLOSE"), id.clone()]).await?;
         self.connection = Some(connection);
         Ok(())
     }
 
-    async fn connect(&mut self, failures: u32) -> Result<Transport, Failure> {
+    async fn connect(&mut self, pause: Duration) -> Result<Transport, Failure> {
         let origin = ClientOrigin { user: self.owner.certified.clone(), address: None };
-        let attempt = attempt::begin(self.group.clone(), origin, failures, false);
+        let attempt = attempt::begin(self.group.clone(), origin, pause, false);
         let Outcome::Connected { mut transport, .. } = attempt.await else { return Err(Failure::Temporary) };
         let heard = self.group.servers.group().and_then(|known| known.sharding.heard());
         if let Some(splits @ 1..) = heard.map(Sharding::splits) {

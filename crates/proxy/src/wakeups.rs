@@ -2,9 +2,13 @@
 //! polling them all for each reply would cost more than the command itself.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::task::{Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker};
+
+use quorate_client::prober::Clock;
+use tokio::time::{Sleep, sleep_until};
 
 /// The reasons for which one task was woken, each as a bit.
 pub(crate) struct Wakeups {
@@ -43,5 +47,26 @@ impl Wakeups {
     /// The bits that were set since the last call.
     pub(crate) fn take(&self) -> u32 {
         self.reasons.swap(0, Ordering::AcqRel)
+    }
+}
+
+/// A timer that is cheap while it is not needed.
+#[derive(Default)]
+pub(crate) struct Alarm(Option<(u64, Pin<Box<Sleep>>)>);
+
+impl Alarm {
+    /// Wakes the task at this time. Returns true if the time has come already.
+    #[inline]
+    pub(crate) fn rings(&mut self, time_ms: Option<u64>, clock: Clock, context: &mut Context<'_>) -> bool {
+        self.0.take_if(|(set_ms, _)| Some(*set_ms) != time_ms);
+        let Some((time_ms, time)) = time_ms.and_then(|time_ms| Some((time_ms, clock.at(time_ms)?))) else {
+            return false;
+        };
+        self.0
+            .get_or_insert_with(|| (time_ms, Box::pin(sleep_until(time))))
+            .1
+            .as_mut()
+            .poll(context)
+            .is_ready()
     }
 }

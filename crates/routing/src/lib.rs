@@ -3,8 +3,8 @@
 //!
 //! A router has a *group connection* to each group that it uses. The router never fails over by itself: the
 //! relay at the other end of each group connection does that. So this crate has no socket and no clock. It
-//! sends a command again only if the command's group has refused it after a split. `quorate proxy` connects
-//! the router to real relays, and the simulator connects it to models.
+//! sends a command again only if the command's group has refused it after a split. `quorate-forwarding`
+//! connects the router to its relays.
 //!
 //! Two more terms are used throughout:
 //!

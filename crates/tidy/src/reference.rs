@@ -112,6 +112,7 @@ const NO_CLASSES: [&str; 2] = ["BCAST", "NOT"];
 fn the_reference_has_every_error_class() {
     let answering = [
         "client/src/relay",
+        "forwarding/",
         "frontend/",
         "keyspace/",
         "migration/src/export/serve",

@@ -240,7 +240,7 @@ impl Chooser {
     /// Changes to this server without a check, because it was named as the leader, or has just answered.
     pub fn trust(&mut self, server: usize) {
         (self.choice, self.down_since_ms) = (Choice { server, condition: Condition::Well }, None);
-        self.round = None;
+        (self.round, self.patience, self.patient_ms) = (None, Patience::default(), None);
         self.checks.clear();
     }
 
@@ -275,6 +275,7 @@ impl Chooser {
         match self.choice.is_well() {
             // Clients are waiting, and a server may have recovered during a long round.
             false => began_ms + ROUND_EVERY_MS,
+            true if self.patience.is_unconfirmed() => ended_ms,
             true if is_used => ended_ms + ROUND_EVERY_MS,
             true => ended_ms + UNUSED_ROUND_EVERY_MS,
         }
@@ -457,6 +458,9 @@ impl Chooser {
             failures.insert(0, (*usual, "it has not answered first".to_owned()));
         }
         self.patience.fastest_took(took_ms);
+        if self.down_since_ms.is_some() {
+            self.patience.doubt();
+        }
         self.end_patient_checks();
         self.decide(choice, now_ms);
     }

@@ -22,11 +22,12 @@ pub struct Patience {
     ceiling_ms: u64,
     /// How long the latest passed checks have taken.
     recent_ms: [u64; RECENT_CHECKS],
+    is_unconfirmed: bool,
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { ceiling_ms: USUAL_MS, recent_ms: [0; RECENT_CHECKS] }
+        Self { ceiling_ms: USUAL_MS, recent_ms: [0; RECENT_CHECKS], is_unconfirmed: false }
     }
 }
 
@@ -63,8 +64,21 @@ impl Patience {
         self.for_one_ms() / 8
     }
 
+    /// Makes the longer times depend on the next check. The first check that passes after an outage has waited
+    /// for the end of that outage, so it does not prove that the servers are slow.
+    pub(super) fn doubt(&mut self) {
+        self.is_unconfirmed = self.for_one_ms() > USUAL_MS;
+    }
+
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed
+    }
+
     /// Records that the server in use has passed a check in this time.
     pub(super) fn one_took(&mut self, time_ms: u64) {
+        if std::mem::take(&mut self.is_unconfirmed) && RESERVE * time_ms <= USUAL_MS {
+            *self = Self::default();
+        }
         self.recent_ms.rotate_left(1);
         self.recent_ms[RECENT_CHECKS - 1] = time_ms;
         if self.for_one_ms() == USUAL_MS {

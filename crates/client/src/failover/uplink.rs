@@ -57,6 +57,20 @@ pub enum Aftermath {
     HasClosed,
 }
 
+impl Aftermath {
+    /// `is_chosen` says that the server has passed a later health check, and `has_closed` that the server
+    /// itself has closed the connection.
+    #[must_use]
+    pub fn of(has_crashed: bool, is_chosen: bool, has_closed: bool) -> Self {
+        match (has_crashed, is_chosen, has_closed) {
+            (true, _, _) => Self::Crashed,
+            (false, false, _) => Self::Unwell,
+            (false, true, false) => Self::Running,
+            (false, true, true) => Self::HasClosed,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Link {
     server: usize,

@@ -10,7 +10,6 @@ use quorate_raft::{Entry, Payload};
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::entry::{self, EntryPayload, Item, LoggedWrite};
 use quorate_replica::machine::{ApplyObserver, Machine};
-use quorate_storage::ClusterId;
 
 /// A place in the order of effects; 0 is before the first one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,13 +80,8 @@ impl fmt::Debug for Effects {
 }
 
 impl Effects {
-    pub fn new(cluster: ClusterId) -> Self {
-        Self {
-            machine: Machine::new(cluster),
-            published: Vec::new(),
-            stamp_ms: None,
-            record: Record::default(),
-        }
+    pub fn new(machine: Machine) -> Self {
+        Self { machine, published: Vec::new(), stamp_ms: None, record: Record::default() }
     }
 
     /// Applies the next committed entry.

@@ -162,6 +162,13 @@ impl Ledger {
         Self { hosts: (0..hosts).map(|_| HostLedger::default()).collect() }
     }
 
+    pub fn begin_behind(&mut self, position: Position) {
+        for host in &mut self.hosts {
+            host.durable_log = LogModel::behind(position, Chain::EMPTY);
+            host.durable_hard_state.term = position.term;
+        }
+    }
+
     pub fn host(&self, host: HostIndex) -> &HostLedger {
         &self.hosts[host]
     }

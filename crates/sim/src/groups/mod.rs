@@ -3,7 +3,7 @@
 //!
 //! | module | what happens | real code | modelled |
 //! |---|---|---|---|
-//! | `outages` | servers and proxies are killed and frozen, sometimes for longer than every time limit; in a second run, shared connections also break and stall | groups of three replicas, `Clients`, routers, relays, time limits, multiplexers | sockets, health checks, the table of commands |
+//! | `outages` | servers and proxies are killed and frozen, sometimes for longer than every time limit, and disks are damaged; in a second run, shared connections also break and stall | for each group a world of the main simulation, with its disks; the logic of proxies and client libraries; multiplexers | sockets, the table of commands |
 //! | `scenario` | applications use two proxies, while groups crash and return | routers, the keyspaces of the groups | the servers with their relays |
 //! | `packages` | a client library uses sessions, while groups and proxies crash | the library's relay, routers, state machines | how a server numbers commands |
 //! | `restores` | backups are restored beside running groups | the decisions of servers and proxies | everything else |
@@ -101,7 +101,7 @@ pub fn trace(seed: u64, setup: Setup) -> String {
     outages::trace(seed, setup)
 }
 
-fn text(word: &[u8]) -> String {
+pub(crate) fn text(word: &[u8]) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 

@@ -7,15 +7,14 @@
 //! | `network` | the clock and the connections |
 //! | `sharing` | shared connections, with the real multiplexers |
 //! | `faults` | the outages, and what "healthy" means |
-//! | `server`, `dispatch` | a real replica with the real `Clients` |
-//! | `disk` | a server's log and snapshots |
+//! | `group` | a world of the main simulation as one group |
 //! | `splits::states` | checks what machines and restores conclude from old states of the groups |
 //! | `splits::repairs` | checks what each repair would make of the data in each stage of a split |
 //! | `splits` | the operator who splits groups, and the invariants of a split |
 //! | `courier` | the promise that a blocked client misses nothing in a split |
 //! | `scout` | how a proxy hears of a split |
-//! | `uplink`, `health` | a real relay with its connection, and health checks |
-//! | `proxy`, `group_connection` | a proxy with real routers, and a router's connection to one group |
+//! | `health` | sends the health checks of a real chooser |
+//! | `proxy`, `line` | the sockets and timers around the real logic of a proxy |
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
 //! | `balancer` | the promise that a load balancer cannot hide a frozen server from a client library |
@@ -27,41 +26,42 @@ mod application;
 mod balancer;
 mod courier;
 mod deserter;
-mod disk;
-mod dispatch;
 mod faults;
-mod group_connection;
+mod group;
 mod health;
 mod leftovers;
+mod line;
 mod network;
 mod package;
 mod proxy;
 mod scout;
-mod server;
 mod sharing;
 mod splits;
-mod uplink;
 mod workload;
 
 use quorate_client::relay::SESSION_TTL_MS;
 use quorate_keyspace::Sharding;
-use quorate_replica::Event;
-use quorate_storage::Incarnation;
+use quorate_raft::Index;
 
 use super::Setup;
 use crate::migrations::cluster::numbers_in;
+use crate::world::SimEvent;
+use crate::world::outside::SESSION_FACTOR;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use application::Application;
 pub(crate) use balancer::run as run_balanced;
 use courier::Courier;
 use deserter::Deserter;
-use faults::{BREAKS_FOR, Fault, Record, State};
+use faults::{BREAKS_FOR, Damage, Fault, Record, State};
+use group::{GROUP_SIZE, Group, TICK, servers_of};
 use network::{Happening, Network, Process};
 use proxy::Proxy;
-use server::{GROUP_SIZE, Server, TICK, servers_of};
 use splits::{Order, Splitter};
 
+/// In runs without faults, the wall clocks jump ahead at this time. The replicated time must not follow them.
+const CLOCKS_JUMP_AT: Micros = 4 * SECOND;
+const JUMP_MS: i64 = 3_600_000;
 const APPLICATIONS: usize = 8;
 const PROXIES: usize = 2;
 /// The applications continue for this time after the last repair.
@@ -102,7 +102,7 @@ struct Settings {
 }
 
 impl Settings {
-    const SESSION_LIFE: Micros = SESSION_TTL_MS * MS / dispatch::SESSION_FACTOR;
+    const SESSION_LIFE: Micros = SESSION_TTL_MS * MS / SESSION_FACTOR;
 
     /// The sharding at the end of the run.
     fn sharding(self) -> Sharding {
@@ -122,7 +122,8 @@ struct Scenario {
     settings: Settings,
     network: Network,
     record: Record,
-    servers: Vec<Server>,
+    /// The groups that exist, in the order of their numbers.
+    groups: Vec<Group>,
     proxies: [Option<Proxy>; PROXIES],
     applications: Vec<Application>,
     /// Only in runs with shared connections.
@@ -211,15 +212,6 @@ impl Scenario {
             has_unshared_group: prng.chance(0.15) && splits == 0,
             held_bytes_max: if is_shared { prng.index(300) } else { usize::MAX },
         };
-        let servers =
-            settings.sharding().placements().flat_map(|placement| [placement; GROUP_SIZE]).enumerate();
-        let servers = servers
-            .map(|(place, placement)| {
-                let is_unshared =
-                    settings.has_unshared_group && place / GROUP_SIZE + 1 == usize::from(settings.groups);
-                Server::new(place, placement.at_birth(), Incarnation(prng.draw()), (is_unshared, settings))
-            })
-            .collect();
         let mut network = Network::new(prng, is_traced);
         network.note(format_args!("{settings:?}"));
         let end = if is_calm { 0 } else { faults::plan(settings, &mut network) } + LAST_COMMANDS;
@@ -229,6 +221,12 @@ impl Scenario {
         if is_shared && !is_calm {
             faults::plan_for_shared_connections(&mut network);
         }
+        let founding = settings.sharding().at_founding().placements();
+        let groups = founding.map(|placement| Group::new(placement, settings, &mut network)).collect();
+        network
+            .sharing
+            .unshared
+            .extend(servers_of(settings.groups).into_iter().filter(|_| settings.has_unshared_group));
         let applications =
             (0..APPLICATIONS).map(|place| Application::new(place, settings, &mut network)).collect();
         let splitter = (splits > 0).then(|| Splitter::new(settings, &mut network));
@@ -242,7 +240,7 @@ impl Scenario {
             } else {
                 Vec::new()
             },
-            servers,
+            groups,
             proxies: Default::default(),
             applications,
             deserter: (is_shared && splits == 0)
@@ -252,8 +250,7 @@ impl Scenario {
     }
 
     fn run(&mut self) -> Result<u64, String> {
-        self.processes().try_for_each(|process| self.repair(process))?;
-        self.network.schedule.at(0, Happening::Tick);
+        self.start();
         // This loop ends, because every command has a time limit.
         while self.goes_on() || !self.applications.iter().all(Application::is_idle) {
             self.step()?;
@@ -264,27 +261,75 @@ impl Scenario {
         Ok(self.applications.iter().map(|application| application.workload.confirmed()).sum())
     }
 
-    fn step(&mut self) -> Result<(), String> {
-        let happening = self.network.schedule.next().expect("each tick schedules the next one");
-        self.handle(happening)
+    fn start(&mut self) {
+        proxies().into_iter().for_each(|proxy| self.repair(proxy));
+        self.network.schedule.at(0, Happening::Tick);
     }
 
-    fn handle(&mut self, happening: Happening) -> Result<(), String> {
-        match happening {
+    /// Handles the next event of a group, or of the network.
+    fn step(&mut self) -> Result<(), String> {
+        let own = self.network.schedule.next_at().expect("each tick schedules the next one");
+        let times =
+            self.groups.iter().enumerate().filter_map(|(at, it)| Some((it.world.schedule.next_at()?, at)));
+        if let Some((time, at)) = times.min().filter(|(time, _)| *time <= own) {
+            self.network.schedule.advance(time);
+            return self
+                .step_group(at)
+                .map_err(|violation| format!("group {} at {} ms: {violation}", at + 1, time / MS));
+        }
+        self.groups.iter_mut().for_each(|group| group.world.schedule.advance(own));
+        match self.network.schedule.next().expect("as above") {
             Happening::Tick => self.tick(),
             Happening::Wake(process) => self.wake(process),
-            Happening::ForReplica(place, event) => {
-                self.servers[place].give(event);
-                self.wake(Process::Server(place))
+            Happening::Request(server, tag, operation) => {
+                self.server(server)
+                    .into_iter()
+                    .for_each(|(group, host)| group.world.operator_asks(host, tag, operation.clone()));
+                Ok(())
             }
             Happening::Split => self.split(),
             Happening::Fault(fault) => self.strike(fault),
         }
     }
 
+    fn step_group(&mut self, at: usize) -> Result<(), String> {
+        let group = &mut self.groups[at];
+        let applied = |group: &Group| -> [Option<Index>; GROUP_SIZE] {
+            std::array::from_fn(|host| group.world.shown[host].map(|view| view.applied))
+        };
+        let (before, lives) =
+            (applied(group), Vec::from_iter(group.world.hosts.iter().map(|host| host.life)));
+        group.world.run_until(0, |_| true).map_err(|violation| violation.to_string())?;
+        group.send(&mut self.network)?;
+        let after = applied(group);
+        for (host, server) in servers_of(group.number).into_iter().enumerate() {
+            let (own, now) = (&self.groups[at].world.hosts[host], self.network.now());
+            // A server starts or stops by itself after damage to its disk.
+            if own.life != lives[host] && own.process.is_some() {
+                self.record.set(server, State::Running, now);
+                self.network.listen(server);
+            } else if own.life != lives[host] {
+                self.bury(server);
+            }
+            let group = &self.groups[at];
+            let machine = group.machine(host).filter(|_| before[host] != after[host]);
+            if let Some((splitter, machine)) = self.splitter.as_mut().zip(machine) {
+                splitter.repairs.watch(machine, &group.world.hosts[host])?;
+                splitter.watch(server, machine, &mut self.record, now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The group and the index of this server, if its group exists.
+    fn server(&mut self, process: Process) -> Option<(&mut Group, usize)> {
+        let Process::Server(group, host) = process else { return None };
+        Some((self.groups.get_mut(usize::from(group - 1))?, host))
+    }
+
     /// Whether the applications still send commands.
     fn is_sending(&self) -> bool {
-        let is_quiet = self.settings.ends_quietly && self.servers.last().is_some_and(Server::exists);
+        let is_quiet = self.settings.ends_quietly && self.groups.len() == usize::from(self.settings.groups);
         self.goes_on() && !is_quiet
     }
 
@@ -300,10 +345,20 @@ impl Scenario {
         if splitter.is_busy(now) && now > self.end + LAST_SPLITS {
             return Err(format!("a split does not end: {splitter}"));
         }
-        match splitter.work(&mut self.servers, &mut self.network)? {
+        match splitter.work(&mut self.groups, &mut self.network)? {
             None => {}
-            Some(Order::Found(group)) => servers_of(group).into_iter().try_for_each(|it| self.repair(it))?,
-            Some(Order::Discard(group)) => servers_of(group).into_iter().for_each(|it| self.kill(it)),
+            Some(Order::Found(parent)) => {
+                let placement = self.settings.sharding().placement(self.groups.len() as u8 + 1);
+                let placement = placement.expect("the split has this child").at_birth();
+                let mut child = Group::new(placement, self.settings, &mut self.network);
+                child.world.restore(&parent)?;
+                child.world.hosts.iter_mut().for_each(|it| it.clock = self.groups[0].world.hosts[0].clock);
+                self.groups.push(child);
+            }
+            Some(Order::Discard) => {
+                servers_of(self.groups.len() as u8).into_iter().for_each(|server| self.bury(server));
+                self.groups.pop();
+            }
             Some(Order::Rush(groups)) => {
                 self.couriers.iter_mut().for_each(|courier| courier.hurry(&mut self.network));
                 faults::plan_for_commit(self.settings, groups, &mut self.network);
@@ -313,22 +368,24 @@ impl Scenario {
         Ok(())
     }
 
-    /// The servers and the proxies.
-    fn processes(&self) -> impl Iterator<Item = Process> + use<> {
-        (0..self.servers.len()).map(Process::Server).chain((0..PROXIES).map(Process::Proxy))
-    }
-
     fn tick(&mut self) -> Result<(), String> {
         self.network.schedule.after(TICK, Happening::Tick);
-        for (place, server) in self.servers.iter_mut().enumerate() {
-            if self.record.state(Process::Server(place)) == State::Running {
-                server.give(Event::Tick);
+        let (now, servers) =
+            (self.network.now(), Vec::from_iter((1..=self.groups.len() as u8).flat_map(servers_of)));
+        for (server, host) in servers.iter().zip(self.groups.iter_mut().flat_map(|it| &mut it.world.hosts)) {
+            if self.record.state(*server) == State::Frozen {
+                host.asleep_until = now + TICK + 1;
+            }
+            if self.settings.is_calm && now == CLOCKS_JUMP_AT {
+                host.clock.offset_ms += JUMP_MS;
             }
         }
         self.deserter.iter_mut().try_for_each(|deserter| deserter.work(&self.record, &mut self.network))?;
         self.couriers.iter_mut().try_for_each(|courier| courier.work(&mut self.network))?;
         self.split()?;
-        self.processes()
+        servers
+            .into_iter()
+            .chain(proxies())
             .chain((0..APPLICATIONS).map(Process::Application))
             .try_for_each(|process| self.wake(process))
     }
@@ -343,15 +400,7 @@ impl Scenario {
                 result.map_err(|violation| format!("{process:?} at {} ms: {violation}", network.now() / MS))
             }
             _ if self.record.state(process) != State::Running => Ok(()),
-            Process::Server(place) => {
-                self.servers[place].work(network)?;
-                let Some((splitter, machine)) = self.splitter.as_mut().zip(self.servers[place].machine())
-                else {
-                    return Ok(());
-                };
-                splitter.repairs.watch(machine, &self.servers[place].disk)?;
-                splitter.watch(place, machine, &mut self.record, network.now())
-            }
+            Process::Server(group, host) => self.groups[usize::from(group - 1)].read(host, network),
             Process::Proxy(place) => {
                 self.proxies[place].iter_mut().for_each(|proxy| proxy.work(network));
                 Ok(())
@@ -366,8 +415,16 @@ impl Scenario {
             Fault::Kill(process) if self.record.state(process) != State::Dead => self.kill(process),
             Fault::Freeze(process) if self.record.state(process) == State::Running => {
                 self.record.set(process, State::Frozen, now);
+                self.server(process)
+                    .into_iter()
+                    .for_each(|(it, host)| it.world.hosts[host].asleep_until = now + TICK + 1);
             }
-            Fault::Repair(process) if self.record.state(process) != State::Running => self.repair(process)?,
+            Fault::Damage(process, damage) => match (self.server(process), damage) {
+                (Some((group, host)), Damage::Rot) => group.world.flip_bit(host),
+                (Some((group, host)), Damage::FailedSync) => group.world.fail_sync(host),
+                (None, _) => {}
+            },
+            Fault::Repair(process) if self.record.state(process) != State::Running => self.repair(process),
             Fault::Rush => {
                 self.applications.iter_mut().for_each(|application| application.hurry(now));
                 (0..APPLICATIONS).try_for_each(|place| self.wake(Process::Application(place)))?;
@@ -387,49 +444,39 @@ impl Scenario {
     }
 
     fn kill(&mut self, process: Process) {
+        let loses_power = self.network.prng.chance(0.5);
+        if let Some((group, host)) = self.server(process) {
+            group.world.hosts[host].asleep_until = 0;
+            group.world.crash(host, loses_power);
+        }
+        self.bury(process);
+    }
+
+    /// Ends the connections of a process that has died.
+    fn bury(&mut self, process: Process) {
         self.record.set(process, State::Dead, self.network.now());
         self.network.close_all(process);
-        match process {
-            Process::Server(place) => {
-                self.servers[place].kill();
-                let node = self.servers[place].node();
-                for other in neighbours(place) {
-                    let link_down = Happening::ForReplica(other, Event::LinkDown(node));
-                    self.network.schedule.after(self.network.latency_max / 2, link_down);
-                }
-            }
-            Process::Proxy(place) => self.proxies[place] = None,
-            Process::Application(_) => unreachable!("applications do not fail"),
+        self.server(process).into_iter().for_each(|(group, host)| group.forget(host));
+        if let Process::Proxy(place) = process {
+            self.proxies[place] = None;
         }
     }
 
-    fn repair(&mut self, process: Process) -> Result<(), String> {
-        if matches!(process, Process::Server(place) if !self.servers[place].exists()) {
-            return Ok(());
-        }
-        let was_frozen = self.record.state(process) == State::Frozen;
-        self.record.set(process, State::Running, self.network.now());
+    fn repair(&mut self, process: Process) {
+        let (now, is_frozen) = (self.network.now(), self.record.state(process) == State::Frozen);
         match process {
-            _ if was_frozen => {}
-            Process::Server(place) => {
-                self.servers[place].start(&mut self.network)?;
-                for other in neighbours(place)
-                    .filter(|other| self.record.state(Process::Server(*other)) != State::Dead)
-                {
-                    for (from, to) in [(place, other), (other, place)] {
-                        self.servers[from]
-                            .greeting()
-                            .into_iter()
-                            .for_each(|event| self.servers[to].give(event));
-                    }
-                }
-            }
+            _ if is_frozen => {}
             Process::Proxy(place) => {
                 self.proxies[place] = Some(Proxy::start(process, self.settings, &mut self.network));
             }
+            Process::Server(..) => {
+                let start =
+                    |(group, host): (&mut Group, _)| group.world.schedule.at(now, SimEvent::Start { host });
+                return self.server(process).into_iter().for_each(start);
+            }
             Process::Application(_) => unreachable!("applications do not fail"),
         }
-        Ok(())
+        self.record.set(process, State::Running, now);
     }
 
     /// Checks the lists that the applications have written. In each group, the lists are read from the server
@@ -437,15 +484,14 @@ impl Scenario {
     fn check_lists(&self) -> Result<(), String> {
         for Application { workload, .. } in &self.applications {
             for (list, (key, group)) in workload.lists.iter().enumerate() {
-                let servers = &self.servers[usize::from(group - 1) * GROUP_SIZE..][..GROUP_SIZE];
-                let machine =
-                    servers.iter().filter_map(Server::machine).max_by_key(|machine| machine.applied());
+                let machines = self.groups.get(usize::from(group - 1)).into_iter().flat_map(Group::machines);
+                let machine = machines.max_by_key(|machine| machine.applied());
                 let machine = machine.ok_or_else(|| format!("group {group} was never founded"))?;
                 workload.check_list(list, &numbers_in(machine, workload.database, key))?;
                 let mut others = self
-                    .servers
+                    .groups
                     .iter()
-                    .filter_map(Server::machine)
+                    .flat_map(Group::machines)
                     .filter(|it| it.cluster() != machine.cluster());
                 if self.settings.is_calm
                     && others.any(|it| it.keyspace().get(workload.database, key.as_bytes()).is_some())
@@ -453,7 +499,7 @@ impl Scenario {
                     return Err(format!("{key} is still in another group than group {group}"));
                 }
             }
-            let machines = self.servers.iter().filter_map(Server::machine);
+            let machines = self.groups.iter().flat_map(Group::machines);
             let is_misplaced =
                 |key: &str| machines.clone().any(|it| !numbers_in(it, 1 - workload.database, key).is_empty());
             if let Some((key, _)) = workload.lists.iter().find(|(key, _)| is_misplaced(key)) {
@@ -464,10 +510,4 @@ impl Scenario {
         }
         Ok(())
     }
-}
-
-/// The other servers of the same group.
-fn neighbours(place: usize) -> impl Iterator<Item = usize> {
-    let first = place - place % GROUP_SIZE;
-    (first..first + GROUP_SIZE).filter(move |other| *other != place)
 }

@@ -25,6 +25,10 @@ impl Committed {
         Index(self.chains.len() as u64)
     }
 
+    pub fn begin_behind(&mut self, index: Index) {
+        self.chains.resize(index.0 as usize, Chain::EMPTY);
+    }
+
     pub fn chain_at(&self, index: Index) -> Option<Chain> {
         match index.0 {
             0 => Some(Chain::EMPTY),

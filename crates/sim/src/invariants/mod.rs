@@ -152,6 +152,13 @@ impl Invariants {
         }
     }
 
+    /// The logs begin behind this position, because the cluster is restored from a backup.
+    pub fn begin_behind(&mut self, position: Position) {
+        self.ledger.begin_behind(position);
+        self.committed.begin_behind(position.index);
+        self.state_machine.begin_behind(position.index);
+    }
+
     /// Called before a server takes a step. Its writes and messages are reported next.
     pub fn steps(&mut self, host: HostIndex) {
         self.before[host] = self.ledger.host(host).log.last();

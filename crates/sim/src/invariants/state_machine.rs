@@ -9,17 +9,22 @@ use super::{View, Violation, violation};
 
 #[derive(Debug, Default)]
 pub struct StateMachineSafety {
-    /// The digest after each entry, beginning with entry 1.
+    /// The digest after each entry, beginning with the one behind `base`.
     digests: Vec<u64>,
+    base: Index,
 }
 
 impl StateMachineSafety {
+    pub fn begin_behind(&mut self, index: Index) {
+        self.base = index;
+    }
+
     pub fn committed(&mut self, digest: u64) {
         self.digests.push(digest);
     }
 
     pub fn digest_at(&self, index: Index) -> Option<u64> {
-        let before = usize::try_from(index.0.checked_sub(1)?).ok()?;
+        let before = usize::try_from(index.0.checked_sub(self.base.0 + 1)?).ok()?;
         self.digests.get(before).copied()
     }
 
@@ -27,8 +32,7 @@ impl StateMachineSafety {
         if view.applied > view.commit {
             return violation("state machine safety", format!("{view}: applied above its commit index"));
         }
-        let Some(last) = view.applied.0.checked_sub(1) else { return Ok(()) };
-        if self.digests.get(last as usize) == Some(&view.digest) {
+        if view.applied <= self.base || self.digest_at(view.applied) == Some(view.digest) {
             return Ok(());
         }
         violation(

@@ -14,6 +14,7 @@ use quorate_replica::replica::{ConnectionId, Event, Request};
 use crate::invariants::Violation;
 use crate::world::host::Accepted;
 use crate::world::network::HostIndex;
+use crate::world::outside::Outgoing;
 use crate::world::schedule::{MS, Micros};
 use crate::world::{ClientIndex, SimEvent, World};
 
@@ -56,6 +57,8 @@ pub struct Connection {
     is_established: bool,
     /// Nothing that is sent from now on arrives, but neither end may know it yet.
     is_broken: bool,
+    /// The server knows that this client from the outside has left, although its commands may still run.
+    has_left: bool,
     asked: u64,
     latest_up: Micros,
     latest_down: Micros,
@@ -80,7 +83,9 @@ impl ClientLinks {
 
     /// Whether the server considers the connection open.
     pub(super) fn is_open(&self, connection: u64) -> bool {
-        self.connections.get(&connection).is_some_and(|connection| connection.server_open)
+        self.connections
+            .get(&connection)
+            .is_some_and(|connection| connection.server_open && !connection.has_left)
     }
 
     /// The server and the number of its process (`Host::life`), if the process considers the connection open.
@@ -118,6 +123,23 @@ impl World {
         let delay = self.way();
         self.schedule.after(delay, SimEvent::Dialled { connection: number });
         number
+    }
+
+    /// A running server accepts a connection from the outside, and gives it a number.
+    pub(crate) fn accept(&mut self, host: HostIndex) -> u64 {
+        self.client_links.last += 1;
+        let (number, life) = (self.client_links.last, Some(self.hosts[host].life));
+        let connection = Connection { host, life, server_open: true, ..Connection::default() };
+        self.client_links.connections.insert(number, connection);
+        self.hosts[host]
+            .process
+            .iter_mut()
+            .for_each(|it| _ = it.accepted.insert(number, Accepted::default()));
+        number
+    }
+
+    pub(crate) fn client_has_left(&mut self, number: u64) {
+        self.client_links.get(number).into_iter().for_each(|connection| connection.has_left = true);
     }
 
     pub(crate) fn dialled(&mut self, number: u64) {
@@ -222,6 +244,12 @@ impl World {
     }
 
     pub(crate) fn answer_leaves(&mut self, number: u64, received: Received) {
+        let received = match (&mut self.outside, received) {
+            (Some(outside), Received::Bytes(bytes)) => {
+                return outside.outgoing.push(Outgoing::Bytes(number, bytes));
+            }
+            (_, received) => received,
+        };
         if self.random.client_links.chance(self.options.workload.answer_loss) {
             return self.break_connection(number);
         }
@@ -263,6 +291,10 @@ impl World {
 
     /// A connection breaks. One end may notice it much later than the other.
     pub(crate) fn break_connection(&mut self, number: u64) {
+        if let Some(outside) = &mut self.outside {
+            outside.outgoing.push(Outgoing::Closed(number));
+            return self.schedule.after(0, SimEvent::ServerSeesEnd { connection: number });
+        }
         if let Some(connection) = self.client_links.get(number) {
             connection.is_broken = true;
         }

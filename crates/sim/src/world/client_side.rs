@@ -9,13 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::{
-    Client, ClientCommand, ClientRequest, Clients, Exec, Input, Look, Numbering, Once, Output, Page,
-    SentCommand, Then, bytes_of,
+    Client, ClientCommand, ClientRequest, Clients, Input, Look, Output, Page, SentCommand, bytes_of,
 };
-use quorate_keyspace::{Call, Command, Published, Spec, commands};
-use quorate_replica::command::{Operation, Seq};
+use quorate_keyspace::Published;
 use quorate_replica::event::ChangedKey;
-use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::{ConnectionId, Event, Request};
 use quorate_replica::{Machine, Standing};
@@ -24,7 +21,9 @@ use quorate_resp::Protocol;
 use super::World;
 use super::claimers::Claimers;
 use super::client_links::Received;
+use super::dispatch::{Handling, handling_of};
 use super::network::HostIndex;
+use super::outside::SESSION_FACTOR;
 use super::socket_thread::{Mailbox, check_gone};
 use crate::checks::jobs::LISTS;
 use crate::clients::passers_by::COUNTERS;
@@ -90,66 +89,9 @@ impl ClientSide {
     }
 }
 
-fn continues_session(words: &[Bytes]) -> bool {
-    words.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"use"))
-}
-
-/// Whether this `SESSION USE` has the option.
-fn has_option(words: &[Bytes], option: &str) -> bool {
-    words.iter().skip(5).any(|word| word == option)
-}
-
-/// `SESSION OPEN TTL <milliseconds>` or `SESSION USE`.
-fn session_command(words: &[Bytes]) -> ClientRequest {
-    let text = |at: usize| String::from_utf8_lossy(&words[at]).into_owned();
-    let number = |at: usize| text(at).parse().expect("a number");
-    if continues_session(words) {
-        let session = text(2).parse().expect("a session");
-        let numbering = Numbering::new(session, Seq(number(3)), Seq(number(4)));
-        let numbering = numbering.storing_reads(has_option(words, "STORED"));
-        return ClientRequest::Continue(Box::new(numbering), has_option(words, "WATCHED"));
-    }
-    let open = Operation::Write(LoggedWrite::OpenSession { ttl_ms: Some(number(3)) });
-    ClientRequest::Ask(Box::new((open, Then::OpenSession)))
-}
-
-/// `ONCE <session> <sequence> <acknowledged> DISCARD`, or a command on the data.
-fn once_command(words: &[Bytes]) -> ClientRequest {
-    let text = |at: usize| String::from_utf8_lossy(&words[at]).into_owned();
-    let number = |at: usize| Seq(text(at).parse().expect("a number"));
-    let session = text(1).parse().expect("a session");
-    let once = Once { session, seq: number(2), acknowledged: number(3), is_counted: false };
-    let operation = if words[4].eq_ignore_ascii_case(b"discard") {
-        once.discard()
-    } else {
-        let spec = commands::find(&words[4..]).expect("a command on the data");
-        once.run(Command::Single(Call::new(0, spec, &words[5..])))
-    };
-    ClientRequest::Ask(Box::new((operation, Then::Send)))
-}
-
-fn command_of(words: &[Bytes]) -> (ClientRequest, Option<&'static Spec>) {
-    let once = Ok(None);
-    let command = match &words[0].to_ascii_lowercase()[..] {
-        b"multi" => ClientRequest::Multi,
-        b"exec" => ClientRequest::Exec(Box::new(Exec { once, own: Vec::new() })),
-        b"select" => ClientRequest::Select,
-        b"client" => ClientRequest::Track,
-        b"session" => session_command(words),
-        b"once" => once_command(words),
-        b"subscribe" => ClientRequest::Subscribe(quorate_frontend::Kind::Channel),
-        b"unsubscribe" => ClientRequest::Unsubscribe(quorate_frontend::Kind::Channel),
-        _ => {
-            let spec = commands::find(words).expect("a command on the data");
-            return (ClientRequest::Data(spec), Some(spec));
-        }
-    };
-    (command, None)
-}
-
 impl World {
     /// Handles a Redis command that has arrived from a client.
-    pub(super) fn words_arrive(
+    pub(crate) fn words_arrive(
         &mut self,
         host: HostIndex,
         from: ConnectionId,
@@ -162,7 +104,7 @@ impl World {
         }
         let arrived = Duration::from_micros(self.schedule.now());
         match side.clients.arrive(from, SentCommand { words: Ok(words), arrived }) {
-            Some(command) => self.execute(host, from, &command.words.expect("it was made here")),
+            Some(command) => self.execute(host, from, command),
             None => self.run_commands(host),
         }
     }
@@ -174,7 +116,7 @@ impl World {
         }
         while let Some(from) = clients(self, host).and_then(Clients::begin_turn) {
             if let Some(command) = clients(self, host).and_then(|clients| clients.next_command(from)) {
-                self.execute(host, from, &command.words.expect("the simulator sends no faulty commands"))?;
+                self.execute(host, from, command)?;
             }
             if let Some(clients) = clients(self, host) {
                 // The result is ignored, because the simulator never stops reading from a client.
@@ -184,44 +126,63 @@ impl World {
         Ok(())
     }
 
-    fn execute(&mut self, host: HostIndex, from: ConnectionId, words: &[Bytes]) -> Result<(), Violation> {
-        let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
-        let side = &mut process.client_side;
-        if words.get(1).is_some_and(|word| word == "pause") {
+    /// The answer to a command for which the frontend has no request, or the refusal of a command.
+    fn own_answer(
+        &mut self,
+        host: HostIndex,
+        from: ConnectionId,
+        words: &[Bytes],
+    ) -> Option<Result<Vec<u8>, String>> {
+        let process = self.hosts[host].process.as_mut()?;
+        let (clients, second) = (&mut process.client_side.clients, words.get(1).map_or(&[][..], |word| word));
+        let is_revoked = from.0.is_multiple_of(4) && second.starts_with(COUNTERS.as_bytes());
+        let needs_data =
+            second.eq_ignore_ascii_case(b"use") || self.outside.is_some() && words[0] == "SESSION";
+        if second == b"pause" {
             let length_ms = String::from_utf8_lossy(&words[2]).parse().expect("a number");
             let until = Duration::from_micros(self.schedule.now()) + Duration::from_millis(length_ms);
-            side.clients.step(Input::Pause(Some((until, false))), &mut Output::default());
-            side.clients.step(Input::Answered(from, b"+OK\r\n"), &mut Output::default());
-            self.write_answers(host, from);
-            return Ok(());
+            clients.step(Input::Pause(Some((until, false))), &mut Output::default());
+        } else if words[0] == "hello" {
+            clients.get_mut(from).into_iter().for_each(|client| client.protocol = Protocol::Resp3);
+        } else if words[0] == "GROUP" {
+            return Some(Ok(self.answer_group(host, from, words)));
+        } else if needs_data && !process.replica.machine().is_some_and(Machine::is_founded) {
+            return Some(Err("TRYAGAIN this server does not know the data yet".to_owned()));
+        } else if is_revoked && clients.get(from).is_some_and(Client::repeats) {
+            return Some(Err("NOPERM the permission was revoked".to_owned()));
+        } else {
+            return None;
         }
-        if words[0] == "hello" {
-            side.clients.get_mut(from).into_iter().for_each(|client| client.protocol = Protocol::Resp3);
-            side.clients.step(Input::Answered(from, b"+OK\r\n"), &mut Output::default());
-            self.write_answers(host, from);
-            return Ok(());
-        }
-        if continues_session(words) && !process.replica.machine().is_some_and(Machine::is_founded) {
-            let error = "TRYAGAIN this server does not know the data yet";
-            side.clients.step(Input::Refused(from, error), &mut Output::default());
-            self.write_answers(host, from);
-            return Ok(());
-        }
-        let is_revoked =
-            from.0.is_multiple_of(4) && words.get(1).is_some_and(|key| key.starts_with(COUNTERS.as_bytes()));
-        if is_revoked && side.clients.get(from).is_some_and(Client::repeats) {
-            side.clients
-                .step(Input::Refused(from, "NOPERM the permission was revoked"), &mut Output::default());
-            self.write_answers(host, from);
-            return Ok(());
-        }
-        let (order, spec) = command_of(words);
+        Some(Ok(b"+OK\r\n".to_vec()))
+    }
+
+    fn execute(
+        &mut self,
+        host: HostIndex,
+        from: ConnectionId,
+        command: SentCommand,
+    ) -> Result<(), Violation> {
+        let words = &command.words.expect("the simulator sends no faulty commands");
+        let own = self.own_answer(host, from, words).map(|answer| answer.map(Handling::Answer));
+        let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
+        let side = &mut process.client_side;
+        let (caller, arrived, session_factor) = match self.outside {
+            Some(_) => (Caller::default(), command.arrived, SESSION_FACTOR),
+            None => (Caller::owner(), Duration::ZERO, 1),
+        };
+        let order = match own.unwrap_or_else(|| handling_of(words, &side.clients, from, session_factor)) {
+            Ok(Handling::ClientRequest(order)) => order,
+            Ok(Handling::Answer(answer)) => {
+                return self.answer_directly(host, from, Input::Answered(from, &answer));
+            }
+            Err(error) => return self.answer_directly(host, from, Input::Refused(from, &error)),
+        };
         if matches!(order, ClientRequest::Track)
             && let Some(client) = side.clients.get_mut(from)
         {
             client.protocol = Protocol::Resp3;
         }
-        if spec.is_some_and(Spec::is_blocking) && words[1] == LISTS[0] {
+        if matches!(order, ClientRequest::Data(spec) if spec.is_blocking()) && words[1] == LISTS[0] {
             side.arrivals += 1;
             // A retry does not queue behind other waiting clients, because it may have a stored reply.
             let is_over = side.clients.get(from).is_some_and(Client::repeats);
@@ -230,12 +191,33 @@ impl World {
         if words.iter().any(|word| word == "claim") {
             side.claimers.connections.insert(from);
         }
-        let (bytes, caller) = (bytes_of(words), &Caller::owner());
-        let call =
-            ClientCommand { from, order, name: "", arguments: words, bytes, caller, arrived: Duration::ZERO };
+        let (bytes, caller) = (bytes_of(words), &caller);
+        let call = ClientCommand { from, order, name: "", arguments: words, bytes, caller, arrived };
         self.step_clients(host, Input::Command(call))?;
         self.write_answers(host, from);
         self.look_for_elements(host, Some(&[]))
+    }
+
+    #[expect(clippy::unnecessary_wraps, reason = "it ends the handling of a command")]
+    fn answer_directly(
+        &mut self,
+        host: HostIndex,
+        to: ConnectionId,
+        input: Input<'_>,
+    ) -> Result<(), Violation> {
+        if let Some(process) = &mut self.hosts[host].process {
+            process.client_side.clients.step(input, &mut Output::default());
+        }
+        self.write_answers(host, to);
+        Ok(())
+    }
+
+    /// A client from the outside sends nothing more. It is disconnected when it has all its answers.
+    pub(crate) fn end_input(&mut self, host: HostIndex, id: ConnectionId) {
+        let Some(process) = &mut self.hosts[host].process else { return };
+        if process.client_side.clients.get(id).is_none() || process.client_side.clients.end(id) {
+            self.break_connection(id.0);
+        }
     }
 
     /// Tells the frontend of a server what has happened, and performs the resulting actions.
@@ -280,12 +262,14 @@ impl World {
     fn write_answers(&mut self, host: HostIndex, to: ConnectionId) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let mut page = Page::default();
-        // The result matters only for a client that has closed one direction of its connection. Here a client
-        // that has gone is forgotten at once.
-        let _ = process.client_side.clients.send(to, |part| page.put(part));
+        let is_done = process.client_side.clients.send(to, |part| page.put(part));
         let bytes = page.read();
         if !bytes.is_empty() {
             self.answer_leaves(to.0, Received::Bytes(bytes));
+        }
+        // Only a client from the outside can close one direction of its connection.
+        if is_done && self.outside.is_some() {
+            self.break_connection(to.0);
         }
     }
 

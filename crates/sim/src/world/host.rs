@@ -29,7 +29,7 @@ pub fn host_of(id: NodeId) -> HostIndex {
 }
 
 /// The real time at the start of a run, on a correct clock.
-const EPOCH_MS: i64 = 1_700_000_000_000;
+pub(crate) const EPOCH_MS: i64 = 1_700_000_000_000;
 /// The time between two jumps of a clock that jumps repeatedly.
 const JUMP_EVERY: i64 = 200 * MS as i64;
 const JUMP_MS: i64 = 30_000;

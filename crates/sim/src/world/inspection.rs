@@ -3,10 +3,10 @@
 use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_raft::sabotage::correctly;
 use quorate_raft::{Index, Restored, Role};
-use quorate_replica::Standing;
 use quorate_replica::cluster::member_info::MemberInfo;
 use quorate_replica::replica::DiskWrite;
 use quorate_replica::wire::PeerEnvelope;
+use quorate_replica::{Machine, Standing};
 use quorate_storage::DataDirectory;
 
 use crate::checks::effects::Effects;
@@ -47,7 +47,12 @@ impl World {
             });
             let effects = match (&mut self.effects, process.replica.machine()) {
                 (Some(effects), _) => effects,
-                (empty, Some(machine)) => empty.insert(Effects::new(machine.cluster())),
+                (empty, Some(machine)) => {
+                    let origin = self.outside.as_ref().and_then(|outside| outside.origin.clone());
+                    let first =
+                        origin.map(|it| correctly(|| it.into_first_state_of(machine.cluster(), || true)));
+                    empty.insert(Effects::new(first.unwrap_or_else(|| Machine::new(machine.cluster()))))
+                }
                 (None, None) => return Ok(()),
             };
             let before = Level::of(effects.machine());
@@ -63,7 +68,9 @@ impl World {
                 limit,
             )?;
             self.invariants.state_machine.committed(effects.machine().digest());
-            if let Some(stamp_ms) = effects.stamp_ms() {
+            // The child of a split continues the time of its parent. `groups::outages` checks that time.
+            let is_child = self.outside.as_ref().is_some_and(|outside| outside.origin.is_some());
+            if let Some(stamp_ms) = effects.stamp_ms().filter(|_| !is_child) {
                 self.invariants.stamped(entry.position, stamp_ms)?;
             }
             if self.trace.is_on() {

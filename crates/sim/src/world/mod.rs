@@ -10,6 +10,8 @@
 //! | `neighbours` | a busy application, and the checks of admission control |
 //! | `network`, `links`, `slow_links` | messages and connections between servers |
 //! | `client_links`, `client_side`, `socket_thread` | connections of clients, and a server's frontend |
+//! | `dispatch` | turns the words of a command into a request |
+//! | `outside` | a world as one group of a sharded cluster, whose clients are proxies and client libraries |
 //! | `faults`, `damage`, `bad_memory`, `corruption` | crashes, partitions, lost data and wrong values |
 //! | `long_write`, `poison` | writes that take long, or that crash servers |
 //! | `operator`, `shutdown` | membership changes, leadership transfers and clean shutdowns |
@@ -23,6 +25,7 @@ pub mod client_side;
 pub mod corruption;
 pub mod damage;
 pub mod disk;
+mod dispatch;
 pub mod faults;
 pub mod host;
 mod inspection;
@@ -32,6 +35,7 @@ mod neighbours;
 pub mod network;
 mod old_level;
 pub mod operator;
+pub(crate) mod outside;
 pub mod poison;
 pub mod prng;
 pub mod schedule;
@@ -68,6 +72,7 @@ use crate::world::faults::Fault;
 use crate::world::host::{Host, WallClock};
 use crate::world::network::{Flight, HostIndex, Network};
 use crate::world::operator::Operator;
+use crate::world::outside::{Outside, TICK_FACTOR};
 use crate::world::poison::Poison;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, Schedule};
@@ -263,6 +268,8 @@ pub struct World {
     pub(crate) starts: u64,
     pub(crate) operator: Operator,
     pub(crate) random: RandomStreams,
+    /// Set if this world is one group of a sharded cluster.
+    pub(crate) outside: Option<Outside>,
 }
 
 /// Constants from which further random streams are derived.
@@ -336,6 +343,7 @@ impl World {
             starts: 0,
             operator: Operator::default(),
             random,
+            outside: None,
             options,
         };
         world.invariants.steady = Steady::of(&world.options);
@@ -356,6 +364,22 @@ impl World {
             world.schedule.after(neighbours::BURST_EVERY, SimEvent::Burst);
         }
         world.schedule_faults();
+        world
+    }
+
+    /// A group whose servers start at the time `now`.
+    pub(crate) fn of_group(
+        options: Options,
+        outside: Outside,
+        now: Micros,
+        prng: &mut Prng,
+        trace: Trace,
+    ) -> Self {
+        let mut world = Self::new(options, prng, trace);
+        (world.schedule, world.outside) = (Schedule::default(), Some(outside));
+        (0..world.hosts.len()).for_each(|host| world.schedule.at(now, SimEvent::Start { host }));
+        // Frozen servers cause elections.
+        world.invariants.steady.disturbed();
         world
     }
 
@@ -449,7 +473,9 @@ impl World {
         }
         match what {
             ProcessEvent::Tick => {
-                let interval = self.hosts[host].clock.stretched(quorate_replica::replica::TICK_MS * MS);
+                let factor = if self.outside.is_some() { TICK_FACTOR } else { 1 };
+                let interval =
+                    self.hosts[host].clock.stretched(factor * quorate_replica::replica::TICK_MS * MS);
                 self.schedule.after(interval + self.tick_delay(host), SimEvent::Process { host, life, what });
                 self.ticks(host)
             }

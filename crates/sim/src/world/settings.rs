@@ -63,6 +63,7 @@ impl World {
         config.work_in_flight_ns =
             if self.options.workload.neighbours { BOUND_NS..=BOUND_NS } else { ANY_WORK_IN_FLIGHT_NS };
         self.apply_flags(host, &mut config);
+        self.outside.iter().for_each(|outside| outside.configure(&mut config));
         config
     }
 

@@ -29,6 +29,7 @@ use crate::run::options::SLOW_WAKE_MAX;
 use crate::world::client_links::Received;
 use crate::world::host::{DirectoryCopy, Host, Process, host_of, node_id};
 use crate::world::network::{Flight, HostIndex};
+use crate::world::outside::{Outgoing, SPLITTER};
 use crate::world::schedule::{MS, Micros};
 use crate::world::slow_links::LARGE_WRITER;
 use crate::world::{ProcessEvent, SimEvent, World};
@@ -499,6 +500,10 @@ impl World {
         for Answer { connection, tag, reply } in answers {
             if connection == LARGE_WRITER {
                 self.large_write_answered(&reply)?;
+            }
+            if let Some(outside) = self.outside.as_mut().filter(|_| connection == SPLITTER) {
+                outside.outgoing.push(Outgoing::Answer(tag, reply));
+                continue;
             }
             self.burst_answered(host, connection, &reply)?;
             self.count_error(&reply);

@@ -90,6 +90,16 @@ fn slow_servers_get_more_time_after_a_patient_check() {
 }
 
 #[test]
+fn the_end_of_an_outage_does_not_delay_the_notice_of_the_next_one() {
+    let mut chooser = proxy();
+    round(&mut chooser, 500, |_, _| None);
+    assert_eq!(round(&mut chooser, 1_900, |_, _| Some((900, Finding::Passed))), (well(0), 900));
+    assert_eq!(chooser.next_round_at_ms(true), 2_800);
+    round(&mut chooser, 2_800, |_, _| Some((1, Finding::Passed)));
+    assert_eq!(round(&mut chooser, 3_300, |_, _| None).1, 1_400);
+}
+
+#[test]
 fn a_wished_server_that_fails_changes_nothing() {
     let mut chooser = proxy();
     let refusing =

@@ -11,9 +11,9 @@ use quorate_resp::{ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::GroupSet;
 
 use super::faults::{Needs, Record, State};
+use super::group::servers_of;
 use super::network::{Network, Process, Socket};
 use super::package::Package;
-use super::server::servers_of;
 use super::workload::{Expected, Request, Workload};
 use super::{Settings, proxies};
 use crate::world::schedule::{MS, Micros, SECOND};
@@ -135,7 +135,7 @@ impl Application {
     pub(super) fn leave(&mut self, network: &mut Network) {
         match self.connection.take() {
             Some(Connection::Plain(socket, _)) => network.close(socket),
-            Some(Connection::Package(mut package)) => package.close_with_session(network),
+            Some(Connection::Package(mut package)) => package.close(true, network),
             None => {}
         }
     }
@@ -188,7 +188,7 @@ impl Application {
                 (input.split(), is_open)
             }
             Some(Connection::Package(package)) if !self.unanswered.is_empty() => {
-                (package.work(network).iter().flat_map(Bytes::as_ref).collect(), !package.is_over())
+                (package.work(network).iter().flat_map(Bytes::as_ref).collect(), !package.relay.is_over())
             }
             Some(Connection::Package(_)) | None => return Ok(()),
         };
@@ -210,7 +210,7 @@ impl Application {
     fn disconnect(&mut self, record: &Record, network: &mut Network) -> Result<(), String> {
         match self.connection.take() {
             Some(Connection::Plain(socket, _)) => network.close(socket),
-            Some(Connection::Package(mut package)) => package.close(network),
+            Some(Connection::Package(mut package)) => package.close(false, network),
             None => {}
         }
         network.note(format_args!("{:?} is disconnected", self.own));

@@ -7,11 +7,11 @@ use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
 
 use super::faults::Fault;
-use super::network::{Happening, Process};
+use super::group::servers_of;
+use super::network::Process;
 use super::package::Package;
-use super::server::servers_of;
 use super::{APPLICATIONS, Scenario, Setup, proxies};
-use crate::world::schedule::{MS, Micros, SECOND};
+use crate::world::schedule::{MS, Micros, SECOND, Schedule};
 
 const RETRY_FOR: Micros = 30 * SECOND;
 /// The longest wait for an answer: the silence that a client library accepts, and time for an election.
@@ -20,10 +20,13 @@ const ANSWER_WITHIN_IF_BLOCKED: Micros = 45 * SECOND;
 
 pub(crate) fn run(seed: u64) -> Result<u64, String> {
     let mut scenario = Scenario::new(seed, Setup::Default, false, false);
-    // The other applications send nothing.
-    scenario.end = 0;
-    scenario.processes().try_for_each(|process| scenario.repair(process))?;
-    scenario.network.schedule.at(0, Happening::Tick);
+    // The other applications send nothing, and no planned fault happens.
+    (scenario.end, scenario.network.schedule) = (0, Schedule::default());
+    scenario.start();
+    // The groups are founded.
+    while scenario.network.now() < 3 * SECOND {
+        scenario.step()?;
+    }
     let mut peers = if scenario.settings.groups == 1 { servers_of(1).into() } else { proxies() };
     scenario.network.prng.shuffle(&mut peers);
     let own = Process::Application(APPLICATIONS);
@@ -40,10 +43,10 @@ pub(crate) fn run(seed: u64) -> Result<u64, String> {
         scenario.network.now() + scenario.network.prng.below(4 * scenario.network.latency_max + 1);
     send(&mut scenario, &mut package, if is_blocking { "BLPOP jobs 2" } else { "INCR count" });
     while scenario.network.now() < freezes_at {
-        step(&mut scenario)?;
+        scenario.step()?;
     }
     scenario.strike(Fault::Freeze(peers[0]))?;
-    package.balanced_to = Some(peers[1]);
+    package.prober.peers[0] = peers[1];
     if is_blocking {
         // Sessions expire 20 times as fast as in reality, so the answer may be an error.
         return answer(&mut scenario, &mut package, ANSWER_WITHIN_IF_BLOCKED).map(|_| count);
@@ -59,23 +62,13 @@ fn send(scenario: &mut Scenario, package: &mut Package, command: &str) {
     package.commands(vec![bytes.freeze()], &mut scenario.network);
 }
 
-/// Takes the next step, unless that is one of the faults which the scenario has planned.
-fn step(scenario: &mut Scenario) -> Result<(), String> {
-    match scenario.network.schedule.next().expect("each tick schedules the next one") {
-        Happening::Fault(_) => Ok(()),
-        happening @ (Happening::Tick | Happening::Wake(_) | Happening::ForReplica(..) | Happening::Split) => {
-            scenario.handle(happening)
-        }
-    }
-}
-
 fn answer(scenario: &mut Scenario, package: &mut Package, within: Micros) -> Result<Bytes, String> {
     let deadline = scenario.network.now() + within;
     while scenario.network.now() < deadline {
         if let Some(reply) = package.work(&mut scenario.network).pop() {
             return Ok(reply);
         }
-        step(scenario)?;
+        scenario.step()?;
     }
     Err(format!("behind a load balancer, a command has no answer after {} ms", within / MS))
 }

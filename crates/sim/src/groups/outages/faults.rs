@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_routing::GroupSet;
 
+use super::group::{GROUP_SIZE, servers_of};
 use super::network::{Happening, Network, Process};
-use super::server::{GROUP_SIZE, servers_of};
 use super::{Settings, proxies};
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
@@ -22,10 +22,13 @@ pub(super) const BREAKS_FOR: Micros = SECOND;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
-    /// `SIGKILL`: the kernel closes the connections, and refuses new ones.
+    /// `SIGKILL`: the kernel closes the connections, and refuses new ones. Half of the time, the disk of a
+    /// server also loses unsynced data.
     Kill(Process),
     /// `SIGSTOP`: the kernel keeps the connections, and accepts new ones.
     Freeze(Process),
+    /// The disk of a server fails in a way that the main simulation knows.
+    Damage(Process, Damage),
     /// The process starts again, or continues.
     Repair(Process),
     /// The applications send commands, so that the next fault hits commands in flight.
@@ -34,6 +37,13 @@ pub(super) enum Fault {
     Break(Process, u64),
     /// One shared connection of this proxy carries nothing any more, and neither end is told.
     Stall(Process),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Damage {
+    /// A synced bit flips. If the server finds that, it never starts again.
+    Rot,
+    FailedSync,
 }
 
 /// Schedules the faults of shared connections.
@@ -83,6 +93,12 @@ pub(super) fn plan(settings: Settings, network: &mut Network) -> Micros {
                 network
                     .schedule
                     .at(from - prng.below(6 * network.latency_max), Happening::Fault(Fault::Rush));
+            }
+            if matches!(process, Process::Server(..)) && prng.chance(0.15) {
+                let damage = if prng.chance(0.5) { Damage::Rot } else { Damage::FailedSync };
+                network
+                    .schedule
+                    .at(from - prng.below(SECOND), Happening::Fault(Fault::Damage(process, damage)));
             }
             network.schedule.at(from, Happening::Fault(fault));
             network.schedule.at(until, Happening::Fault(Fault::Repair(process)));

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use quorate_client::relay::Relay;
 use quorate_resp::encode_command;
 
-use super::faults::{Needs, SETTLING};
+use super::faults::{Needs, SETTLING, State};
+use super::group::{Group, servers_of};
 use super::network::{Network, Process};
-use super::server::{GROUP_SIZE, Server, servers_of};
 use super::{APPLICATIONS, Scenario, Settings, proxies};
 use crate::groups::text;
 use crate::world::schedule::{MS, Micros};
@@ -31,19 +32,21 @@ struct Known {
     used_at: Micros,
 }
 
-impl KnownSessions {
-    pub(super) fn note(&mut self, id: &Bytes, (owner, peer): (Process, Process), now: Micros) {
-        match self.0.get_mut(id) {
-            Some(known) => known.used_at = now,
-            None => _ = self.0.insert(id.clone(), Known { owner, peer, is_released: false, used_at: now }),
+impl Network {
+    /// Notes the session of a relay, and takes the sessions that it has released.
+    pub(super) fn report_sessions(&mut self, relay: &mut Relay, (owner, peer): (Process, Process)) {
+        let used_at = self.now();
+        let released = Vec::from_iter(std::iter::from_fn(|| relay.take_released_session()));
+        let used = relay.session().map(|id| (id, false));
+        for (id, is_released) in released.iter().map(|session| (&session.id, true)).chain(used) {
+            let known =
+                self.sessions.0.entry(id.clone()).or_insert(Known { owner, peer, is_released, used_at });
+            (known.used_at, known.is_released) = (used_at, known.is_released || is_released);
         }
     }
+}
 
-    pub(super) fn release(&mut self, id: &Bytes, ends: (Process, Process), now: Micros) {
-        self.note(id, ends, now);
-        self.0.get_mut(id).into_iter().for_each(|known| known.is_released = true);
-    }
-
+impl KnownSessions {
     /// The sessions that were released since the last call, each with its peer.
     fn take_released(&mut self) -> Vec<(Bytes, Process)> {
         let take = |(id, known): (&Bytes, &mut Known)| {
@@ -73,12 +76,10 @@ impl Scenario {
             self.close_released_sessions();
             self.settle()?;
         }
-        for (place, server) in self.servers.iter().enumerate() {
-            if let Some(leftover) = server.leftover_client(&self.network) {
-                return Err(format!("all clients have left, but server {place} still has {leftover}"));
-            }
+        if let Some(leftover) = self.groups.iter().find_map(|group| group.leftover_client(&self.network)) {
+            return Err(format!("all clients have left, but a server still has {leftover}"));
         }
-        let machines: Vec<_> = self.servers.iter().filter_map(Server::machine).collect();
+        let machines: Vec<_> = self.groups.iter().flat_map(Group::machines).collect();
         for (id, Known { owner, .. }) in &self.network.sessions.0 {
             // The id of a session through a proxy has a part for each group.
             let mut parts = id.split(|byte| *byte == b',').filter_map(|part| text(part).parse().ok());
@@ -120,12 +121,14 @@ impl Scenario {
     /// The processes that close a session of this peer. The child of a split has copies of its parent's
     /// sessions.
     fn places_of(&self, peer: Process) -> Vec<Process> {
-        let Process::Server(place) = peer else { return vec![peer] };
-        let (own, sharding) = ((place / GROUP_SIZE) as u8 + 1, self.settings.sharding());
+        let Process::Server(own, _) = peer else { return vec![peer] };
+        let sharding = self.settings.sharding();
         let descends = |group: &u8| {
             std::iter::successors(Some(*group), |it| sharding.parent_of(*it)).any(|it| it == own)
         };
-        (1..=self.settings.groups).filter(descends).map(|group| servers_of(group)[0]).collect()
+        let running =
+            |group| servers_of(group).into_iter().find(|it| self.record.state(*it) == State::Running);
+        (1..=self.settings.groups).filter(descends).filter_map(running).collect()
     }
 }
 

@@ -4,23 +4,23 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write as _};
 
 use bytes::{Bytes, BytesMut};
+use quorate_client::relay::{RawReplies, RawReply};
 use quorate_multiplex::{Ending, VirtualId};
-use quorate_replica::Event;
+use quorate_replica::command::Operation;
 
 use super::faults::Fault;
 use super::leftovers::KnownSessions;
 use super::sharing::Sharing;
 use crate::world::prng::Prng;
-use crate::world::schedule::{Micros, SECOND, Schedule};
+use crate::world::schedule::{MS, Micros, SECOND, Schedule};
 
 /// The shortest time that bytes need from one process to another.
 const LATENCY_MIN: Micros = 100;
 
-/// A process, with its index among the processes of its kind. The three servers of a group have consecutive
-/// indexes.
+/// A process, with its index among the processes of its kind. A server also has the number of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Process {
-    Server(usize),
+    Server(u8, usize),
     Proxy(usize),
     Application(usize),
 }
@@ -29,10 +29,10 @@ pub(super) enum Process {
 pub(super) enum Happening {
     /// All processes check their timers.
     Tick,
-    /// Something has arrived on a connection of this process, or its disk has synced a write.
+    /// Something has arrived on a connection of this process.
     Wake(Process),
-    /// An event for the replica of this server. It is lost if the server is down.
-    ForReplica(usize, Event),
+    /// The operator's request with this tag reaches a server. It is lost if the server is down.
+    Request(Process, u64, Operation),
     Fault(Fault),
     /// A server has answered the operator who splits groups.
     Split,
@@ -46,9 +46,40 @@ pub(super) enum Socket {
     Virtual(usize, VirtualId),
 }
 
+/// A connection on which replies arrive.
+pub(super) struct Wire {
+    pub(super) socket: Socket,
+    input: BytesMut,
+    replies: RawReplies,
+}
+
+impl Wire {
+    pub(super) fn new(socket: Socket) -> Self {
+        Self { socket, input: BytesMut::new(), replies: RawReplies::default() }
+    }
+
+    pub(super) fn is_virtual(&self) -> bool {
+        matches!(self.socket, Socket::Virtual(..))
+    }
+
+    /// Returns whether bytes have arrived. Only then does the next call report the end of the connection.
+    pub(super) fn read(&mut self, network: &mut Network) -> Result<bool, Ending> {
+        let before = self.input.len();
+        let received = network.receive(self.socket, &mut self.input);
+        if self.input.len() > before { Ok(true) } else { received.map(|()| false) }
+    }
+
+    pub(super) fn next_reply(&mut self) -> Option<RawReply> {
+        self.replies.decode(&mut self.input).expect("servers and proxies send valid replies")
+    }
+}
+
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 struct End {
     owner: Process,
     is_closed: bool,
+    /// The owner sends nothing more.
+    has_ended: bool,
     /// Nothing arrives any more, not even the end of the connection.
     is_stalled: bool,
     /// What the other end has sent, with the time of arrival. `None` is the end of the connection.
@@ -88,6 +119,14 @@ impl Network {
         self.schedule.now()
     }
 
+    pub(super) fn now_ms(&self) -> u64 {
+        self.now() / MS
+    }
+
+    pub(super) fn wake_soon(&mut self, process: Process) {
+        self.schedule.after(LATENCY_MIN, Happening::Wake(process));
+    }
+
     pub(super) fn note(&mut self, what: fmt::Arguments<'_>) {
         if let Some(trace) = &mut self.trace {
             let seconds = self.schedule.now() as f64 / SECOND as f64;
@@ -121,8 +160,14 @@ impl Network {
     pub(super) fn connect(&mut self, from: Process, to: Process, is_traced: bool) -> Option<Socket> {
         let own = self.ends.len();
         self.backlogs.get_mut(&to)?.push(Socket::Tcp(own + 1));
-        let end =
-            |owner| End { owner, is_closed: false, is_stalled: false, incoming: VecDeque::new(), is_traced };
+        let end = |owner| End {
+            owner,
+            is_closed: false,
+            has_ended: false,
+            is_stalled: false,
+            incoming: VecDeque::new(),
+            is_traced,
+        };
         self.ends.extend([from, to].map(end));
         Some(Socket::Tcp(own))
     }
@@ -161,6 +206,16 @@ impl Network {
         }
     }
 
+    /// Tells a server that its client has left. With `has_sent_all`, also closes the sending direction.
+    pub(super) fn say_farewell(&mut self, socket: Socket, has_sent_all: bool) {
+        match socket {
+            Socket::Tcp(at) if has_sent_all => self.transmit(at, None),
+            Socket::Tcp(_) => {}
+            Socket::Virtual(at, id) if has_sent_all => self.sharing.multiplexer(at).end(id),
+            Socket::Virtual(at, id) => self.sharing.multiplexer(at).leave(id),
+        }
+    }
+
     pub(super) fn close(&mut self, socket: Socket) {
         match socket {
             Socket::Tcp(at) if self.ends[at].is_closed => {}
@@ -186,6 +241,10 @@ impl Network {
 
     fn transmit(&mut self, from: usize, bytes: Option<Bytes>) {
         let (_, receiver) = self.peers(from);
+        if self.ends[from].has_ended {
+            return;
+        }
+        self.ends[from].has_ended = bytes.is_none();
         if self.ends[from].is_traced {
             self.note_bytes(from, format_args!("#{}", from / 2), bytes.as_deref());
         }

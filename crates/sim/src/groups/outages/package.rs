@@ -1,174 +1,192 @@
-//! A client library of Quorate (`Package`): a model of its sockets and health checks, around the real relay
-//! and the real time limit. Like the client library for Python, the model reads its socket only while the
-//! application waits for an answer.
+//! A client library of Quorate (`Package`): sockets for the real relay, chooser and uplink. Like the client
+//! library for Python, it reads its socket only while the application waits for an answer.
 
 use bytes::Bytes;
+use quorate_client::failover::{Aftermath, Chooser, End, Uplink};
+use quorate_client::relay::{Answer, Output, RawReply, Relay, Reply as _, UNSENT};
+use quorate_client::time_limit::milliseconds;
+use quorate_client::upstream::{IDLE_AFTER, SILENCE};
 use quorate_raft::sabotage::is_on;
 
-use super::health::{Condition, Probe, QUESTION, SILENCE};
-use super::network::{Network, Process};
-use super::uplink::{End, Reading, Uplink};
+use super::health::Prober;
+use super::network::{Network, Process, Wire};
+use crate::world::outside::SESSION_FACTOR;
 use crate::world::schedule::{MS, Micros};
 
 pub(super) struct Package {
     own: Process,
+    pub(super) relay: Relay,
+    out: Output<RawReply>,
     uplink: Uplink,
-    /// The proxies, or the servers of the only group. The first peer is in use.
-    peers: Vec<Process>,
-    /// The time since which the peer in use has been silent although it owes an answer. The start of a health
-    /// check resets this time.
-    silent_since: Micros,
-    /// The health checks in progress: first the check of the silent peer, then the checks of the other peers.
-    probes: Vec<Probe>,
-    /// The result of the silent peer's health check.
-    condition: Option<Condition>,
-    /// Behind a load balancer: the peer to which it leads new connections, including those of health checks.
-    pub(super) balanced_to: Option<Process>,
+    /// Its peers are the proxies, or the servers of the only group.
+    pub(super) prober: Prober,
+    wire: Option<Wire>,
+    /// The peer of the latest connection.
+    peer: Process,
+    paused_until_ms: u64,
+    /// When the peer has last sent something, or the last round of health checks has begun.
+    silent_since_ms: u64,
 }
 
 impl Package {
-    pub(super) fn new(
-        own: Process,
-        mut peers: Vec<Process>,
-        retry_for: Micros,
-        network: &mut Network,
-    ) -> Self {
-        network.prng.shuffle(&mut peers);
-        let uplink = Uplink::new(own, retry_for, network);
-        Self { own, uplink, peers, silent_since: 0, probes: Vec::new(), condition: None, balanced_to: None }
-    }
-
-    pub(super) fn is_over(&self) -> bool {
-        self.uplink.relay.is_over()
+    pub(super) fn new(own: Process, peers: Vec<Process>, retry_for: Micros, network: &mut Network) -> Self {
+        Self {
+            own,
+            relay: Relay::new(network.prng.between(3, 100)),
+            out: Output::default(),
+            uplink: Uplink::new(retry_for / MS, network.prng.draw()),
+            peer: peers[0],
+            prober: Prober::new(Chooser::on_demand(peers.len(), network.prng.draw()), own, peers),
+            wire: None,
+            paused_until_ms: 0,
+            silent_since_ms: network.now_ms(),
+        }
     }
 
     /// Whether the relay has ended the connection after the last subscription. The connection pool of a
     /// library checks a connection before reusing it, and replaces a connection that has ended.
     pub(super) fn has_ended_after_subscribing(&mut self, network: &mut Network) -> bool {
-        if self.uplink.relay.is_waiting() {
-            self.uplink.read(network);
+        if self.relay.is_waiting() {
+            self.read(network);
         }
-        self.is_over()
+        self.relay.is_over()
     }
 
-    pub(super) fn close(&mut self, network: &mut Network) {
+    /// Closes the connection for good. With `closes_session`, `SESSION CLOSE` follows the last command.
+    pub(super) fn close(&mut self, closes_session: bool, network: &mut Network) {
+        if closes_session {
+            self.read(network);
+            self.relay.close_session(&mut self.out);
+            self.flush(network);
+        }
+        self.relay.release_session();
+        network.report_sessions(&mut self.relay, (self.own, self.peer));
         self.end_silence(network);
-        self.uplink.finish(network);
-    }
-
-    /// Closes the session behind the last command, and then the connection. Without faults, the session ends.
-    pub(super) fn close_with_session(&mut self, network: &mut Network) {
-        if self.uplink.read(network) == Reading::Closed {
-            self.uplink.end_link(End::Left, network);
-        }
-        self.uplink.relay.close_session(&mut self.uplink.out);
-        self.uplink.flush(network);
-        self.close(network);
+        self.disconnect(network);
     }
 
     /// Takes these commands from the application. All earlier commands must have been answered.
     pub(super) fn commands(&mut self, commands: Vec<Bytes>, network: &mut Network) {
+        let idle_ms = network.now_ms() - self.silent_since_ms;
         // Look for a closed connection first. A command that is written to a closed connection would count as
         // an attempt that may have run.
-        if !is_on("idle-connection-trusted") && self.uplink.read(network) == Reading::Closed {
-            self.uplink.end_link(End::Left, network);
+        if !is_on("idle-connection-trusted") {
+            self.read(network);
         }
         self.end_silence(network);
         self.uplink.restart();
-        self.uplink.commands(commands, network);
-        self.uplink.flush(network);
+        self.paused_until_ms = 0;
+        self.relay.set_time(network.now_ms() * SESSION_FACTOR);
+        if idle_ms > milliseconds(IDLE_AFTER) {
+            self.relay.was_idle();
+        }
+        self.relay.pipeline(commands, &mut self.out);
+        self.flush(network);
     }
 
     /// Reads, connects and sends as far as possible. Returns the replies for the application.
     pub(super) fn work(&mut self, network: &mut Network) -> Vec<Bytes> {
-        let reading = self.uplink.read(network);
-        if !self.uplink.out.client.is_empty() {
+        let now_ms = network.now_ms();
+        self.read(network);
+        if self.relay.is_waiting() {
+            self.watch_silence(network);
+        }
+        if self.relay.needs_connection() && self.uplink.is_over(now_ms) {
+            self.relay.give_up(&mut self.out);
             self.uplink.restart();
+        } else if self.relay.needs_connection() && now_ms >= self.paused_until_ms {
+            self.connect(network);
         }
-        match reading {
-            Reading::Nothing => self.look_after_peer(network),
-            Reading::Replies => self.end_silence(network),
-            Reading::Unusable => self.leave(End::Refused, network),
-            Reading::Closed => self.leave(End::Closed, network),
+        self.flush(network);
+        let line = |kind: &[u8], text: &[u8]| Bytes::from([kind, text, b"\r\n"].concat());
+        let encoded = |answer| match answer {
+            Answer::Reply(RawReply(bytes)) => bytes,
+            Answer::Status(text) => line(b"+", text.as_bytes()),
+            Answer::Refused(text) => line(b"-", &text),
+            Answer::Unknown => line(b"-", b"INDOUBT the command may have run, or may still run"),
+            Answer::Unsent => line(b"-", UNSENT.as_bytes()),
+            Answer::Forget => unreachable!("no application of this scenario caches keys"),
+        };
+        self.out.client.drain(..).map(encoded).collect()
+    }
+
+    fn connect(&mut self, network: &mut Network) {
+        let server = self.prober.chooser.choice().server;
+        self.wire = network.connect(self.own, self.prober.chosen(), true).map(Wire::new);
+        if self.wire.is_none() {
+            return self.fail(server, End::Left, network);
         }
-        if self.uplink.relay.needs_connection() && self.uplink.limit.is_over(network.now() / MS) {
-            self.uplink.give_up(network);
-        } else if self.uplink.may_connect(network) {
-            self.silent_since = network.now();
-            if !self.uplink.connect(self.balanced_to.unwrap_or(self.peers[0]), network) {
-                self.peers.rotate_left(1);
+        self.peer = self.prober.chosen();
+        self.uplink.connected(server, network.now_ms());
+        self.end_silence(network);
+        self.relay.set_time(network.now_ms() * SESSION_FACTOR);
+        self.relay.connected(&[], &mut self.out);
+    }
+
+    fn read(&mut self, network: &mut Network) {
+        let (Some(wire), Some(server)) = (&mut self.wire, self.uplink.server()) else { return };
+        let is_open = wire.read(network).and_then(|_| wire.read(network)).is_ok();
+        self.relay.set_time(network.now_ms() * SESSION_FACTOR);
+        while let Some(reply) = self.wire.as_mut().and_then(Wire::next_reply) {
+            self.end_silence(network);
+            reply.error().into_iter().for_each(|text| self.uplink.note_error(text));
+            if self.relay.received(reply, &mut self.out).is_err() {
+                return self.fail(server, End::Refused, network);
+            }
+            if !self.out.client.is_empty() {
+                self.uplink.restart();
             }
         }
-        self.uplink.flush(network);
-        self.uplink.take_replies()
+        if !is_open {
+            let has_crashed = self.relay.is_waiting() && !network.is_listening(self.peer);
+            self.fail(
+                server,
+                self.uplink.cause(Aftermath::of(has_crashed, true, false), network.now_ms()),
+                network,
+            );
+        }
+    }
+
+    fn watch_silence(&mut self, network: &mut Network) {
+        let (now_ms, Some(server)) = (network.now_ms(), self.uplink.server()) else { return };
+        if !self.prober.chooser.is_deciding() && now_ms >= self.silent_since_ms + milliseconds(SILENCE) {
+            self.silent_since_ms = now_ms;
+            self.prober.chooser.begin(now_ms);
+        }
+        let end =
+            self.prober.work(network).and_then(|it| self.uplink.after_silence(&it, self.relay.is_blocked()));
+        if let Some(end) = end.or(self.uplink.is_over(now_ms).then_some(End::Left)) {
+            self.fail(server, end, network);
+        }
     }
 
     fn end_silence(&mut self, network: &mut Network) {
-        self.probes.drain(..).for_each(|mut probe| probe.cancel(network));
-        (self.silent_since, self.condition) = (network.now(), None);
+        self.uplink.server().into_iter().for_each(|server| self.prober.chooser.trust(server));
+        self.prober.work(network);
+        self.silent_since_ms = network.now_ms();
     }
 
-    fn leave(&mut self, end: End, network: &mut Network) {
-        self.end_silence(network);
-        self.peers.rotate_left(1);
-        self.uplink.end_link(end, network);
+    fn fail(&mut self, server: usize, end: End, network: &mut Network) {
+        if self.uplink.ended(end, self.relay.is_idle(), network.now_ms()) {
+            self.prober.chooser.avoid(server);
+            self.paused_until_ms = network.now_ms() + self.uplink.pause_ms();
+        }
+        self.disconnect(network);
+        end.tell(&mut self.relay, &mut self.out);
     }
 
-    /// Checks a peer that owes an answer and is silent. Another peer is used only if its condition is better.
-    fn look_after_peer(&mut self, network: &mut Network) {
-        let now = network.now();
-        if self.probes.is_empty() {
-            if self.uplink.relay.is_waiting() && now >= self.silent_since + SILENCE {
-                (self.silent_since, self.probes) = (now, self.ask(&self.peers[..1], network));
-            }
-            return;
-        }
-        let Some((best, condition)) = Probe::best(&mut self.probes, network) else { return };
-        match self.condition {
-            None => self.peer_has(condition, network),
-            Some(own) if condition > own => {
-                self.leave(End::Left, network);
-                let place = self.peers.iter().position(|peer| *peer == best).expect("it was asked");
-                self.peers.rotate_left(place);
-            }
-            Some(_) if !self.probes.is_empty() => {}
-            Some(_) if self.uplink.limit.is_over(now / MS) && !is_on("package-waits-for-frozen-servers") => {
-                self.leave(End::Left, network);
-            }
-            // No other peer is better. If this round of health checks took longer than `SILENCE`, the next
-            // round begins at once.
-            Some(_) => self.condition = None,
-        }
+    fn disconnect(&mut self, network: &mut Network) {
+        self.wire.take().into_iter().for_each(|wire| network.close(wire.socket));
+        self.uplink.closed();
+        self.out.server.clear();
     }
 
-    fn peer_has(&mut self, condition: Condition, network: &mut Network) {
-        // A blocking command may be waiting in a healthy group. If its group has failed, the proxy answers
-        // with an error after the proxy's own time limit.
-        if condition == Condition::Well
-            || condition == Condition::LacksGroups && self.uplink.relay.is_blocked()
-        {
-            self.uplink.limit.server_is_well();
-            if self.uplink.limit.note_silence(self.uplink.relay.is_blocked()) {
-                self.end_silence(network);
-                self.uplink.close(network);
-                return self.uplink.relay.lost(false, &mut self.uplink.out);
-            }
-        } else {
-            self.uplink.limit.server_failed(network.now() / MS);
+    /// Sends what the relay wants to send, or closes a connection that it no longer uses.
+    fn flush(&mut self, network: &mut Network) {
+        network.report_sessions(&mut self.relay, (self.own, self.peer));
+        match &self.wire {
+            Some(wire) if self.relay.is_connected() => network.send(wire.socket, &mut self.out.server),
+            Some(_) | None => self.disconnect(network),
         }
-        if condition == Condition::Well {
-            self.end_silence(network);
-        } else {
-            (self.condition, self.probes) = (Some(condition), self.ask(&self.peers[1..], network));
-        }
-    }
-
-    fn ask(&self, peers: &[Process], network: &mut Network) -> Vec<Probe> {
-        let question = if is_on("health-check-names-key") { &["EXISTS", "health"] } else { QUESTION };
-        peers
-            .iter()
-            .map(|peer| self.balanced_to.unwrap_or(*peer))
-            .map(|peer| Probe::new((self.own, peer), question, SILENCE, network))
-            .collect()
     }
 }

@@ -1,253 +1,228 @@
-//! A proxy. Each client has a connection to each group that it uses, and in a sharded cluster also the real
-//! [`Router`]. This is a model of `client.rs` in `quorate-proxy`.
+//! A proxy: a real [`Chooser`] for each group, and a real [`Forwarder`] for each client.
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
+use quorate_client::failover::Chooser;
+use quorate_forwarding::{Allowance, ClientSide, Forwarder, GroupConnection, Process as _};
 use quorate_keyspace::{Placement, Sharding};
-use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
-use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, SharedScripts, ToGroups};
+use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Router, SharedScripts};
 
 use super::Settings;
-use super::dispatch::SESSION_FACTOR;
-use super::group_connection::GroupConnection;
-use super::health::Health;
+use super::group::{GROUP_SIZE, servers_of};
+use super::health::Prober;
+use super::line::{Line, Turn};
 use super::network::{Network, Process, Socket};
-use super::server::servers_of;
-use crate::world::schedule::{MS, Micros, SECOND};
+use super::scout::Scout;
+use crate::world::outside::SESSION_FACTOR;
 
-const EXTEND_EVERY: Micros = EXTEND_EVERY_MS * MS / SESSION_FACTOR;
-/// How long a client that has left is kept while one of its commands has no answer.
-const CLOSED_WAIT: Micros = 10 * SECOND;
 /// How long the child of a split counts as serving before it has answered.
-const YOUNG_FOR: Micros = SECOND;
+const YOUNG_FOR_MS: u64 = 1_000;
 
 pub(super) struct Proxy {
-    own: Process,
-    settings: Settings,
-    /// The health of each group that the proxy knows.
-    health: Vec<Health>,
-    serving: GroupSet,
-    knows_sharding: bool,
+    groups: Groups,
     scripts: SharedScripts,
     clients: Vec<Client>,
+}
+
+/// What the clients of a proxy share.
+pub(super) struct Groups {
+    pub(super) own: Process,
+    pub(super) settings: Settings,
+    /// The health of each group that the proxy knows.
+    pub(super) health: Vec<Health>,
+    pub(super) serving: GroupSet,
+    pub(super) sharding: Option<Sharding>,
+    /// The group connections that clients have left: whether their last commands run, and until when.
+    pub(super) closing: Vec<(GroupConnection<Line>, bool, u64)>,
+}
+
+/// What one proxy knows about one group.
+pub(super) struct Health {
+    pub(super) prober: Prober,
+    pub(super) scout: Scout,
+    pub(super) is_hurried: bool,
+    began_ms: u64,
+    /// When the last round of health checks has begun, and when it has ended.
+    pub(super) last_round_ms: (u64, u64),
+    /// The group has just come from a split. Until this time, it counts as serving and is checked often.
+    young_until_ms: u64,
 }
 
 struct Client {
     socket: Socket,
     input: BytesMut,
     decoder: CommandDecoder,
-    /// `None` if there is only one group.
-    router: Option<Router>,
-    out: Output,
-    connections: Vec<Option<GroupConnection>>,
-    extended_at: Micros,
-    /// The client has no router, and its only group connection has ended.
-    is_over: bool,
-    left_at: Option<Micros>,
+    side: ClientSide,
+    forwarder: Forwarder<Line>,
+    extended_at_ms: u64,
+}
+
+impl Health {
+    fn new(own: Process, group: u8, young_until_ms: u64, network: &mut Network) -> Self {
+        let prober =
+            Prober::new(Chooser::watching(GROUP_SIZE, network.prng.draw()), own, servers_of(group).into());
+        Self {
+            prober,
+            scout: Scout::default(),
+            is_hurried: true,
+            began_ms: 0,
+            last_round_ms: (0, 0),
+            young_until_ms,
+        }
+    }
+
+    pub(super) fn is_well(&self) -> bool {
+        self.prober.chooser.choice().is_well()
+    }
+
+    /// Makes the next round begin at once.
+    pub(super) fn hurry(&mut self, network: &mut Network) {
+        self.is_hurried = true;
+        network.wake_soon(self.prober.own);
+    }
+
+    /// Returns whether the choice has changed.
+    fn work(&mut self, network: &mut Network) -> bool {
+        let (now_ms, chooser) = (network.now_ms(), &mut self.prober.chooser);
+        let before = chooser.choice();
+        let is_due =
+            self.is_hurried || now_ms < self.young_until_ms || now_ms >= chooser.next_round_at_ms(true);
+        if is_due && !chooser.is_deciding() {
+            chooser.begin(now_ms);
+            (self.is_hurried, self.began_ms) = (false, now_ms);
+        }
+        let Some(decision) = self.prober.work(network) else { return false };
+        self.last_round_ms = (self.began_ms, now_ms.max(1));
+        self.young_until_ms *= u64::from(!self.is_well());
+        if decision.choice != before {
+            let chosen = self.is_well().then(|| self.prober.chosen());
+            network
+                .note(format_args!("{:?} chooses {chosen:?} among {:?}", self.prober.own, self.prober.peers));
+        }
+        decision.choice != before
+    }
+}
+
+impl Groups {
+    /// Checks the groups. Returns whether the clients must hear of a change.
+    fn work(&mut self, network: &mut Network) -> bool {
+        let (own, now_ms, mut has_changed) = (self.own, network.now_ms(), false);
+        for health in &mut self.health {
+            has_changed |= health.work(network);
+            network.watch_shared(own, health);
+        }
+        let scouts = self.health.iter_mut().filter(|_| self.settings.splits > 0);
+        let reported = scouts.filter_map(|it| it.scout.work((own, it.prober.chosen()), network)).max();
+        for child in self.health.len() as u8 + 1..=reported.unwrap_or(0) {
+            network.note(format_args!("{own:?} hears of group {child}"));
+            self.health.push(Health::new(own, child, now_ms + YOUNG_FOR_MS, network));
+        }
+        let sharding = match self.health.len() {
+            // The operator tries the choices for database 0, and a proxy may miss the last one.
+            1 if (now_ms / 3_000).is_multiple_of(2) => Placement::ALONE.sharding(),
+            groups => self.settings.sharding().at_founding().grown_to(groups as u8).expect("few groups"),
+        };
+        let serves = |health: &Health| health.is_well() || now_ms < health.young_until_ms;
+        let serving: GroupSet = (1..).zip(&self.health).filter(|(_, it)| serves(it)).map(|it| it.0).collect();
+        let is_known = self.sharding.is_some() || !self.settings.learns_sharding || !serving.is_empty();
+        let news = (serving, is_known.then_some(sharding));
+        has_changed |= (self.serving, self.sharding) != news;
+        (self.serving, self.sharding) = news;
+        has_changed
+    }
 }
 
 impl Proxy {
     pub(super) fn start(own: Process, settings: Settings, network: &mut Network) -> Self {
         network.listen(own);
-        Self {
+        let health =
+            (1..=settings.groups - settings.splits).map(|it| Health::new(own, it, 0, network)).collect();
+        let groups = Groups {
             own,
             settings,
-            health: (1..=settings.groups - settings.splits)
-                .map(|group| Health::new(own, group, network))
-                .collect(),
+            health,
             serving: GroupSet::default(),
-            knows_sharding: !settings.learns_sharding,
-            scripts: SharedScripts::default(),
-            clients: Vec::new(),
-        }
+            sharding: None,
+            closing: Vec::new(),
+        };
+        Self { groups, scripts: SharedScripts::default(), clients: Vec::new() }
     }
 
     pub(super) fn work(&mut self, network: &mut Network) {
-        network.receive_frames(self.own);
-        for (group, health) in (1..).zip(&mut self.health) {
-            health.work(network);
-            network.watch_shared(self.own, &servers_of(group), health);
-        }
-        if self.settings.splits > 0 {
-            self.hear_of_splits(network);
-        }
-        let founding = self.settings.sharding().at_founding();
-        // Like the real proxy, the model accepts clients only after the first health check of each group.
-        if !self.health[..founding.groups().into()].iter().all(|health| health.is_checked) {
+        let (own, Settings { groups, splits, .. }) = (self.groups.own, self.groups.settings);
+        network.receive_frames(own);
+        let has_news = self.groups.work(network);
+        // Like the real proxy, this one accepts clients only after the first health check of each group.
+        if self.groups.health[..usize::from(groups - splits)].iter().any(|it| it.last_round_ms.1 == 0) {
             return;
         }
-        let sharding = match self.health.len() {
-            // The operator tries the choices for database 0, and a proxy may miss the last one.
-            1 if (network.now() / (3 * SECOND)).is_multiple_of(2) => Placement::ALONE.sharding(),
-            groups => founding.grown_to(groups as u8).expect("few groups"),
-        };
-        let serves = |health: &Health| health.is_well() || network.now() < health.young_until;
-        let serving: GroupSet =
-            (1..).zip(&self.health).filter(|(_, it)| serves(it)).map(|(group, _)| group).collect();
-        let has_changed = std::mem::replace(&mut self.serving, serving) != serving;
-        self.knows_sharding |= !serving.is_empty();
-        for socket in network.accept(self.own) {
-            let mut client = Client::new(socket, self.settings, serving, network.now());
-            if let Some(router) = &mut client.router {
+        let turn = &mut Turn { groups: &mut self.groups, network };
+        let known = self.clients.len();
+        for socket in turn.network.accept(own) {
+            let sharding = Sharding::new(groups - splits, false).filter(|_| groups > 1);
+            let mut router = sharding.map(|it| Router::new(it, turn.groups.serving, "", None));
+            if let Some(router) = &mut router {
                 router.await_sharding();
                 router.share_scripts(self.scripts.clone());
-                router.set_parallel_groups(self.settings.is_parallel);
             }
-            self.clients.push(client);
+            let (input, decoder) = (BytesMut::new(), CommandDecoder::new(CommandLimits::default()));
+            let (side, forwarder) = (ClientSide::default(), Forwarder::new(router));
+            self.clients.push(Client {
+                socket,
+                input,
+                decoder,
+                side,
+                forwarder,
+                extended_at_ms: turn.now_ms(),
+            });
         }
-        self.clients.retain_mut(|client| {
-            if let Some(router) = client.router.as_mut().filter(|_| self.knows_sharding) {
-                router.learn_sharding(sharding);
+        self.clients
+            .iter_mut()
+            .skip(if has_news { 0 } else { known })
+            .for_each(|it| _ = it.forwarder.hear(turn));
+        self.clients.retain_mut(|client| client.work(turn));
+        for (mut connection, finishes, deadline_ms) in std::mem::take(&mut turn.groups.closing) {
+            if connection.poll_end(finishes, turn).is_pending() && turn.now_ms() < deadline_ms {
+                turn.groups.closing.push((connection, finishes, deadline_ms));
+            } else {
+                connection.relay.release_session();
+                turn.network.report_sessions(&mut connection.relay, (own, connection.line.peer));
+                turn.disconnect(&mut connection.line);
             }
-            if let Some(router) = client.router.as_mut().filter(|_| has_changed) {
-                router.serving(serving, &mut client.out);
-            }
-            client.extend_session(network.now());
-            let is_open = client.read_commands(network);
-            while client.work_on_connections(self.own, &mut self.health, self.settings, network) {}
-            network.send(client.socket, &mut client.out.client);
-            let stays = (is_open || client.lingers(network))
-                && !client.is_over
-                && !client.router.as_ref().is_some_and(Router::is_over);
-            if !stays {
-                client.connections.iter_mut().flatten().for_each(|connection| connection.close(network));
-                network.close(client.socket);
-            }
-            stays
-        });
-        network.send_frames(self.own);
-    }
-
-    fn hear_of_splits(&mut self, network: &mut Network) {
-        let reported =
-            self.health.iter_mut().filter_map(|it| it.scout.work((self.own, it.server), network)).max();
-        for child in self.health.len() as u8 + 1..=reported.unwrap_or(0) {
-            network.note(format_args!("{:?} hears of group {child}", self.own));
-            let mut health = Health::new(self.own, child, network);
-            health.young_until = network.now() + YOUNG_FOR;
-            self.health.push(health);
         }
+        network.send_frames(own);
     }
 }
 
 impl Client {
-    fn new(
-        socket: Socket,
-        Settings { groups, splits, .. }: Settings,
-        serving: GroupSet,
-        now: Micros,
-    ) -> Self {
-        Self {
-            socket,
-            input: BytesMut::new(),
-            decoder: CommandDecoder::new(CommandLimits::default()),
-            router: Sharding::new(groups - splits, false)
-                .filter(|_| groups > 1)
-                .map(|it| Router::new(it, serving, "", None)),
-            out: Output::default(),
-            connections: (0..groups).map(|_| None).collect(),
-            extended_at: now,
-            is_over: false,
-            left_at: None,
+    /// Returns whether the client stays.
+    fn work(&mut self, turn: &mut Turn<'_>) -> bool {
+        if turn.now_ms() >= self.extended_at_ms + EXTEND_EVERY_MS / SESSION_FACTOR {
+            self.extended_at_ms = turn.now_ms();
+            self.forwarder.extend_session(turn);
         }
-    }
-
-    fn extend_session(&mut self, now: Micros) {
-        let is_due = now >= self.extended_at + EXTEND_EVERY;
-        if let Some(router) = self.router.as_mut().filter(|router| is_due && router.has_session()) {
-            self.extended_at = now;
-            router.extend_session(&mut self.out);
+        self.side.is_leaving |= turn.network.receive(self.socket, &mut self.input).is_err();
+        if !self.input.is_empty() {
+            let commands = std::iter::from_fn(|| match self.decoder.decode(&mut self.input) {
+                Ok(Some(Incoming::Command(command))) => Some(Ok(command.into_arguments())),
+                Ok(Some(Incoming::TooLarge(_)) | None) | Err(_) => None,
+            });
+            self.forwarder.commands(commands, turn);
         }
-    }
-
-    /// Tells the servers that the client has left. Returns whether the proxy still waits for answers.
-    fn lingers(&mut self, network: &mut Network) -> bool {
-        let is_blocked = self.router.as_ref().is_none_or(Router::is_blocked);
-        let waiting = self.connections.iter().flatten().filter(|it| is_blocked && it.leave(network)).count();
-        let is_routing = !is_blocked && self.router.as_ref().is_some_and(|router| !router.is_idle());
-        (waiting > 0 || is_routing)
-            && network.now() < *self.left_at.get_or_insert(network.now()) + CLOSED_WAIT
-    }
-
-    /// Reads the commands of the client. Returns false if the client has disconnected.
-    fn read_commands(&mut self, network: &mut Network) -> bool {
-        let is_open = network.receive(self.socket, &mut self.input).is_ok();
-        while !self.input.is_empty()
-            && let Some(Incoming::Command(command)) =
-                self.decoder.decode(&mut self.input).expect("valid commands")
-        {
-            if let Some(router) = &mut self.router {
-                router.command(Ok(command.into_arguments()), &mut self.out);
-            } else {
-                let mut bytes = BytesMut::new();
-                encode_command(&mut bytes, command.arguments());
-                self.out.to_groups.push(ToGroups::Send(1, bytes.freeze()));
+        let held_bytes = turn.groups.settings.held_bytes_max;
+        let allowance = Allowance { command_bytes: usize::MAX, answer_bytes: usize::MAX, held_bytes };
+        self.forwarder.wake(u32::MAX);
+        loop {
+            self.forwarder.poll(allowance, turn);
+            self.side.written_bytes += self.forwarder.out.client.len() as u64;
+            turn.network.send(self.socket, &mut self.forwarder.out.client);
+            if self.forwarder.conclude(self.side, allowance, turn) {
+                self.forwarder.leave(false, turn);
+                turn.network.close(self.socket);
+                return false;
             }
-        }
-        is_open
-    }
-
-    /// Performs the router's output, and gives the router the replies. Returns whether there were any
-    /// replies, which can cause more output.
-    fn work_on_connections(
-        &mut self,
-        proxy: Process,
-        health: &mut [Health],
-        settings: Settings,
-        network: &mut Network,
-    ) -> bool {
-        self.follow(proxy, settings, network);
-        let (mut has_replies, known_groups) = (false, health.len() as u8);
-        for (at, health) in health.iter_mut().enumerate() {
-            let Some(connection) = &mut self.connections[at] else { continue };
-            let group = at as u8 + 1;
-            let takes_replies =
-                self.router.as_ref().is_none_or(|it| it.takes_replies(group, settings.held_bytes_max));
-            let replies = connection.work((takes_replies, known_groups), health, network);
-            let mut has_ended = connection.is_over();
-            for reply in replies {
-                has_replies = true;
-                self.received(group, reply);
-                // Further replies on a closed group connection must not reach the router.
-                let is_closed = self.out.to_groups.contains(&ToGroups::Close(group));
-                self.follow(proxy, settings, network);
-                if is_closed {
-                    has_ended = false;
-                    break;
-                }
-            }
-            if let Some(mut connection) = self.connections[at].take_if(|_| has_ended) {
-                connection.close(network);
-                match &mut self.router {
-                    Some(router) => router.lost(group),
-                    None => self.is_over = true,
-                }
-            }
-        }
-        has_replies
-    }
-
-    fn received(&mut self, group: u8, reply: Bytes) {
-        match &mut self.router {
-            Some(router) => router.received(group, reply, &mut self.out),
-            None => self.out.client.extend_from_slice(&reply),
-        }
-    }
-
-    fn follow(&mut self, proxy: Process, settings: Settings, network: &mut Network) {
-        let splits = self.router.as_ref().map_or(0, Router::splits);
-        for order in self.out.to_groups.drain(..) {
-            match order {
-                ToGroups::Send(group, command) => {
-                    self.connections[usize::from(group - 1)]
-                        .get_or_insert_with(|| GroupConnection::new(proxy, (settings, splits), network))
-                        .command(command);
-                }
-                ToGroups::Close(group) => {
-                    self.connections[usize::from(group - 1)]
-                        .take()
-                        .iter_mut()
-                        .for_each(|connection| connection.close(network));
-                }
+            if !self.forwarder.has_work() {
+                return true;
             }
         }
     }

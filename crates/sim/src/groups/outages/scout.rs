@@ -5,7 +5,6 @@
 use bytes::BytesMut;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
-use super::health::SILENCE;
 use super::network::{Network, Process, Socket};
 use crate::world::schedule::{Micros, SECOND};
 
@@ -33,7 +32,7 @@ impl Scout {
     pub(super) fn work(&mut self, (proxy, server): (Process, Process), network: &mut Network) -> Option<u8> {
         if network.now() >= self.next_at {
             self.asked.take().into_iter().for_each(|(socket, _)| network.close(socket));
-            self.next_at = network.now() + SILENCE;
+            self.next_at = network.now() + SECOND;
             let (socket, mut question) = (network.connect(proxy, server, false)?, BytesMut::new());
             encode_command(&mut question, &["GROUP"]);
             network.send(socket, &mut question);

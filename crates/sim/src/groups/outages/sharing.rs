@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf as _, BytesMut};
 use quorate_multiplex::{Multiplexer, Side, TICK, Violation, VirtualId};
 
-use super::health::Health;
 use super::network::{Happening, Network, Process, Socket};
+use super::proxy::Health;
 use crate::world::schedule::{MS, Micros, SECOND};
 
 /// A shared connection without virtual connections is closed after this time.
@@ -175,9 +175,9 @@ impl Network {
     }
 
     /// Closes the shared connections of this proxy to one group that have stalled or are unused.
-    pub(super) fn watch_shared(&mut self, proxy: Process, servers: &[Process], health: &mut Health) {
+    pub(super) fn watch_shared(&mut self, proxy: Process, health: &mut Health) {
         let now = self.now();
-        for server in servers {
+        for server in &health.prober.peers.clone() {
             let Some(Use::Shared { at, ticked_at, used_at, suspected_at }) =
                 self.sharing.by_peers.get_mut(&(proxy, *server))
             else {
@@ -186,7 +186,9 @@ impl Network {
             let (at, multiplexer) = (*at, self.sharing.multiplexers.get_mut(at).expect("it is open"));
             suspected_at.take_if(|_| !multiplexer.is_silent() || !health.is_well());
             let mut is_over = suspected_at.is_some_and(|since| {
-                health.server != *server || health.has_passed_between(since, now - LAST_CHANCE)
+                let (began_ms, ended_ms) = health.last_round_ms;
+                health.prober.chosen() != *server
+                    || since / MS <= began_ms && ended_ms * MS + LAST_CHANCE <= now
             });
             if multiplexer.is_greeted() && u128::from(now - *ticked_at) >= TICK.as_micros() {
                 *ticked_at = now;
@@ -196,7 +198,7 @@ impl Network {
                     *used_at = now;
                     if multiplexer.tick() && suspected_at.is_none() && health.is_well() {
                         *suspected_at = Some(now);
-                        health.hurry();
+                        health.is_hurried = true;
                     }
                 }
             }

@@ -18,14 +18,14 @@ use quorate_replica::command::{Operation, ParentEntries, Reply, ReplyError};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::splits::SplitStep;
 use quorate_replica::transfer::backup::BackupCall;
-use quorate_storage::{ClusterId, Incarnation, entry_bytes};
+use quorate_storage::{ClusterId, entry_bytes};
 
 use super::Settings;
-use super::disk::Snapshot;
 use super::faults::Record;
-use super::network::{Happening, Network};
-use super::server::{EPOCH_MS, GROUP_SIZE, Server};
+use super::group::{GROUP_SIZE, Group};
+use super::network::{Happening, Network, Process};
 use crate::groups::text;
+use crate::world::host::EPOCH_MS;
 use crate::world::schedule::{MS, Micros, SECOND};
 use repairs::SplitRepairs;
 use states::SplitStates;
@@ -39,10 +39,10 @@ const TIME_ERROR_MS_MAX: u64 = 1_000;
 
 /// What the simulation must do for the operator.
 pub(super) enum Order {
-    /// Start the servers of this child.
-    Found(u8),
-    /// Stop the servers of this child.
-    Discard(u8),
+    /// Found the next group from this state of its parent.
+    Found(Box<Machine>),
+    /// Stop the servers of the newest group, and delete their directories.
+    Discard,
     /// Let the applications send commands, because `Commit` is about to be sent. Has the parent and the
     /// child.
     Rush([u8; 2]),
@@ -108,17 +108,13 @@ pub(super) struct Splitter {
     /// The digest of the keys and sessions of each group that prepares a split, by cluster and applied index.
     digests: BTreeMap<(ClusterId, Index), u64>,
     /// The replicated time and the number of groups that each server had when it was last watched.
-    watched: BTreeMap<usize, (u64, u8)>,
+    watched: BTreeMap<Process, (u64, u8)>,
 }
 
 impl fmt::Display for Splitter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the operator is at {:?} for group {}", self.stage, self.child)
     }
-}
-
-fn first_place(group: u8) -> usize {
-    usize::from(group - 1) * GROUP_SIZE
 }
 
 impl Splitter {
@@ -150,36 +146,42 @@ impl Splitter {
     /// Handles the answer to the latest request, and sends the next request when it is due.
     pub(super) fn work(
         &mut self,
-        servers: &mut [Server],
+        groups: &mut [Group],
         network: &mut Network,
     ) -> Result<Option<Order>, String> {
-        let answers = servers.iter_mut().flat_map(|server| server.answers.drain(..));
+        let answers = groups.iter_mut().flat_map(|group| group.answers.drain(..));
         let answer = answers.filter(|(tag, _)| *tag == self.tag).last();
         if let Some((_, reply)) = answer
             && let Some(question) = self.asked.take()
         {
             self.next_at = 0;
-            if let Some(order) = self.answered(question, reply, servers, network)? {
+            if let Some(order) = self.answered(question, reply, groups, network)? {
                 return Ok(Some(order));
             }
         }
-        Ok(if network.now() >= self.next_at { self.take_step(servers, network) } else { None })
+        // A server whose disk is damaged never answers again.
+        if let (Some(Question::Follow), Stage::Follow(feed)) = (self.asked, &mut self.stage)
+            && network.now() >= self.next_at
+        {
+            feed.leader = (feed.leader + 1) % GROUP_SIZE;
+        }
+        Ok(if network.now() >= self.next_at { self.take_step(groups, network) } else { None })
     }
 
-    fn send(&mut self, place: usize, question: Question, operation: Operation, network: &mut Network) {
+    fn send(&mut self, server: Process, question: Question, operation: Operation, network: &mut Network) {
         (self.tag, self.asked, self.next_at) = (self.tag + 1, Some(question), network.now() + PATIENCE);
-        let request = Happening::ForReplica(place, Server::request(self.tag, operation));
+        let request = Happening::Request(server, self.tag, operation);
         network.schedule.after(network.latency_max / 2, request);
     }
 
     fn send_step(&mut self, (group, step): (u8, SplitStep), network: &mut Network) {
         network.note(format_args!("the operator sends {step:?} to group {group}"));
-        let place = first_place(group) + network.prng.index(GROUP_SIZE);
-        self.send(place, Question::Step(step), Operation::Write(LoggedWrite::Split(step)), network);
+        let server = Process::Server(group, network.prng.index(GROUP_SIZE));
+        self.send(server, Question::Step(step), Operation::Write(LoggedWrite::Split(step)), network);
         self.sent.push((group, step));
     }
 
-    fn take_step(&mut self, servers: &mut [Server], network: &mut Network) -> Option<Order> {
+    fn take_step(&mut self, groups: &[Group], network: &mut Network) -> Option<Order> {
         let (parent, child) = (self.parent(), self.child);
         // A late `Prepare` or `Cancel` only disturbs. The other steps must never count in a later attempt.
         let late = network.prng.pick(&self.sent).copied();
@@ -208,11 +210,16 @@ impl Splitter {
             Stage::Follow(_) if let Some(commit) = self.commit.take() => {
                 self.send_step((parent, commit), network);
             }
-            Stage::Copy(attempt) => return self.found_child(attempt, servers, network),
+            Stage::Copy(attempt) => return self.found_child(attempt, groups, network),
             Stage::Follow(Feed { proposed, .. }) => {
                 let count = 1 << network.prng.between(6, 14);
                 let call = Operation::Backup(BackupCall::Log { after: proposed, count, stored_ms: None });
-                self.send(first_place(parent) + network.prng.index(GROUP_SIZE), Question::Log, call, network);
+                self.send(
+                    Process::Server(parent, network.prng.index(GROUP_SIZE)),
+                    Question::Log,
+                    call,
+                    network,
+                );
             }
             Stage::Release(attempt) => self.send_step((parent, SplitStep::Release { attempt }), network),
             Stage::Done(_) => {}
@@ -220,20 +227,10 @@ impl Splitter {
         None
     }
 
-    fn found_child(
-        &mut self,
-        attempt: Index,
-        servers: &mut [Server],
-        network: &mut Network,
-    ) -> Option<Order> {
-        let source = &servers[first_place(self.parent()) + network.prng.index(GROUP_SIZE)];
-        let machine =
-            source.machine().filter(|it| it.split_attempt().is_some_and(|it| it.index == attempt))?;
-        let (backup, digest) = (Snapshot::of(machine.snapshot()), machine.digest());
-        let (parent, proposed) = (backup.cluster, backup.position);
-        for server in &mut servers[first_place(self.child)..][..GROUP_SIZE] {
-            server.replace_directory(Incarnation(network.prng.draw()), Some((backup.clone(), digest)));
-        }
+    fn found_child(&mut self, attempt: Index, groups: &[Group], network: &mut Network) -> Option<Order> {
+        let source = groups[usize::from(self.parent() - 1)].machine(network.prng.index(GROUP_SIZE));
+        let machine = source.filter(|it| it.split_attempt().is_some_and(|it| it.index == attempt))?;
+        let (parent, proposed) = (machine.cluster(), machine.applied_position());
         let followed = proposed.index;
         self.stage = Stage::Follow(Feed {
             attempt,
@@ -245,24 +242,24 @@ impl Splitter {
             unfed: None,
         });
         self.next_at = network.now() + network.prng.below(4 * SECOND);
-        Some(Order::Found(self.child))
+        Some(Order::Found(Box::new(machine.clone())))
     }
 
     fn answered(
         &mut self,
         question: Question,
         reply: Reply,
-        servers: &mut [Server],
+        groups: &[Group],
         network: &mut Network,
     ) -> Result<Option<Order>, String> {
         match (question, &mut self.stage, reply) {
             (Question::Follow, Stage::Follow(_), Reply::Error(ReplyError::SplitRefused(why))) => {
                 // The answer to `Cancel` was lost.
                 network.note(format_args!("the child says: {why}"));
-                return Ok(Some(self.discard_child(servers, network)));
+                return Ok(Some(self.discard_child(groups, network)));
             }
             (Question::Step(SplitStep::Cancel { .. }), Stage::Follow(_), Reply::OK) => {
-                return Ok(Some(self.discard_child(servers, network)));
+                return Ok(Some(self.discard_child(groups, network)));
             }
             (Question::Step(SplitStep::Choose(_)), Stage::Choose, Reply::OK) => self.stage = Stage::Prepare,
             (Question::Step(SplitStep::Prepare { .. }), Stage::Prepare, Reply::Error(_))
@@ -302,9 +299,9 @@ impl Splitter {
             }
             (Question::Log, Stage::Follow(feed), Reply::Data(Data::Array(piece))) => {
                 feed.leader = (feed.leader + usize::from(feed.unfed == Some(feed.leader))) % GROUP_SIZE;
-                let (place, entries) =
-                    (first_place(self.child) + feed.leader, entries_in(feed.parent, &piece)?);
-                self.send(place, Question::Follow, Operation::Follow(Box::new(entries)), network);
+                let (server, entries) =
+                    (Process::Server(self.child, feed.leader), entries_in(feed.parent, &piece)?);
+                self.send(server, Question::Follow, Operation::Follow(Box::new(entries)), network);
             }
             (Question::Follow, Stage::Follow(feed), Reply::NIL) => self.stage = Stage::Release(feed.attempt),
             (Question::Follow, Stage::Follow(feed), Reply::Data(Data::Array(numbers))) => {
@@ -315,7 +312,7 @@ impl Splitter {
                 feed.proposed = Position::new(Term(term.cast_unsigned()), Index(index.cast_unsigned()));
                 feed.followed = Index(followed.cast_unsigned());
                 let feed = *feed;
-                return Ok(self.decide(feed, servers, network));
+                return Ok(self.decide(feed, groups, network));
             }
             (question, stage, reply) => return Err(format!("at {stage:?}, {question:?} gets {reply:?}")),
         }
@@ -324,18 +321,18 @@ impl Splitter {
 
     /// Whether a server of the parent reports that this attempt is cancelled, as a supervisor would see it.
     /// The child may never learn that, because the parent no longer keeps its log.
-    fn is_cancelled(&self, attempt: Index, servers: &[Server]) -> bool {
+    fn is_cancelled(&self, attempt: Index, groups: &[Group]) -> bool {
         let split = Split { attempt: attempt.0, child: self.child, ..Split::default() };
-        let machines = servers[first_place(self.parent())..][..GROUP_SIZE].iter().filter_map(Server::machine);
+        let machines = groups[usize::from(self.parent() - 1)].machines();
         machines
             .map(Machine::split_state)
             .any(|it| it.split.is_none() && split.fate(None, Some(&it), &Map::default()) == Fate::Cancelled)
     }
 
     /// Chooses what follows a piece of the log.
-    fn decide(&mut self, feed: Feed, servers: &mut [Server], network: &mut Network) -> Option<Order> {
+    fn decide(&mut self, feed: Feed, groups: &[Group], network: &mut Network) -> Option<Order> {
         let Feed { attempt, followed, leader, is_committed, .. } = feed;
-        let machine = servers[first_place(self.child) + leader].machine()?;
+        let machine = groups.last()?.machine(leader)?;
         let (cluster, split) = (machine.cluster(), Split { child: self.child, ..Split::default() });
         if is_committed && split.may_release(&machine.split_state()) {
             self.stage = Stage::Release(attempt);
@@ -346,7 +343,7 @@ impl Splitter {
             .iter()
             .any(|(_, step)| matches!(step, SplitStep::Commit { cluster: named, .. } if *named == cluster));
         match network.prng.below(24) {
-            0 if self.is_cancelled(attempt, servers) => return Some(self.discard_child(servers, network)),
+            0 if self.is_cancelled(attempt, groups) => return Some(self.discard_child(groups, network)),
             0 => self.send_step((self.parent(), SplitStep::Cancel { attempt }), network),
             1 if !self.settings.is_calm || !may_be_committed => {
                 self.next_at = network.now() + network.prng.below(8 * SECOND);
@@ -359,7 +356,7 @@ impl Splitter {
             }
             6 if !may_be_committed => {
                 let read = Operation::Read(Command::of(&[b"dbsize"]).expect("a valid command"));
-                self.send(first_place(self.child) + leader, Question::Read, read, network);
+                self.send(Process::Server(self.child, leader), Question::Read, read, network);
             }
             _ if is_committed => {}
             _ => self.next_at = network.now() + 50 * MS,
@@ -367,24 +364,22 @@ impl Splitter {
         None
     }
 
-    fn discard_child(&mut self, servers: &mut [Server], network: &mut Network) -> Order {
-        let first = &servers[first_place(self.child)..][..GROUP_SIZE];
-        if let (Stage::Follow(feed), Some(machine)) = (self.stage, first.iter().find_map(Server::machine)) {
+    fn discard_child(&mut self, groups: &[Group], network: &mut Network) -> Order {
+        if let (Stage::Follow(feed), Some(machine)) =
+            (self.stage, groups.last().and_then(|child| child.machines().next()))
+        {
             // A `Commit` of this attempt may still be on its way.
             let (attempt, cluster, followed) = (feed.attempt, machine.cluster(), feed.followed);
             self.sent.push((self.parent(), SplitStep::Commit { attempt, cluster, followed }));
         }
-        for server in &mut servers[first_place(self.child)..][..GROUP_SIZE] {
-            server.replace_directory(Incarnation(network.prng.draw()), None);
-        }
         (self.stage, self.next_at) = (Stage::Prepare, network.now() + PATIENCE);
-        Order::Discard(self.child)
+        Order::Discard
     }
 
     /// Checks the state of a server after each of its steps.
     pub(super) fn watch(
         &mut self,
-        place: usize,
+        server: Process,
         machine: &Machine,
         record: &mut Record,
         now: Micros,
@@ -392,7 +387,7 @@ impl Splitter {
         self.states.watch(machine);
         let (digest, sharding) = (|| machine.inherited_digest(), machine.keyspace().placement().sharding());
         if machine.is_splitting() && sharding.at_founding() != self.settings.sharding().at_founding() {
-            return Err(format!("server {place} splits with another choice for database 0"));
+            return Err(format!("{server:?} splits with another choice for database 0"));
         }
         if let Some(following) = machine.following() {
             let of_parent = self.digests.get(&(following.parent, following.position.index));
@@ -405,15 +400,15 @@ impl Splitter {
             self.digests.insert((machine.cluster(), machine.applied()), digest());
         }
         let (time_ms, groups) = (machine.now_ms(), machine.keyspace().placement().groups());
-        let Some((before_ms, groups_before)) = self.watched.insert(place, (time_ms, groups)) else {
+        let Some((before_ms, groups_before)) = self.watched.insert(server, (time_ms, groups)) else {
             return Ok(());
         };
         if groups > groups_before {
             record.note_split(now);
         }
-        let error_ms = time_ms.abs_diff(EPOCH_MS + now / MS);
+        let error_ms = time_ms.abs_diff(EPOCH_MS as u64 + now / MS);
         if self.settings.is_calm && time_ms != before_ms && error_ms > TIME_ERROR_MS_MAX {
-            return Err(format!("the replicated time of server {place} is wrong by {error_ms} ms"));
+            return Err(format!("the replicated time of {server:?} is wrong by {error_ms} ms"));
         }
         Ok(())
     }

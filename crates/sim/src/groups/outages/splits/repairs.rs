@@ -2,13 +2,17 @@
 //! repair may lose keys that the server has, and each must give a state that can serve.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_keyspace::Placement;
 use quorate_replica::Machine;
+use quorate_replica::cluster::force_recover::{self, Found, is_of_parent};
 use quorate_replica::machine::splits::Attempt;
-use quorate_storage::ClusterId;
+use quorate_replica::transfer::snapshot_worker;
+use quorate_storage::{ClusterId, Disk};
 
-use crate::groups::outages::disk::{Disk, Snapshot};
+use crate::world::host::Host;
+use crate::world::outside::backup_of;
 
 #[derive(PartialEq, Eq)]
 struct Stage {
@@ -24,7 +28,7 @@ struct Stage {
 pub(crate) struct SplitRepairs(Vec<Stage>);
 
 impl SplitRepairs {
-    pub(in crate::groups::outages) fn watch(&mut self, machine: &Machine, disk: &Disk) -> Result<(), String> {
+    pub(in crate::groups::outages) fn watch(&mut self, machine: &Machine, host: &Host) -> Result<(), String> {
         let stage = Stage {
             cluster: machine.cluster(),
             placement: machine.keyspace().placement(),
@@ -32,7 +36,7 @@ impl SplitRepairs {
             follows: machine.following().is_some(),
             is_splitting: machine.is_splitting(),
         };
-        if machine.limits().is_none() || self.0.iter().rev().any(|known| *known == stage) {
+        if host.is_rotten || machine.limits().is_none() || self.0.iter().rev().any(|known| *known == stage) {
             return Ok(());
         }
         self.0.push(stage);
@@ -43,18 +47,27 @@ impl SplitRepairs {
                 machine.split_state()
             ));
         }
-        match &disk.survivors(machine.cluster())?[..] {
-            [one, other] if one.digest() != other.digest() => {
-                Err("the recovery of a child depends on whether it has written a snapshot".to_owned())
-            }
-            [survivor, ..] => check_recovery(survivor),
-            [] => Ok(()),
+        let disk: Arc<dyn Disk> = Arc::new(host.disk.durable_image());
+        // A directory whose first entries are not synced has nothing to recover.
+        let Ok(Found::Survivor(survivor)) = force_recover::open(&disk, 0, &mut |_, _| {}) else {
+            return Ok(());
+        };
+        // Until its log has an entry of the parent, a child cannot be told from a restored copy of the parent.
+        let is_told = machine.following().is_none()
+            || survivor.directory().entries().flatten().any(|it| is_of_parent(&it));
+        let survivor = survivor.machine();
+        if is_told
+            && survivor.applied_position() == machine.applied_position()
+            && survivor.digest() != machine.digest()
+        {
+            return Err(format!("a recovery at {:?} differs from the running server", machine.split_state()));
         }
+        check_recovery(survivor)
     }
 }
 
 fn through_snapshot(machine: &Machine) -> Result<Machine, String> {
-    Snapshot::of(machine.snapshot()).load().map(|machine| *machine)
+    snapshot_worker::load(&backup_of(machine)).map(|machine| *machine).map_err(|error| error.to_string())
 }
 
 /// A child that follows is only written to a backup. Every other server is recovered, and its own group and

@@ -1,19 +1,15 @@
 //! Turns the words of a command into a request, as a server does. The server's real command table cannot be
-//! used without sockets, so this file models the commands that the applications, relays and routers of this
-//! simulation use.
+//! used without sockets, so this file models the commands that the applications, relays and routers of the
+//! simulations use.
 
 use bytes::Bytes;
 use quorate_frontend::{Client, ClientRequest, Clients, ConnectionId, Exec, Kind, Numbering, Once, Then};
-use quorate_keyspace::levels::LEVEL_MAX;
 use quorate_keyspace::{Call, Command, commands};
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
+use quorate_resp::Protocol;
 
 use crate::groups::text;
-
-/// In this simulation, the TTL of a session is divided by this factor, and proxies extend sessions more often
-/// by the same factor. So an outage that is longer than the TTL needs few ticks.
-pub(super) const SESSION_FACTOR: u64 = 20;
 
 pub(super) enum Handling {
     /// The server knows the answer.
@@ -21,7 +17,7 @@ pub(super) enum Handling {
     ClientRequest(ClientRequest),
 }
 
-/// Decides how the server handles this command.
+/// Decides how the server handles this command. The TTL of a session is divided by `session_factor`.
 ///
 /// # Errors
 /// The error that the client gets.
@@ -29,10 +25,11 @@ pub(super) fn handling_of(
     words: &[Bytes],
     clients: &Clients,
     from: ConnectionId,
-    level: u16,
+    session_factor: u64,
 ) -> Result<Handling, String> {
     let client = clients.get(from).expect("it has sent this command");
-    let (name, is_subscriber) = (text(&words[0]).to_ascii_lowercase(), clients.channels().count(from) > 0);
+    let name = text(&words[0]).to_ascii_lowercase();
+    let is_subscriber = clients.channels().count(from) > 0 && client.protocol == Protocol::Resp2;
     let order = match name.as_str() {
         "ping" => return Ok(Handling::Answer(pong(words.get(1), is_subscriber))),
         "subscribe" => ClientRequest::Subscribe(Kind::Channel),
@@ -45,10 +42,8 @@ pub(super) fn handling_of(
         "discard" => ClientRequest::Discard,
         "unwatch" => ClientRequest::Unwatch,
         "select" => ClientRequest::Select,
-        "session" if level < LEVEL_MAX => {
-            return Err("TRYAGAIN this server does not know the data yet".to_owned());
-        }
-        "session" => session_order(words, client)?,
+        "client" => ClientRequest::Track,
+        "session" => session_order(words, client, session_factor)?,
         "once" => once_order(words, client)?,
         _ => {
             ClientRequest::Data(commands::find(words).ok_or_else(|| format!("ERR unknown command '{name}'"))?)
@@ -79,10 +74,10 @@ fn ask(operation: Operation, then: Then) -> ClientRequest {
     ClientRequest::Ask(Box::new((operation, then)))
 }
 
-fn session_order(words: &[Bytes], client: &Client) -> Result<ClientRequest, String> {
+fn session_order(words: &[Bytes], client: &Client, session_factor: u64) -> Result<ClientRequest, String> {
     Ok(match &words[1].to_ascii_lowercase()[..] {
         b"open" => {
-            let ttl_ms = Some(number(&words[3]) / SESSION_FACTOR);
+            let ttl_ms = Some(number(&words[3]) / session_factor);
             ask(Operation::Write(LoggedWrite::OpenSession { ttl_ms }), Then::OpenSession)
         }
         b"close" => {

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-use quorate_client::relay::RawReply;
+use quorate_client::relay::{RawReply, Relay};
 use quorate_keyspace::commands::is_word;
 use quorate_resp::parse_integer;
 
-use super::GroupConnection;
+use super::Line;
 use crate::Group;
 
 struct Target {
@@ -64,10 +64,10 @@ impl Drop for KnownId {
     }
 }
 
-impl GroupConnection {
+impl Line {
     /// Looks at a reply that the relay has not received yet, if it answers `CLIENT` or `HELLO`.
-    pub(super) fn note_ids(&mut self, RawReply(reply): &RawReply, waker: &Waker) {
-        let mut words = self.relay.awaited_command_without_data().into_iter().flatten().peekable();
+    pub(super) fn note_ids(&mut self, relay: &Relay, RawReply(reply): &RawReply) {
+        let mut words = relay.awaited_command_without_data().into_iter().flatten().peekable();
         if !words.peek().is_some_and(|name| is_word(name, "client") || is_word(name, "hello")) {
             return;
         }
@@ -89,7 +89,7 @@ impl GroupConnection {
         // In RESP3, the text of `CLIENT INFO` begins with its format.
         let id = number_after(mark, reply).or_else(|| number_after(b"\r\ntxt:id=", reply));
         if let Some(id) = id.filter(|_| !matches!(reply.first(), Some(b'-' | b'>'))) {
-            self.known_id = Some(Box::new(KnownId::new(self.group.clone(), id, waker)));
+            self.known_id = Some(Box::new(KnownId::new(self.group.clone(), id, &self.waker)));
         }
     }
 

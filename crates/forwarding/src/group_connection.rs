@@ -1,0 +1,416 @@
+//! A *group connection* passes the commands of one client to one group. It drives the client's [`Relay`] for
+//! that group: it connects to a server, fails over to another, and ends the wait when `--wait` is over.
+//!
+//! Empty buffers are freed at once. With 16 groups, 10,000 clients would otherwise keep 160,000 of each. It
+//! is also faster, because the allocator hands out the memory that was freed last, which is still in the
+//! processor's cache.
+
+mod loss;
+
+use std::collections::VecDeque;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use quorate_client::failover::{End, Uplink};
+use quorate_client::relay::{Answer, Leave, Output, RawReply, Relay, UNSENT};
+use quorate_client::time_limit::milliseconds;
+use quorate_client::upstream::IDLE_AFTER;
+use quorate_multiplex::Ending;
+use quorate_routing::groups_in_refusal;
+
+use crate::{Connected, Process};
+
+/// The memory that a command needs in addition to its bytes.
+const COMMAND_OVERHEAD_BYTES: usize = 256;
+/// The most bytes of commands that the relay gets in one poll. Other clients run in between.
+const PIPELINE_BYTES_MAX: usize = 1 << 20;
+
+/// A command in the form that a server reads, or the error that the client gets instead of an answer.
+pub(crate) type Command = Result<Bytes, Bytes>;
+
+/// The state of one client for one group. `L` is the [`Process::Line`].
+#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub struct GroupConnection<L> {
+    /// The sockets and timers.
+    pub line: L,
+    /// The relay, whose session the process takes over at the end.
+    pub relay: Relay,
+    uplink: Uplink,
+    wait_ms: u64,
+    out: Output<RawReply>,
+    /// The commands that the relay has not received yet.
+    inbox: VecDeque<Command>,
+    pub(crate) inbox_bytes: usize,
+    /// The bytes of the commands that the relay has received since it was last idle.
+    pub(crate) pending_bytes: usize,
+    /// How and when the connection has ended, while the process finds out why. Nothing else happens meanwhile.
+    inquiry: Option<(Ending, u64)>,
+    is_connecting: bool,
+    /// When the client sent its last commands.
+    used_at_ms: u64,
+    /// The health checks may have chosen another server.
+    pub(crate) has_new_choice: bool,
+    /// The client sends nothing after the commands in `inbox`.
+    pub(crate) has_client_left: bool,
+    /// The client has left, and its last commands have had their chance to reach a server. They are not
+    /// retried.
+    is_ending: bool,
+    /// The client has asked for `CLIENT TRACKING`. The relay does not notice that command while it only
+    /// forwards commands.
+    may_cache: bool,
+    /// Why the last attempt has failed. Empty before the first failure.
+    reason: String,
+    /// The client must reconnect, because it may have missed invalidations.
+    has_missed: bool,
+}
+
+/// What the client allows a group connection in one poll.
+#[derive(Clone, Copy)]
+pub(crate) struct Room {
+    /// The relay gets no further commands while this many bytes of commands have no answer.
+    pub(crate) command_bytes: usize,
+    /// If false, the client has too many replies that it cannot get rid of yet.
+    pub(crate) takes_replies: bool,
+}
+
+impl<L> GroupConnection<L> {
+    /// Retries commands for `wait_ms` if no server answers. The seed varies the pauses between attempts.
+    pub fn new(line: L, relay: Relay, wait_ms: u64, now_ms: u64, seed: u64) -> Self {
+        Self {
+            line,
+            relay,
+            uplink: Uplink::new(wait_ms, seed),
+            wait_ms,
+            out: Output::default(),
+            inbox: VecDeque::new(),
+            inbox_bytes: 0,
+            pending_bytes: 0,
+            inquiry: None,
+            is_connecting: false,
+            used_at_ms: now_ms,
+            has_new_choice: true,
+            has_client_left: false,
+            is_ending: false,
+            may_cache: false,
+            reason: String::new(),
+            has_missed: false,
+        }
+    }
+
+    fn is_linked(&self) -> bool {
+        self.uplink.server().is_some()
+    }
+
+    /// Whether another client could use the connection to the server.
+    pub fn is_clean(&self) -> bool {
+        self.relay.is_clean() && self.out.server.is_empty()
+    }
+
+    /// Queues a command. [`Self::poll`] must follow.
+    pub(crate) fn push(&mut self, command: Command) {
+        self.inbox_bytes += bytes_of(&command);
+        self.inbox.push_back(command);
+    }
+
+    /// Whether every command has its answer.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.inbox.is_empty() && self.is_relay_done()
+    }
+
+    /// The relay awaits no replies for a client with its own session, but its last commands must still be
+    /// sent.
+    fn is_relay_done(&self) -> bool {
+        self.relay.is_idle() && (self.out.server.is_empty() || !self.is_linked())
+    }
+
+    /// Whether the group connection has ended. That also ends the connection of the client.
+    pub(crate) fn is_over(&self, process: &impl Process<Line = L>) -> bool {
+        let is_done = self.is_ending && (self.is_relay_done() || !self.is_linked());
+        self.relay.is_over() || self.has_missed || is_done || process.is_killed(&self.line)
+    }
+
+    /// The memory of the commands and replies in this group connection.
+    pub(crate) fn memory_bytes(&self, room: Room, process: &impl Process<Line = L>) -> usize {
+        let replies = process.memory_bytes(&self.line, !room.takes_replies);
+        self.inbox_bytes + self.pending_bytes + self.out.server.len() + replies
+    }
+
+    /// Continues after the client has gone, until the group connection can be released. With `finishes`, its
+    /// last commands run. Without the reply to `SESSION OPEN`, no one would know which session to close.
+    pub fn poll_end(&mut self, finishes: bool, process: &mut impl Process<Line = L>) -> Poll<()> {
+        let room = Room { command_bytes: usize::MAX, takes_replies: true };
+        while finishes && self.poll(room, &mut Vec::new(), process) {}
+        if finishes && !self.is_idle() && !self.is_over(process) {
+            return Poll::Pending;
+        }
+        let is_opening =
+            |own: &Self| own.relay.is_opening_session() && own.inquiry.is_none() && own.is_linked();
+        while is_opening(self) && process.write(&mut self.line, &mut self.out.server).is_ok() {
+            if !self.read(room, process) && is_opening(self) {
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Reads, connects and writes, and appends the answers for the client to `answers`. Returns whether the
+    /// caller must poll again without being woken.
+    pub(crate) fn poll(
+        &mut self,
+        room: Room,
+        answers: &mut Vec<Bytes>,
+        process: &mut impl Process<Line = L>,
+    ) -> bool {
+        if self.poll_inquiry(process).is_pending() {
+            return false;
+        }
+        let mut has_more = self.read(room, process);
+        if self.inquiry.is_none() {
+            if std::mem::take(&mut self.has_new_choice) {
+                self.follow_choice(process);
+            }
+            self.answer(answers, process);
+            has_more |= self.take_commands(room, process);
+            has_more |= self.check_time(process);
+            if self.is_linked() && !self.relay.is_connected() {
+                process.disconnect(&mut self.line);
+                self.uplink.closed();
+            }
+            has_more |= self.connect(process);
+            process.exchange_sessions(&mut self.line, &mut self.relay, &mut self.out);
+            self.write(has_more, process);
+        }
+        self.answer(answers, process);
+        if self.inbox.is_empty() {
+            self.inbox = VecDeque::new();
+        }
+        if self.out.server.is_empty() {
+            self.out.server = BytesMut::new();
+        }
+        has_more || self.inquiry.is_some()
+    }
+
+    // ---- the client's side ----
+
+    /// Passes commands from the inbox to the relay. Returns whether it could pass more.
+    fn take_commands(&mut self, room: Room, process: &mut impl Process<Line = L>) -> bool {
+        // While the relay waits for a connection, later commands stay here. If the time limit ends, they have
+        // not waited for a server yet.
+        let may_take = !self.relay.needs_connection() || self.relay.is_idle();
+        if self.inbox.is_empty()
+            || !may_take
+            || self.pending_bytes >= room.command_bytes
+            || self.is_over(process)
+        {
+            return false;
+        }
+        let now_ms = process.now_ms();
+        self.relay.set_time(process.session_time_ms(now_ms));
+        if now_ms - std::mem::replace(&mut self.used_at_ms, now_ms) > milliseconds(IDLE_AFTER) {
+            self.relay.was_idle();
+        }
+        let Self { inbox, relay, out, may_cache, .. } = self;
+        let mut bytes = 0;
+        if let Some(Err(refusal)) = inbox.pop_front_if(|command| command.is_err()) {
+            bytes = bytes_of(&Err(refusal.clone()));
+            relay.refuse(refusal, out);
+        } else {
+            let pipeline = std::iter::from_fn(|| {
+                let command = inbox.pop_front_if(|command| command.is_ok() && bytes < PIPELINE_BYTES_MAX)?;
+                bytes += bytes_of(&command);
+                command.ok().inspect(|command| *may_cache |= begins_tracking(command))
+            });
+            relay.pipeline(pipeline, out);
+        }
+        (self.inbox_bytes, self.pending_bytes) = (self.inbox_bytes - bytes, self.pending_bytes + bytes);
+        !self.inbox.is_empty()
+    }
+
+    /// Encodes the relay's answers for the client.
+    fn answer(&mut self, answers: &mut Vec<Bytes>, process: &mut impl Process<Line = L>) {
+        for answer in std::mem::take(&mut self.out.client) {
+            let mut no_answer = |text| {
+                process.count_unanswered();
+                no_answer(text, self.wait_ms, &self.reason)
+            };
+            answers.push(match answer {
+                Answer::Reply(RawReply(bytes)) => {
+                    self.uplink.restart();
+                    bytes
+                }
+                Answer::Status(text) => format!("+{text}\r\n").into(),
+                Answer::Refused(text) => [&b"-"[..], &text, b"\r\n"].concat().into(),
+                Answer::Forget if self.relay.knows_messages() => {
+                    Bytes::from_static(b">2\r\n$10\r\ninvalidate\r\n_\r\n")
+                }
+                // The invalidation would have to go to another connection of the client, which is unknown
+                // here.
+                Answer::Forget => {
+                    self.has_missed = true;
+                    continue;
+                }
+                // Redis libraries retry a command after some errors, but not after the two errors below.
+                Answer::Unknown => no_answer("INDOUBT the command may have run, or may still run"),
+                Answer::Unsent => no_answer(UNSENT),
+            });
+        }
+        if self.pending_bytes > 0 && self.relay.is_idle() {
+            self.pending_bytes = 0;
+        }
+    }
+
+    // ---- time limit ----
+
+    /// Fails the waiting commands if their time limit has passed. Returns whether that has happened.
+    fn check_time(&mut self, process: &mut impl Process<Line = L>) -> bool {
+        // A subscriber always counts as waiting. So does a client with its own session, because the relay
+        // does not count its answers.
+        if self.relay.is_idle() && !self.relay.is_waiting() {
+            self.uplink.rest();
+        } else if self.uplink.is_down() {
+            // Commands for other groups wait behind this command. So the time limit counts from the failure
+            // of the group. Otherwise each command of a series would wait for the full time.
+            self.uplink.is_down_since(process.down_since_ms(&self.line).unwrap_or_else(|| process.now_ms()));
+        }
+        let deadline_ms = self.uplink.deadline_ms();
+        if deadline_ms.is_none_or(|deadline_ms| process.now_ms() < deadline_ms) {
+            return process.wake_at(&mut self.line, deadline_ms);
+        }
+        if self.uplink.is_down() {
+            self.reason = process.trouble(&self.line);
+        }
+        if self.is_linked() {
+            self.end_link(End::Left, process);
+        }
+        self.end_attempt(process);
+        self.relay.give_up(&mut self.out);
+        self.uplink.restart();
+        true
+    }
+
+    // ---- the server's side ----
+
+    /// Gives the relay what has arrived. Returns whether more may have arrived.
+    fn read(&mut self, room: Room, process: &mut impl Process<Line = L>) -> bool {
+        // While a virtual connection is not read, the server holds back its later commands. On a TCP
+        // connection, the server would only keep the replies instead of the proxy. Messages cannot be held
+        // back.
+        let is_held = !room.takes_replies
+            && process.is_virtual(&self.line)
+            && !self.relay.is_idle()
+            && !self.relay.is_subscribed();
+        if is_held || !self.is_linked() {
+            return false;
+        }
+        let read = process.read(&mut self.line);
+        read.and_then(|has_more| self.pass_replies(process).map(|()| has_more)).unwrap_or_else(|ending| {
+            self.lose(ending, process);
+            false
+        })
+    }
+
+    fn pass_replies(&mut self, process: &mut impl Process<Line = L>) -> Result<(), Ending> {
+        while let Some(reply) = process.next_reply(&mut self.line)? {
+            // Only a blocking command needs the time of its reply, and most replies belong to other commands.
+            if !self.relay.awaits_access() {
+                self.relay.set_time(process.session_time_ms(process.now_ms()));
+            }
+            let received = process.inspect(&mut self.line, &self.relay, &reply).and_then(|()| {
+                // If the proxy does not know the split yet, the refusal counts as a temporary error.
+                if groups_in_refusal(&reply.0).is_some_and(|it| process.is_known_split(&self.line, it)) {
+                    self.relay.refused_after_split(reply, &mut self.out)
+                } else {
+                    self.relay.received(reply, &mut self.out)
+                }
+            });
+            if let Err(Leave(reason)) = received {
+                self.reason = String::from_utf8_lossy(&reason).into_owned();
+                self.end_link(End::Refused, process);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends what the relay wants to send. With `has_more`, a failure waits for the next poll, so that the
+    /// replies before it are read first.
+    fn write(&mut self, has_more: bool, process: &mut impl Process<Line = L>) {
+        let is_last = self.has_client_left && self.inbox.is_empty();
+        self.is_ending |= is_last && (self.is_linked() || self.relay.is_idle());
+        let must_tell = self.has_client_left && !(is_last && self.is_relay_done());
+        if !self.is_linked() {
+            return;
+        }
+        if must_tell {
+            process.say_farewell(&mut self.line, false);
+        }
+        match process.write(&mut self.line, &mut self.out.server) {
+            Ok(()) if must_tell => {
+                // On a virtual connection, the server has already heard that the client has left.
+                let is_virtual = process.is_virtual(&self.line);
+                let is_done = if is_virtual { self.relay.has_sent_all() } else { self.relay.may_hang_up() };
+                process.say_farewell(&mut self.line, is_last && is_done && self.out.server.is_empty());
+            }
+            Err(ending) if !has_more => self.lose(ending, process),
+            Ok(()) | Err(_) => {}
+        }
+    }
+
+    fn end_attempt(&mut self, process: &mut impl Process<Line = L>) {
+        if std::mem::take(&mut self.is_connecting) {
+            process.disconnect(&mut self.line);
+        }
+    }
+
+    /// Begins or continues an attempt, if the relay needs a connection. Returns whether the attempt has
+    /// ended.
+    fn connect(&mut self, process: &mut impl Process<Line = L>) -> bool {
+        if !self.relay.needs_connection() || self.is_over(process) {
+            self.end_attempt(process);
+            return false;
+        }
+        let outcome = process.connect(&mut self.line, &self.relay, &mut self.uplink);
+        self.is_connecting = outcome.is_pending();
+        match outcome {
+            Poll::Pending => return false,
+            Poll::Ready(Ok(Connected { server, first })) => {
+                let now_ms = process.now_ms();
+                self.uplink.connected(server, now_ms);
+                self.relay.set_time(process.session_time_ms(now_ms));
+                self.out.server.clear();
+                self.relay.connected(&first, &mut self.out);
+                // The choice may have changed during the attempt.
+                self.has_new_choice = true;
+            }
+            Poll::Ready(Err(reason)) => {
+                self.reason = reason;
+                self.uplink.ended(End::Left, false, process.now_ms());
+                process.count_failure();
+            }
+        }
+        true
+    }
+}
+
+fn bytes_of(command: &Command) -> usize {
+    let (Ok(bytes) | Err(bytes)) = command;
+    bytes.len() + COMMAND_OVERHEAD_BYTES
+}
+
+/// Whether an encoded command is `CLIENT TRACKING ON`.
+fn begins_tracking(command: &[u8]) -> bool {
+    const WORDS: &[u8] = b"$6\r\nclient\r\n$8\r\ntracking\r\n$2\r\non\r\n";
+    let words =
+        command.iter().position(|byte| *byte == b'$').and_then(|at| command.get(at..at + WORDS.len()));
+    words.is_some_and(|words| words.eq_ignore_ascii_case(WORDS))
+}
+
+/// The error for a command that no server has answered.
+fn no_answer(text: &str, wait_ms: u64, reason: &str) -> Bytes {
+    // A line break would end the error reply early.
+    let reason =
+        if reason.is_empty() { "no server has answered yet" } else { reason }.replace(['\r', '\n'], " ");
+    let wait = Duration::from_millis(wait_ms);
+    format!("-{text}: no server has answered within {wait:?}. The last attempt ended with: {reason}\r\n")
+        .into()
+}
