@@ -275,7 +275,6 @@ impl Chooser {
         match self.choice.is_well() {
             // Clients are waiting, and a server may have recovered during a long round.
             false => began_ms + ROUND_EVERY_MS,
-            true if self.patience.is_unconfirmed() => ended_ms,
             true if is_used => ended_ms + ROUND_EVERY_MS,
             true => ended_ms + UNUSED_ROUND_EVERY_MS,
         }
@@ -296,7 +295,7 @@ impl Chooser {
     /// Begins a round, in place of the round in progress.
     pub fn begin(&mut self, now_ms: u64) {
         if let Some(took_ms) = self.patient_ms {
-            self.patience.fastest_took(took_ms);
+            self.patience.took_after_outage(took_ms);
             self.end_patient_checks();
         }
         self.checks.retain(|check| check.is_patient);
@@ -457,9 +456,9 @@ impl Chooser {
         {
             failures.insert(0, (*usual, "it has not answered first".to_owned()));
         }
-        self.patience.fastest_took(took_ms);
-        if self.down_since_ms.is_some() {
-            self.patience.doubt();
+        match self.down_since_ms {
+            Some(_) => self.patience.took_after_outage(took_ms),
+            None => self.patience.fastest_took(took_ms),
         }
         self.end_patient_checks();
         self.decide(choice, now_ms);
@@ -473,7 +472,7 @@ impl Chooser {
         let condition = if is_only_slow { Condition::Well } else { round.condition };
         let (server, is_any_late) = (round.usual, !round.late.is_empty());
         // Long checks would be late to notice the end of an outage.
-        self.patience = Patience::default();
+        self.patience.shrink();
         if is_any_late && self.checks.is_empty() {
             for server in self.servers.clone() {
                 self.start(server, Question::Read, now_ms, CHECK_MS_MAX).is_patient = true;

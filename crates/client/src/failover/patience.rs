@@ -22,12 +22,13 @@ pub struct Patience {
     ceiling_ms: u64,
     /// How long the latest passed checks have taken.
     recent_ms: [u64; RECENT_CHECKS],
-    is_unconfirmed: bool,
+    /// How long the latest check has taken, if it was the first to pass after an outage.
+    unconfirmed_ms: Option<u64>,
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { ceiling_ms: USUAL_MS, recent_ms: [0; RECENT_CHECKS], is_unconfirmed: false }
+        Self { ceiling_ms: USUAL_MS, recent_ms: [0; RECENT_CHECKS], unconfirmed_ms: None }
     }
 }
 
@@ -64,21 +65,22 @@ impl Patience {
         self.for_one_ms() / 8
     }
 
-    /// Makes the longer times depend on the next check. The first check that passes after an outage has waited
-    /// for the end of that outage, so it does not prove that the servers are slow.
-    pub(super) fn doubt(&mut self) {
-        self.is_unconfirmed = self.for_one_ms() > USUAL_MS;
+    /// Returns to the usual times, because no server has passed.
+    pub(super) fn shrink(&mut self) {
+        *self = Self { unconfirmed_ms: self.unconfirmed_ms, ..Self::default() };
     }
 
-    pub(super) fn is_unconfirmed(&self) -> bool {
-        self.is_unconfirmed
+    /// Records a check that has passed after no server had. It may only have waited for the end of an outage,
+    /// so the times grow only if the next check is slow too.
+    pub(super) fn took_after_outage(&mut self, time_ms: u64) {
+        let confirmed_ms = self.unconfirmed_ms.map_or(0, |earlier_ms| earlier_ms.min(time_ms));
+        self.fastest_took(confirmed_ms);
+        self.unconfirmed_ms = Some(time_ms);
     }
 
     /// Records that the server in use has passed a check in this time.
     pub(super) fn one_took(&mut self, time_ms: u64) {
-        if std::mem::take(&mut self.is_unconfirmed) && RESERVE * time_ms <= USUAL_MS {
-            *self = Self::default();
-        }
+        self.unconfirmed_ms = None;
         self.recent_ms.rotate_left(1);
         self.recent_ms[RECENT_CHECKS - 1] = time_ms;
         if self.for_one_ms() == USUAL_MS {

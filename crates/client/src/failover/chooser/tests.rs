@@ -77,16 +77,16 @@ fn during_an_outage_a_silent_server_does_not_delay_the_check_of_another() {
 }
 
 #[test]
-fn slow_servers_get_more_time_after_a_patient_check() {
+fn slow_servers_get_more_time_after_two_patient_checks() {
     let slow = |_, question| (question != Question::Verdict).then_some((1_500, Finding::Passed));
     let (mut chooser, mut now_ms) = (proxy(), 500);
     let mut conditions = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..7 {
         let (choice, took_ms) = round(&mut chooser, now_ms, slow);
         conditions.push(choice.is_well());
         now_ms += took_ms;
     }
-    assert_eq!(conditions, [false, false, false, true]);
+    assert_eq!(conditions, [false, false, false, false, false, true, true]);
 }
 
 #[test]
@@ -94,8 +94,6 @@ fn the_end_of_an_outage_does_not_delay_the_notice_of_the_next_one() {
     let mut chooser = proxy();
     round(&mut chooser, 500, |_, _| None);
     assert_eq!(round(&mut chooser, 1_900, |_, _| Some((900, Finding::Passed))), (well(0), 900));
-    assert_eq!(chooser.next_round_at_ms(true), 2_800);
-    round(&mut chooser, 2_800, |_, _| Some((1, Finding::Passed)));
     assert_eq!(round(&mut chooser, 3_300, |_, _| None).1, 1_400);
 }
 
