@@ -79,11 +79,13 @@
 //! | `timeouts.rs` | keeps the deadline of a blocking command across retries |
 //! | `doubts.rs` | answers `INDOUBT` if no retry can show whether a command has run |
 //! | `crashes.rs` | stops a command that crashes servers, and finds out whether it has run |
+//! | `abandoning.rs` | for a proxy: settles the writes of a client that has given up, and refuses its retries |
 //! | `subscriptions.rs` | tells messages from replies, and disconnects a subscriber that has lost its server |
 //! | `listening.rs` | passes everything on for a monitor, or a client with its own session |
 //! | `waiting.rs` | supports the caller's timers |
 //! | `reply.rs` | inspects replies, decoded or not |
 
+mod abandoning;
 mod acknowledgements;
 mod crashes;
 mod doubts;
@@ -107,6 +109,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
+pub use abandoning::REPEATED;
 use effect::Effect;
 use read_order::ReadOrder;
 pub use released_sessions::ReleasedSession;
@@ -125,7 +128,7 @@ pub const SESSION_TTL_MS: u64 = 600_000;
 /// replies. The server stores at most 64 MiB of replies.
 pub const KEPT_ANSWERS_MAX: u64 = 1_000;
 /// If this many healthy servers close the connection instead of answering a command, the command is the
-/// cause, and the client is disconnected.
+/// cause, and is not sent again.
 const CLOSED_MAX: u32 = 3;
 
 /// The error classes after which the relay retries on another connection.
@@ -281,6 +284,8 @@ pub struct Relay {
     /// queue is empty.
     has_missed_messages: bool,
     reads: ReadOrder,
+    /// The result of the next [`Self::take_writes`].
+    writes: i64,
     /// The client is a router, which checks the answer to each setting (a command such as `SELECT`).
     is_behind_router: bool,
     is_over: bool,
@@ -326,6 +331,7 @@ impl Relay {
             subscriptions: Subscriptions::default(),
             has_missed_messages: false,
             reads: ReadOrder::default(),
+            writes: 0,
             is_behind_router: false,
             is_over: false,
         }
@@ -487,7 +493,11 @@ impl Relay {
             self.watch = Watch::None;
         }
         for command in self.commands.drain(..).filter(|command| !command.is_answered && !command.is_silent) {
-            out.client.push(if command.sends > 0 { Answer::Unknown } else { Answer::Unsent });
+            out.client.push(match command.sends {
+                _ if command.is_repeated() => Answer::Refused(Bytes::from_static(REPEATED.as_bytes())),
+                0 => Answer::Unsent,
+                1.. => Answer::Unknown,
+            });
         }
         // The sequence numbers of these commands must not be used for other commands.
         self.forget_session();

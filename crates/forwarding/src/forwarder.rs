@@ -1,13 +1,16 @@
 //! Passes the commands of one client to its group connections, and their answers back. In a sharded cluster,
 //! a [`Router`] stands in between. Without sharding, all commands go to the only group.
 
+mod retries;
+
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_resp::encode_command;
 use quorate_routing::{Output, Router, ToGroups, Words, groups_in_refusal};
 
-use crate::Process;
 use crate::group_connection::{Command, GroupConnection, Room};
+use crate::{Doubts, Process};
+use retries::Retries;
 
 /// How long a client of a sharded cluster that has closed its side of the connection is kept without an
 /// answer. A healthy group answers within this time.
@@ -24,6 +27,12 @@ pub struct Allowance {
     pub answer_bytes: usize,
     /// The most bytes of replies that wait for a slower group.
     pub held_bytes: usize,
+}
+
+impl Allowance {
+    /// For a client that reads nothing more.
+    pub const UNLIMITED: Self =
+        Self { command_bytes: usize::MAX, answer_bytes: usize::MAX, held_bytes: usize::MAX };
 }
 
 /// What the process knows about the socket of a client.
@@ -61,6 +70,9 @@ pub struct Forwarder<L> {
     due: u32,
     /// The groups whose replies were not read in their last poll.
     held: u32,
+    /// The groups whose connections had unanswered commands after their last poll.
+    busy: u32,
+    retries: Retries,
     /// The only group connection has ended.
     is_over: bool,
     /// For a client that has closed its side: its progress, and the deadline for further progress.
@@ -68,9 +80,9 @@ pub struct Forwarder<L> {
 }
 
 impl<L> Forwarder<L> {
-    /// A client without any group connection.
+    /// A client without any group connection. The user is empty unless its certificate names one.
     #[must_use]
-    pub fn new(router: Option<Router>) -> Self {
+    pub fn new(router: Option<Router>, doubts: &Doubts, certified_user: &[u8]) -> Self {
         Self {
             router,
             out: Output::default(),
@@ -78,6 +90,8 @@ impl<L> Forwarder<L> {
             slot_bytes: (0, 0),
             due: 0,
             held: 0,
+            busy: 0,
+            retries: Retries::new(doubts, certified_user),
             is_over: false,
             patience: None,
         }
@@ -94,10 +108,13 @@ impl<L> Forwarder<L> {
         self.due != 0
     }
 
-    /// When the caller must poll again, at the latest.
+    /// When the caller must call [`Self::tick`] and poll again, at the latest.
     #[must_use]
     pub fn wake_at_ms(&self) -> Option<u64> {
-        self.patience.map(|(_, deadline_ms)| deadline_ms)
+        match (self.patience, self.retries.tick_at_ms) {
+            (Some((_, deadline_ms)), tick_ms) => Some(deadline_ms.min(tick_ms.unwrap_or(u64::MAX))),
+            (None, tick_ms) => tick_ms,
+        }
     }
 
     /// Follows a change of the groups or their health. Returns the groups whose connections that has closed.
@@ -141,28 +158,14 @@ impl<L> Forwarder<L> {
     /// The memory of the commands that have no answer.
     #[must_use]
     pub fn waiting_bytes(&self) -> usize {
-        self.router.as_ref().map_or(0, Router::waiting_bytes) + self.slot_bytes.1
+        self.router.as_ref().map_or(0, Router::waiting_bytes) + self.slot_bytes.1 + self.retries.held_bytes
     }
 
     /// All memory that is used for this client.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.router.as_ref().map_or(0, Router::memory_bytes) + self.slot_bytes.0 + self.out.client.len()
-    }
-
-    /// Takes the commands that have arrived together. `Err` is the error for a command that is too large.
-    pub fn commands(
-        &mut self,
-        commands: impl Iterator<Item = Result<Words, String>>,
-        process: &mut impl Process<Line = L>,
-    ) {
-        for words in commands {
-            match &mut self.router {
-                Some(router) => router.command(words, &mut self.out),
-                None => self.push(0, encoded(words), process),
-            }
-        }
-        self.follow(process);
+        let own = self.retries.held_bytes + self.retries.call.memory_bytes() + self.out.client.len();
+        self.router.as_ref().map_or(0, Router::memory_bytes) + self.slot_bytes.0 + own
     }
 
     /// Performs the router's orders. Returns the groups whose connections it has closed.
@@ -173,7 +176,9 @@ impl<L> Forwarder<L> {
         let (mut closed, mut orders) = (0, std::mem::take(&mut self.out.to_groups));
         for order in orders.drain(..) {
             match order {
-                ToGroups::Send(group, command) => self.push(usize::from(group - 1), Ok(command), process),
+                ToGroups::Send(group, command) => {
+                    self.push(usize::from(group - 1), Command::Send(command), process);
+                }
                 ToGroups::Close(group) => {
                     self.close(usize::from(group - 1), process);
                     closed |= 1 << (group - 1);
@@ -198,6 +203,7 @@ impl<L> Forwarder<L> {
     fn close(&mut self, at: usize, process: &mut impl Process<Line = L>) {
         if let Some(slot) = self.slots[at].take() {
             self.slot_bytes = (self.slot_bytes.0 - slot.bytes.0, self.slot_bytes.1 - slot.bytes.1);
+            self.busy &= !(1 << at);
             process.close(slot.connection, false);
         }
     }
@@ -224,6 +230,8 @@ impl<L> Forwarder<L> {
             let has_more = connection.poll(room, &mut answers, process);
             self.due |= u32::from(has_more) << at;
             self.held |= u32::from(!takes_replies) << at;
+            self.busy = self.busy & !(1 << at) | u32::from(!connection.is_idle()) << at;
+            self.retries.writes += connection.relay.take_writes();
             // A router has its own limit for the commands that wait before it.
             let pending_bytes = if self.router.is_some() { 0 } else { connection.pending_bytes };
             let now = (connection.memory_bytes(room, process), connection.inbox_bytes + pending_bytes);
@@ -260,10 +268,26 @@ impl<L> Forwarder<L> {
     /// Whether the client has all its answers.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        match &self.router {
-            Some(router) => router.is_idle(),
-            None => self.slots[0].as_ref().is_none_or(|slot| slot.connection.is_idle()),
+        self.retries.held() == 0
+            && match &self.router {
+                Some(router) => router.is_idle(),
+                None => self.slots[0].as_ref().is_none_or(|slot| slot.connection.is_idle()),
+            }
+    }
+
+    /// The number of commands without an answer, or a few more.
+    #[inline]
+    fn unanswered(&self) -> usize {
+        if self.is_idle() {
+            return 0;
         }
+        let own = || self.slots[0].as_ref().map_or(0, |slot| slot.connection.unanswered());
+        (self.router.as_ref().map_or_else(own, Router::unanswered) + self.retries.held()).max(1)
+    }
+
+    /// Whether the proxy itself must end the connection.
+    fn is_cut_off(&self) -> bool {
+        self.is_over || self.router.as_ref().is_some_and(Router::is_over)
     }
 
     /// Takes the state of the client's socket after a poll. Returns whether the client must be disconnected.
@@ -271,21 +295,22 @@ impl<L> Forwarder<L> {
         &mut self,
         side: ClientSide,
         allowance: Allowance,
-        process: &impl Process<Line = L>,
+        process: &mut impl Process<Line = L>,
     ) -> bool {
-        if self.is_over
-            || self.router.as_ref().is_some_and(Router::is_over)
-            || side.is_leaving && self.is_idle()
-        {
+        let has_closed = side.is_leaving || side.is_deaf;
+        if has_closed && self.retries.closed_ms.is_none() && self.has_given_up(process) {
+            return true;
+        }
+        if self.is_cut_off() || side.is_leaving && self.is_idle() {
             return true;
         }
         self.due |=
             bits(self.held).filter(|at| self.takes_replies(*at, allowance)).fold(0, |all, at| all | 1 << at);
-        if !side.is_leaving && !side.is_deaf {
+        if !has_closed {
             return false;
         }
         self.tell_of_leaving();
-        let Some(router) = &self.router else { return false };
+        let Some(router) = self.router.as_ref().filter(|_| self.retries.held() == 0) else { return false };
         let (progress, now_ms) = ((router.unanswered(), side.written_bytes), process.now_ms());
         self.patience.take_if(|(before, _)| *before != progress);
         now_ms >= self.patience.get_or_insert((progress, now_ms + CLOSED_WAIT_MS)).1
@@ -294,7 +319,7 @@ impl<L> Forwarder<L> {
     /// Lets the servers know that the client has left, so that no blocking command takes an element for it. A
     /// router may still need the group connections for other commands.
     fn tell_of_leaving(&mut self) {
-        if self.router.as_ref().is_some_and(|router| !router.is_blocked()) {
+        if self.retries.held() > 0 || self.router.as_ref().is_some_and(|router| !router.is_blocked()) {
             return;
         }
         for (at, slot) in self.slots.iter_mut().enumerate() {
@@ -306,8 +331,12 @@ impl<L> Forwarder<L> {
     }
 
     /// Closes the group connections. The caller does that before it closes the client's socket, so that no
-    /// blocking command takes an element for this client.
-    pub fn leave(&mut self, is_evicted: bool, process: &mut impl Process<Line = L>) {
+    /// blocking command takes an element for this client. If this returns true, the caller calls
+    /// [`Self::settle`] whenever it is woken. [`Self::finish`] comes last in any case.
+    pub fn leave(&mut self, is_evicted: bool, process: &mut impl Process<Line = L>) -> bool {
+        if self.abandon(process) {
+            return true;
+        }
         // If the client has all its answers, only the router's own commands can be left, such as those that
         // tell the other groups about a script. A router that is over may have abandoned a blocking command.
         let has_answers = !is_evicted && self.router.as_ref().is_some_and(|it| it.is_idle() && !it.is_over());
@@ -315,6 +344,7 @@ impl<L> Forwarder<L> {
             let finishes = has_answers && !slot.connection.is_idle();
             process.close(slot.connection, finishes);
         }
+        false
     }
 }
 
@@ -327,8 +357,8 @@ fn bits(mut set: u32) -> impl Iterator<Item = usize> {
     })
 }
 
-fn encoded(words: Result<Words, String>) -> Command {
+fn encoded(words: &Words) -> Bytes {
     let mut bytes = BytesMut::new();
-    encode_command(&mut bytes, &words?);
-    Ok(bytes.freeze())
+    encode_command(&mut bytes, words);
+    bytes.freeze()
 }

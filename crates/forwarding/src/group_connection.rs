@@ -26,8 +26,15 @@ const COMMAND_OVERHEAD_BYTES: usize = 256;
 /// The most bytes of commands that the relay gets in one poll. Other clients run in between.
 const PIPELINE_BYTES_MAX: usize = 1 << 20;
 
-/// A command in the form that a server reads, or the error that the client gets instead of an answer.
-pub(crate) type Command = Result<Bytes, Bytes>;
+/// A command of the client.
+pub(crate) enum Command {
+    /// The command in the form that a server reads.
+    Send(Bytes),
+    /// The error for a command that cannot be passed on.
+    Invalid(Bytes),
+    /// A write that may be a retry, and must not run.
+    Repeated { is_exec: bool },
+}
 
 /// The state of one client for one group. `L` is the [`Process::Line`].
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
@@ -116,6 +123,22 @@ impl<L> GroupConnection<L> {
     /// Whether every command has its answer.
     pub(crate) fn is_idle(&self) -> bool {
         self.inbox.is_empty() && self.is_relay_done()
+    }
+
+    /// The number of commands without an answer. Those of an open transaction may have one.
+    pub(crate) fn unanswered(&self) -> usize {
+        self.inbox.len() + self.relay.queued()
+    }
+
+    /// Drops the unsent commands of a client that has given up, and settles its writes in flight.
+    pub(crate) fn abandon(&mut self, process: &mut impl Process<Line = L>) {
+        (self.inbox, self.inbox_bytes, self.inquiry) = (VecDeque::new(), 0, None);
+        (self.has_client_left, self.is_ending, self.is_connecting, self.may_cache) =
+            (false, false, false, false);
+        process.disconnect(&mut self.line);
+        self.uplink.closed();
+        self.out.server.clear();
+        self.relay.abandon(&mut self.out);
     }
 
     /// The relay awaits no replies for a client with its own session, but its last commands must still be
@@ -212,16 +235,21 @@ impl<L> GroupConnection<L> {
         }
         let Self { inbox, relay, out, may_cache, .. } = self;
         let mut bytes = 0;
-        if let Some(Err(refusal)) = inbox.pop_front_if(|command| command.is_err()) {
-            bytes = bytes_of(&Err(refusal.clone()));
-            relay.refuse(refusal, out);
-        } else {
-            let pipeline = std::iter::from_fn(|| {
-                let command = inbox.pop_front_if(|command| command.is_ok() && bytes < PIPELINE_BYTES_MAX)?;
-                bytes += bytes_of(&command);
-                command.ok().inspect(|command| *may_cache |= begins_tracking(command))
-            });
-            relay.pipeline(pipeline, out);
+        let is_sent = |command: &Command| matches!(command, Command::Send(_));
+        match inbox.pop_front_if(|command| !is_sent(command)).inspect(|command| bytes = bytes_of(command)) {
+            Some(Command::Invalid(refusal)) => relay.refuse(refusal, out),
+            Some(Command::Repeated { is_exec }) => relay.refuse_repeated(is_exec, out),
+            Some(Command::Send(_)) | None => {
+                let pipeline = std::iter::from_fn(|| {
+                    let command =
+                        inbox.pop_front_if(|command| is_sent(command) && bytes < PIPELINE_BYTES_MAX)?;
+                    bytes += bytes_of(&command);
+                    let Command::Send(command) = command else { return None };
+                    *may_cache |= begins_tracking(&command);
+                    Some(command)
+                });
+                relay.pipeline(pipeline, out);
+            }
         }
         (self.inbox_bytes, self.pending_bytes) = (self.inbox_bytes - bytes, self.pending_bytes + bytes);
         !self.inbox.is_empty()
@@ -393,8 +421,10 @@ impl<L> GroupConnection<L> {
 }
 
 fn bytes_of(command: &Command) -> usize {
-    let (Ok(bytes) | Err(bytes)) = command;
-    bytes.len() + COMMAND_OVERHEAD_BYTES
+    match command {
+        Command::Send(bytes) | Command::Invalid(bytes) => bytes.len() + COMMAND_OVERHEAD_BYTES,
+        Command::Repeated { .. } => COMMAND_OVERHEAD_BYTES,
+    }
 }
 
 /// Whether an encoded command is `CLIENT TRACKING ON`.

@@ -9,7 +9,7 @@ use quorate_keyspace::Sharding;
 use quorate_multiplex::Ending;
 use quorate_routing::Router;
 
-use crate::GroupConnection;
+use crate::{Doubts, GroupConnection};
 
 /// A new connection to a server.
 #[derive(Debug)]
@@ -34,6 +34,9 @@ pub trait Process {
     fn session_time_ms(&self, now_ms: u64) -> u64 {
         now_ms
     }
+
+    /// The table that all clients of the proxy share.
+    fn doubts(&self) -> &Doubts;
 
     // ---- groups ----
 
@@ -139,4 +142,7 @@ pub trait Process {
 
     /// Counts a command that no server has answered in time.
     fn count_unanswered(&mut self) {}
+
+    /// Counts a write that was refused because it may be a retry.
+    fn count_refused_retry(&mut self) {}
 }

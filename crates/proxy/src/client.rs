@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use quorate_client::upstream::Socket;
 use quorate_forwarding::{Allowance, Forwarder};
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_routing::{Activity, EXTEND_EVERY_MS, Forecast, HELD_BYTES_MAX};
@@ -14,7 +13,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
 use crate::batching;
-use crate::client_socket::ClientSocket;
+use crate::client_socket::{ClientSocket, ClientStream};
 use crate::connector::ClientOrigin;
 use crate::group_waits::Stopwatch;
 use crate::groups::{Groups, News};
@@ -43,6 +42,8 @@ struct Client {
     /// The client is disconnected as soon as it has all answers.
     is_stopping: bool,
     is_evicted: bool,
+    /// The client is disconnected, and the proxy finds out whether its writes have run.
+    is_settling: bool,
 }
 
 /// Why the task of a client stops polling.
@@ -56,7 +57,7 @@ enum Event {
 /// Serves a client until it leaves.
 pub(crate) async fn serve(
     groups: Arc<Groups>,
-    socket: Box<dyn Socket>,
+    socket: Box<dyn ClientStream>,
     origin: ClientOrigin,
     port: Option<NodePort>,
 ) {
@@ -88,26 +89,30 @@ pub(crate) async fn serve(
                 client.forwarder.extend_session(&mut client.surroundings);
             }
             Event::TurnIsOver => yield_now().await,
-            Event::End => break,
+            Event::End if Box::pin(client.leave()).await => break,
+            Event::End => {}
         }
     }
-    Box::pin(client.leave()).await;
-    groups.metrics.clients.dec();
 }
 
 impl Client {
-    fn new(surroundings: Surroundings, socket: Box<dyn Socket>, news: &News) -> Self {
+    fn new(surroundings: Surroundings, socket: Box<dyn ClientStream>, news: &News) -> Self {
         let groups = &surroundings.groups;
         let router = groups.is_sharded().then(|| groups.router(news, surroundings.port.as_ref()));
         Self {
             socket: ClientSocket::new(socket),
-            forwarder: Forwarder::new(router),
+            forwarder: Forwarder::new(
+                router,
+                &groups.doubts,
+                surroundings.origin.user.as_deref().unwrap_or_default(),
+            ),
             forecast: groups.is_sharded().then(Forecast::default),
             alarm: Alarm::default(),
             share: groups.memory.share(),
             stopwatch: None,
             is_stopping: false,
             is_evicted: false,
+            is_settling: false,
             surroundings,
         }
     }
@@ -136,6 +141,12 @@ impl Client {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Event> {
         batching::count_turn();
         for _ in 0..STEPS_PER_TURN {
+            if self.alarm.has_rung() {
+                self.forwarder.tick(&mut self.surroundings);
+            }
+            if self.is_settling {
+                return self.poll_settling(context);
+            }
             let had_room = self.has_room();
             // The second read usually finds nothing, and registers the task.
             let mut has_more = had_room && self.read_commands(context) && self.read_commands(context);
@@ -146,17 +157,26 @@ impl Client {
             self.socket.prevent_deadlock(self.forwarder.out.client.len(), has_room, context);
             if self.is_evicted()
                 || self.is_stopping && self.forwarder.is_idle()
-                || self.forwarder.conclude(self.socket.side, self.allowance(), &self.surroundings)
+                || self.forwarder.conclude(self.socket.side, self.allowance(), &mut self.surroundings)
             {
                 return Poll::Ready(Event::End);
             }
             let clock = self.surroundings.groups.clock;
-            has_more |= self.alarm.rings(self.forwarder.wake_at_ms(), clock, context);
+            has_more |= self.alarm.set(self.forwarder.wake_at_ms(), clock, context);
             if !has_more && !self.forwarder.has_work() && (had_room || !has_room) {
                 return Poll::Pending;
             }
         }
         Poll::Ready(Event::TurnIsOver)
+    }
+
+    #[cold]
+    fn poll_settling(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+        if self.is_stopping || self.is_evicted() || self.forwarder.settle(&mut self.surroundings) {
+            return Poll::Ready(Event::End);
+        }
+        let is_due = self.alarm.set(self.forwarder.wake_at_ms(), self.surroundings.groups.clock, context);
+        if is_due { Poll::Ready(Event::TurnIsOver) } else { Poll::Pending }
     }
 
     /// Follows a change of the groups' health, or of the proxy.
@@ -186,15 +206,15 @@ impl Client {
         if !self.socket.read(context) {
             return false;
         }
-        let (mut count, mut broken) = (0, Vec::new());
+        let (bytes, mut broken) = (self.socket.read_bytes(), Vec::new());
         let is_parallel = self.surroundings.groups.at(0).settings.parallel_groups;
         let commands = std::iter::from_fn(|| self.socket.next_command()).inspect(|words| {
-            count += 1;
             if let (Some(forecast), Ok(words)) = (&mut self.forecast, words) {
                 broken.extend(forecast.see(words, is_parallel));
             }
         });
-        self.forwarder.commands(commands, &mut self.surroundings);
+        let count = self.forwarder.commands(commands, &mut self.surroundings);
+        self.forwarder.end_commands(count, bytes, self.socket.has_part());
         let groups = &self.surroundings.groups;
         broken.into_iter().for_each(|broken| groups.forecast.note(broken));
         groups.metrics.count_commands(count);
@@ -220,15 +240,27 @@ impl Client {
             || self.is_evicted
     }
 
-    async fn leave(mut self) {
+    /// Disconnects the client. Returns false if the task must continue, to settle the client's writes.
+    async fn leave(&mut self) -> bool {
         let (groups, is_evicted) = (self.surroundings.groups.clone(), self.share.is_evicted());
-        groups.waits.count(&mut self.stopwatch, Activity::Idle);
-        self.forwarder.leave(is_evicted, &mut self.surroundings);
-        if is_evicted {
-            groups.metrics.evicted_clients.inc();
-        } else {
-            self.socket.close(self.forwarder.out.client).await;
+        let mut has_read_answers = false;
+        if !self.is_settling {
+            groups.waits.count(&mut self.stopwatch, Activity::Idle);
+            self.is_settling = self.forwarder.leave(is_evicted, &mut self.surroundings);
+            if is_evicted {
+                groups.metrics.evicted_clients.inc();
+            } else {
+                let (answers, asks) =
+                    (std::mem::take(&mut self.forwarder.out.client), self.forwarder.wants_receipt());
+                has_read_answers = self.socket.close(answers, asks).await;
+            }
+            groups.metrics.clients.dec();
+            if self.is_settling && !is_evicted {
+                return false;
+            }
         }
+        self.forwarder.finish(has_read_answers, &mut self.surroundings);
         groups.memory.count(&mut self.share, 0);
+        true
     }
 }

@@ -1,6 +1,7 @@
 //! The socket of one client: decodes its commands, writes its answers, and notices whether it reads them.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,7 +12,9 @@ use quorate_forwarding::ClientSide;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 use quorate_routing::Words;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Sleep, sleep, timeout};
+use tokio_rustls::server::TlsStream;
 
 use crate::input::Input;
 
@@ -26,9 +29,36 @@ const NOT_READING_AFTER: Duration = Duration::from_millis(200);
 const QUEUED_BYTES_MIN: usize = 64 << 10;
 /// How long writing the last answers may take before the client is disconnected.
 const LAST_WAIT: Duration = Duration::from_secs(3);
+/// How long the reset of a client that has closed its socket before the last answer can take to arrive.
+const RESET_WAIT: Duration = Duration::from_millis(200);
 
+/// The connection of a client.
+pub(crate) trait ClientStream: Socket {
+    /// Whether the other end has reset the connection.
+    fn is_reset(&self) -> bool;
+}
+
+impl ClientStream for TcpStream {
+    fn is_reset(&self) -> bool {
+        !matches!(self.take_error(), Ok(None))
+    }
+}
+
+impl ClientStream for UnixStream {
+    fn is_reset(&self) -> bool {
+        !matches!(self.take_error(), Ok(None))
+    }
+}
+
+impl ClientStream for TlsStream<TcpStream> {
+    fn is_reset(&self) -> bool {
+        self.get_ref().0.is_reset()
+    }
+}
+
+#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct ClientSocket {
-    socket: Box<dyn Socket>,
+    socket: Box<dyn ClientStream>,
     input: Input,
     commands: CommandDecoder,
     /// Answers that come before those which the caller holds.
@@ -37,6 +67,7 @@ pub(crate) struct ClientSocket {
     /// With TLS, written bytes may stay in a buffer until they are flushed.
     is_flushed: bool,
     pub(crate) side: ClientSide,
+    is_reset: bool,
     /// Runs for [`NOT_READING_AFTER`] while neither side takes what the other sends.
     patience: Option<Pin<Box<Sleep>>>,
     /// Bytes were read only to find out whether the client has more to send, and are not decoded yet.
@@ -47,7 +78,7 @@ pub(crate) struct ClientSocket {
 }
 
 impl ClientSocket {
-    pub(crate) fn new(socket: Box<dyn Socket>) -> Self {
+    pub(crate) fn new(socket: Box<dyn ClientStream>) -> Self {
         Self {
             socket,
             input: Input::default(),
@@ -56,6 +87,7 @@ impl ClientSocket {
             queued_bytes: 0,
             is_flushed: true,
             side: ClientSide::default(),
+            is_reset: false,
             patience: None,
             has_read_ahead: false,
             sends_all_first: false,
@@ -70,6 +102,8 @@ impl ClientSocket {
         }
         let read = self.input.poll_read(&mut self.socket, context);
         self.side.is_leaving |= matches!(read, Poll::Ready(Ok(0) | Err(_)));
+        self.is_reset |=
+            matches!(&read, Poll::Ready(Err(error)) if error.kind() == ErrorKind::ConnectionReset);
         if self.input.bytes.is_empty() {
             self.input.bytes = BytesMut::new();
         }
@@ -154,16 +188,36 @@ impl ClientSocket {
         self.queued_bytes + self.input.bytes.capacity() + self.commands.memory_bytes()
     }
 
-    /// Writes the last answers, and closes the connection.
-    pub(crate) async fn close(mut self, mut answers: BytesMut) {
+    /// The bytes that were read and not decoded yet.
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.input.bytes.len()
+    }
+
+    /// Whether a part of a command has arrived.
+    pub(crate) fn has_part(&self) -> bool {
+        !self.input.bytes.is_empty() || self.commands.memory_bytes() > 0
+    }
+
+    /// Writes the last answers, and ends the connection. With `wants_receipt`, returns whether the client has
+    /// read them, as far as its kernel tells: a socket that is closed with unread bytes is reset.
+    pub(crate) async fn close(&mut self, mut answers: BytesMut, wants_receipt: bool) -> bool {
         answers.extend(self.last_words.iter().flat_map(|text| format!("-{text}\r\n").into_bytes()));
         let last = async {
             for bytes in self.queue.iter_mut().chain([&mut answers]) {
                 self.socket.write_all_buf(bytes).await?;
             }
-            self.socket.shutdown().await
+            // After the end of both directions, the kernel would ignore a reset.
+            if wants_receipt {
+                self.socket.flush().await?;
+                sleep(RESET_WAIT).await;
+                self.is_reset |= self.socket.is_reset();
+            }
+            // The client may have closed its side already.
+            let _ = self.socket.shutdown().await;
+            std::io::Result::Ok(())
         };
-        // An error means that the client is gone.
-        let _ = timeout(LAST_WAIT, last).await;
+        let is_written = timeout(LAST_WAIT, last).await.is_ok_and(|written| written.is_ok());
+        (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
+        is_written && !self.is_reset && !self.side.is_deaf
     }
 }

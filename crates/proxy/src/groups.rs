@@ -8,12 +8,13 @@ use std::time::Duration;
 use quorate_basis::address::Address;
 use quorate_client::prober::Clock;
 use quorate_client::upstream::Upstream;
+use quorate_forwarding::{Doubts, TICK_MS};
 use quorate_keyspace::Sharding;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_routing::{ClientIds, GroupSet, Router, SharedScripts, SubscriberCounts};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::info;
 
 use crate::connector::Connector;
@@ -64,6 +65,7 @@ pub(crate) struct Groups {
     /// The groups in the order of their numbers, including those that splits can still create. Never empty.
     possible: Vec<Arc<Group>>,
     pub(crate) clock: Clock,
+    pub(crate) doubts: Doubts,
     pub(crate) memory: Memory,
     pub(crate) metrics: Metrics,
     pub(crate) overview: Overview,
@@ -123,6 +125,7 @@ impl Groups {
         let description = nodes::describe(&id, settings.cluster_listen.as_ref().map(|address| address.port));
         Self {
             possible,
+            doubts: Doubts::new(fastrand::u64(..), 0),
             clock,
             memory,
             waits: GroupWaits::new(metrics.clone(), settings.parallel_groups),
@@ -252,6 +255,13 @@ impl Groups {
     pub(crate) async fn watch(self: Arc<Self>) {
         self.all().iter().for_each(|state| self.watch_group(state.clone()));
         tokio::spawn(self.clone().watch_splits());
+        let groups = self.clone();
+        tokio::spawn(async move {
+            loop {
+                groups.doubts.tick(groups.clock.now_ms());
+                sleep(Duration::from_millis(TICK_MS)).await;
+            }
+        });
         loop {
             self.memory.has_evicted.notified().await;
             // Each client checks whether it was evicted.

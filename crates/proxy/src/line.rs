@@ -13,7 +13,7 @@ use quorate_client::failover::{Aftermath, Choice, Uplink};
 use quorate_client::relay::{Leave, Output, RawReply, Relay, Reply as _};
 use quorate_client::time_limit::milliseconds;
 use quorate_client::upstream::LoginProof;
-use quorate_forwarding::{Connected, GroupConnection, Process};
+use quorate_forwarding::{Connected, Doubts, GroupConnection, Process};
 use quorate_keyspace::{Sharding, commands};
 use quorate_multiplex::Ending;
 use quorate_resp::encode_command;
@@ -91,6 +91,10 @@ impl Process for Surroundings {
 
     fn now_ms(&self) -> u64 {
         self.groups.clock.now_ms()
+    }
+
+    fn doubts(&self) -> &Doubts {
+        &self.groups.doubts
     }
 
     fn tell_router(&self, router: &mut Router, out: &mut quorate_routing::Output) {
@@ -250,7 +254,8 @@ impl Process for Surroundings {
     }
 
     fn wake_at(&mut self, line: &mut Line, time_ms: Option<u64>) -> bool {
-        line.alarm.rings(time_ms, line.group.clock, &mut Context::from_waker(&line.waker))
+        line.alarm.has_rung();
+        line.alarm.set(time_ms, line.group.clock, &mut Context::from_waker(&line.waker))
     }
 
     fn is_killed(&self, line: &Line) -> bool {
@@ -263,6 +268,10 @@ impl Process for Surroundings {
 
     fn count_failure(&mut self) {
         self.groups.metrics.lost_connections.inc();
+    }
+
+    fn count_refused_retry(&mut self) {
+        self.groups.metrics.refused_retries.inc();
     }
 
     fn count_unanswered(&mut self) {

@@ -12,7 +12,6 @@ use std::time::Duration;
 use quorate_basis::certificate_users::Bearer;
 use quorate_basis::log_throttle::LogThrottle;
 use quorate_basis::open_files;
-use quorate_client::upstream::Socket;
 use rustix::fs::Mode;
 use rustix::process::umask;
 use tokio::io::AsyncWriteExt as _;
@@ -22,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
+use crate::client_socket::ClientStream;
 use crate::connector::{CertifiedUser, ClientOrigin};
 use crate::groups::Groups;
 use crate::nodes::NodePort;
@@ -144,7 +144,7 @@ enum Arrival {
 impl Arrival {
     async fn serve(self, groups: Arc<Groups>, mut node: Option<NodePort>) -> io::Result<()> {
         let address = if let Self::Tcp(stream) = &self { stream.peer_addr().ok() } else { None };
-        let (socket, user): (Box<dyn Socket>, CertifiedUser) = match self {
+        let (socket, user): (Box<dyn ClientStream>, CertifiedUser) = match self {
             Self::Unix(stream) => (Box::new(UnixStream::from_std(stream)?), None),
             Self::Tcp(stream) => {
                 let stream = TcpStream::from_std(stream)?;
@@ -167,7 +167,7 @@ async fn secure(
     mut stream: TcpStream,
     tls: ClientTls,
     plain: PlainClients,
-) -> io::Result<(Box<dyn Socket>, CertifiedUser)> {
+) -> io::Result<(Box<dyn ClientStream>, CertifiedUser)> {
     let mut first = [0];
     let address = stream.peer_addr()?;
     let is_local = quorate_sockets::listener::is_local(address, stream.local_addr()?);

@@ -29,6 +29,7 @@ pub(crate) struct Metrics {
     pub(crate) lost_connections: Counter,
     pub(crate) server_changes: Counter,
     pub(crate) unanswered: Counter,
+    pub(crate) refused_retries: Counter,
     pub(crate) evicted_clients: Counter,
     tallies: Arc<PerThread<Tally>>,
 }
@@ -40,6 +41,7 @@ impl Metrics {
             lost_connections: Counter::default(),
             server_changes: Counter::default(),
             unanswered: Counter::default(),
+            refused_retries: Counter::default(),
             evicted_clients: Counter::default(),
             tallies: Arc::new(PerThread::new(threads, Tally::default)),
         }
@@ -93,6 +95,11 @@ impl Metrics {
             "unanswered_commands",
             "Commands that no server answered within --wait",
             self.unanswered.clone(),
+        );
+        registry.register(
+            "refused_retries",
+            "Writes that got INDOUBT because a client had given up waiting for the same write",
+            self.refused_retries.clone(),
         );
         registry.register(
             "evicted_clients",

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use quorate_client::prober::Clock;
+use tokio::task::unconstrained;
 use tokio::time::{Sleep, sleep_until};
 
 /// The reasons for which one task was woken, each as a bit.
@@ -55,18 +56,25 @@ impl Wakeups {
 pub(crate) struct Alarm(Option<(u64, Pin<Box<Sleep>>)>);
 
 impl Alarm {
-    /// Wakes the task at this time. Returns true if the time has come already.
+    /// Wakes the task at this time, or earlier. Returns true if the task must look at the time again. The
+    /// task must be the same in all calls.
     #[inline]
-    pub(crate) fn rings(&mut self, time_ms: Option<u64>, clock: Clock, context: &mut Context<'_>) -> bool {
-        self.0.take_if(|(set_ms, _)| Some(*set_ms) != time_ms);
-        let Some((time_ms, time)) = time_ms.and_then(|time_ms| Some((time_ms, clock.at(time_ms)?))) else {
-            return false;
-        };
-        self.0
-            .get_or_insert_with(|| (time_ms, Box::pin(sleep_until(time))))
-            .1
-            .as_mut()
-            .poll(context)
-            .is_ready()
+    pub(crate) fn set(&mut self, time_ms: Option<u64>, clock: Clock, context: &mut Context<'_>) -> bool {
+        // Most commands are answered long before their time, so an earlier timer is left running.
+        let is_earlier = |time_ms: &u64| self.0.as_ref().is_none_or(|(set_ms, _)| time_ms < set_ms);
+        match time_ms.filter(is_earlier).and_then(|time_ms| Some((time_ms, clock.at(time_ms)?))) {
+            Some((time_ms, time)) => {
+                let timer = &mut self.0.insert((time_ms, Box::pin(sleep_until(time)))).1;
+                // If the task has used up its budget, the timer would not be registered.
+                Pin::new(&mut unconstrained(timer)).poll(context).is_ready()
+            }
+            None => false,
+        }
+    }
+
+    /// Whether the timer has ended since the last call.
+    #[inline]
+    pub(crate) fn has_rung(&mut self) -> bool {
+        self.0.take_if(|(_, timer)| timer.is_elapsed()).is_some()
     }
 }

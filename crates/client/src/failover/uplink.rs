@@ -38,7 +38,7 @@ impl End {
     pub fn tell<R: Reply>(self, relay: &mut Relay, out: &mut Output<R>) {
         match self {
             Self::Left | Self::Refused | Self::Stalled => relay.lost(false, out),
-            Self::ClosedByCommand => relay.lost(true, out),
+            Self::ClosedByCommand => relay.closed(out),
             Self::Crashed { is_soon } => relay.crashed(is_soon, out),
         }
     }

@@ -16,7 +16,7 @@ const CRASHES_MAX: u32 = 2;
 
 pub(super) const STOPPED: &str = "ERR not executed: two servers have crashed during this command, so it was not sent to another one. \
      Their logs say why. If it was not the reason, send it again";
-const IN_DOUBT: &str = "INDOUBT the command may have run: two servers have crashed during it, so it was not sent to another one. \
+pub(super) const IN_DOUBT: &str = "INDOUBT the command may have run: two servers have crashed during it, so it was not sent to another one. \
      Their logs say why";
 
 /// The end of the error for a sequence number that another command has used.
@@ -74,7 +74,7 @@ impl Relay {
 
     /// Moves `last`, the index of the last command to stop, to the last `EXEC` if a `WATCH` is stopped. A
     /// transaction must not be sent without its `WATCH`, even if it has seen fewer crashes.
-    fn with_watched_transactions(&self, last: usize) -> usize {
+    pub(super) fn with_watched_transactions(&self, last: usize) -> usize {
         sabotage!(with_watched_transactions(last));
         let stops_watch = self.commands.range(..=last).any(|command| command.request.role == Role::Watch);
         let exec = self.commands.iter().rposition(|command| command.request.role == Role::Exec);
@@ -83,7 +83,7 @@ impl Relay {
 
     /// Stops the commands of the queue up to and including `last`. A transaction is sent as a whole, so it is
     /// stopped as a whole.
-    fn stop(&mut self, last: usize) {
+    pub(super) fn stop(&mut self, last: usize) {
         let (mut place, is_parallel) = (0, self.is_parallel());
         while place <= last {
             if self.commands[place].request.role != Role::Multi {
@@ -202,12 +202,13 @@ impl Relay {
             Probe::Answer(_) if lacks_replies => return self.repeat_transaction(),
             Probe::Answer(_) => return self.answer_next_with(reply, out),
         };
+        self.writes -= i64::from(refusal == STOPPED && self.commands[self.sent].is_sent_write());
         self.commands[self.sent].request.role = Role::Refused(refusal);
     }
 }
 
 impl Command {
-    fn is_stopped(&self) -> bool {
+    pub(super) fn is_stopped(&self) -> bool {
         matches!(self.request.role, Role::Stopped { .. }) || self.request.is_for_relay()
     }
 

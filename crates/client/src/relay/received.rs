@@ -252,6 +252,7 @@ impl Relay {
             self.stored_bytes += reply.size() as u64;
         }
         let is_nil = reply.is_nil();
+        self.writes -= i64::from(is_nil && effect == Effect::BlockingWrite && command.is_sent_write());
         let is_wanted = !command.is_answered && !command.is_silent;
         if is_wanted {
             out.client.push(command.refusal.take().map_or(Answer::Reply(reply), Answer::Refused));

@@ -113,6 +113,7 @@ impl Relay {
             command.number = self.latest;
         }
         command.sends += 1;
+        self.writes += i64::from(command.sends == 1 && command.is_sent_write());
         if let Some(timeout) = &mut command.timeout {
             timeout.is_sent = true;
         }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::{Line, Surroundings};
 use crate::sessions;
 use crate::spare_sockets::SpareSocket;
+use crate::wakeups::Alarm;
 
 impl Line {
     pub(super) fn take_released_sessions(&self, relay: &mut Relay) {
@@ -22,7 +23,9 @@ impl Line {
 
     /// Makes the line wake another task than that of its client.
     fn follow_task(&mut self, waker: &Waker) {
-        self.waker.clone_from(waker);
+        if !self.waker.will_wake(waker) {
+            (self.waker, self.alarm) = (waker.clone(), Alarm::default());
+        }
         self.link.iter().for_each(|link| link.follow_task(waker));
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_keyspace::ErrorText;
 
-use super::{Expected, Output, Router};
+use super::{Expected, Output, Router, Waiting};
 use crate::command_name::CommandName;
 use crate::replies::{OK, QUEUED, command, error, is_error, text_of};
 use crate::round::Merge;
@@ -183,6 +183,15 @@ impl Router {
             Some(Stage::Failed(_)) | None => {}
         }
         self.answer(refusal, out)
+    }
+
+    /// Takes the place of the client's `EXEC`: discards its transaction, and answers with this error.
+    pub fn refuse_exec(&mut self, text: &str, out: &mut Output) {
+        self.command(Err(text.to_owned()), out);
+        let discard = Waiting { is_silent: true, ..Waiting::new(Ok(vec!["DISCARD".into()])) };
+        self.waiting_bytes += discard.bytes;
+        self.waiting.push_back(discard);
+        self.advance(out);
     }
 
     /// Ends a transaction that no group has begun, and unwatches the keys.

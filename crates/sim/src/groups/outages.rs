@@ -17,6 +17,7 @@
 //! | `proxy`, `line` | the sockets and timers around the real logic of a proxy |
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
+//! | `impatient` | the promise that an unchanged library's retry runs no write twice |
 //! | `balancer` | the promise that a load balancer cannot hide a frozen server from a client library |
 //! | `deserter` | the promise that a worker which has left takes no job |
 //! | `leftovers` | the promise that clients leave nothing behind |
@@ -29,6 +30,7 @@ mod deserter;
 mod faults;
 mod group;
 mod health;
+mod impatient;
 mod leftovers;
 mod line;
 mod network;
@@ -55,6 +57,7 @@ use courier::Courier;
 use deserter::Deserter;
 use faults::{BREAKS_FOR, Damage, Fault, Record, State};
 use group::{GROUP_SIZE, Group, TICK, servers_of};
+use impatient::{Impatient, SharedCounter};
 use network::{Happening, Network, Process};
 use proxy::Proxy;
 use splits::{Order, Splitter};
@@ -63,6 +66,8 @@ use splits::{Order, Splitter};
 const CLOCKS_JUMP_AT: Micros = 4 * SECOND;
 const JUMP_MS: i64 = 3_600_000;
 const APPLICATIONS: usize = 8;
+/// The number of applications with a library that gives up and retries.
+const IMPATIENT: usize = 3;
 const PROXIES: usize = 2;
 /// The applications continue for this time after the last repair.
 const LAST_COMMANDS: Micros = 7 * SECOND;
@@ -126,6 +131,8 @@ struct Scenario {
     groups: Vec<Group>,
     proxies: [Option<Proxy>; PROXIES],
     applications: Vec<Application>,
+    impatient: Vec<Impatient>,
+    shared_counter: SharedCounter,
     /// Only in runs with shared connections.
     deserter: Option<Deserter>,
     /// Only in runs with splits.
@@ -229,6 +236,9 @@ impl Scenario {
             .extend(servers_of(settings.groups).into_iter().filter(|_| settings.has_unshared_group));
         let applications =
             (0..APPLICATIONS).map(|place| Application::new(place, settings, &mut network)).collect();
+        let impatient = (0..IMPATIENT)
+            .map(|at| Impatient::new(Process::Application(APPLICATIONS + 1 + at), at, &mut network))
+            .collect();
         let splitter = (splits > 0).then(|| Splitter::new(settings, &mut network));
         Self {
             settings,
@@ -243,6 +253,8 @@ impl Scenario {
             groups,
             proxies: Default::default(),
             applications,
+            impatient,
+            shared_counter: SharedCounter::default(),
             deserter: (is_shared && splits == 0)
                 .then(|| Deserter::new(Process::Application(APPLICATIONS), Process::Proxy(0))),
             end,
@@ -252,7 +264,10 @@ impl Scenario {
     fn run(&mut self) -> Result<u64, String> {
         self.start();
         // This loop ends, because every command has a time limit.
-        while self.goes_on() || !self.applications.iter().all(Application::is_idle) {
+        while self.goes_on()
+            || !self.applications.iter().all(Application::is_idle)
+            || !self.impatient.iter().all(Impatient::is_idle)
+        {
             self.step()?;
         }
         self.check_lists()?;
@@ -386,7 +401,7 @@ impl Scenario {
         servers
             .into_iter()
             .chain(proxies())
-            .chain((0..APPLICATIONS).map(Process::Application))
+            .chain((0..=APPLICATIONS + IMPATIENT).map(Process::Application))
             .try_for_each(|process| self.wake(process))
     }
 
@@ -396,7 +411,14 @@ impl Scenario {
             // The deserter and the couriers look at their connections only at their next steps.
             Process::Application(APPLICATIONS) => Ok(()),
             Process::Application(place) => {
-                let result = self.applications[place].work(is_sending, &self.record, network);
+                let result = match self.applications.get_mut(place) {
+                    Some(application) => application.work(is_sending, &self.record, network),
+                    None => self.impatient[place - APPLICATIONS - 1].work(
+                        is_sending,
+                        (&mut self.shared_counter, &self.record),
+                        network,
+                    ),
+                };
                 result.map_err(|violation| format!("{process:?} at {} ms: {violation}", network.now() / MS))
             }
             _ if self.record.state(process) != State::Running => Ok(()),
@@ -427,7 +449,9 @@ impl Scenario {
             Fault::Repair(process) if self.record.state(process) != State::Running => self.repair(process),
             Fault::Rush => {
                 self.applications.iter_mut().for_each(|application| application.hurry(now));
-                (0..APPLICATIONS).try_for_each(|place| self.wake(Process::Application(place)))?;
+                self.impatient.iter_mut().for_each(Impatient::hurry);
+                (0..=APPLICATIONS + IMPATIENT)
+                    .try_for_each(|place| self.wake(Process::Application(place)))?;
             }
             Fault::Break(proxy, times) => {
                 self.record.disturb(proxy, now);

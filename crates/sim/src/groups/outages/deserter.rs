@@ -41,7 +41,14 @@ impl Deserter {
                 self.socket = network.connect(self.own, self.proxy, true);
                 self.send(&["BLPOP", &list, "0"], 1, network);
             }
-            2 | 3 => self.send(&["LLEN", &list], FILLERS, network),
+            2 => self.send(&["LLEN", &list], FILLERS, network),
+            3 => {
+                self.send(&["LLEN", &list], FILLERS, network);
+                // The proxy passes on the commands of a worker that leaves at once, and drops them otherwise.
+                if self.job.is_multiple_of(2) {
+                    self.disconnect(network);
+                }
+            }
             4 => self.disconnect(network),
             5 => {
                 self.socket = network.connect(self.own, self.proxy, true);

@@ -159,6 +159,8 @@ pub(super) struct Record {
     states: BTreeMap<Process, (State, Micros)>,
     /// The times at which processes were killed or frozen, or shared connections of a proxy have failed.
     failures: Vec<(Micros, Process)>,
+    /// When each process was last killed.
+    killed_at: BTreeMap<Process, Micros>,
     /// When the last fault of a shared connection has ended, or was noticed.
     disturbed_until: Micros,
     /// Nothing fails in this run.
@@ -205,6 +207,7 @@ impl Record {
 
     pub(super) fn set(&mut self, process: Process, state: State, now: Micros) {
         self.states.insert(process, (state, now));
+        self.killed_at.extend((state == State::Dead).then_some((process, now)));
         if now < self.split_until {
             self.note_split(now);
         }
@@ -220,13 +223,17 @@ impl Record {
     /// Whether everything has been running, without any fault or repair, since well before this time.
     pub(super) fn is_calm_since(&self, begin: Micros) -> bool {
         let is_calm = |(state, since): &(State, Micros)| *state == State::Running && since + SETTLING < begin;
-        self.states.values().all(is_calm) && self.disturbed_until + SETTLING < begin
+        self.states.values().all(is_calm) && self.disturbed_until + SETTLING < begin && self.split_until < begin
     }
 
     /// The time of the latest fault or repair of one of these processes, or of any shared connection.
     pub(super) fn last_change(&self, needs: Needs<'_>) -> Micros {
         let changes = self.states.iter().filter(|(process, _)| needs.contains(**process));
         changes.map(|(_, (_, since))| *since).fold(self.disturbed_until, Micros::max)
+    }
+
+    pub(super) fn was_killed_since(&self, begin: Micros, process: Process) -> bool {
+        self.killed_at.get(&process).is_some_and(|at| *at >= begin)
     }
 
     /// Whether all these processes have been running without a break since this time.

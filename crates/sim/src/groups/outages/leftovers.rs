@@ -67,6 +67,7 @@ impl Scenario {
         self.excuse_outages();
         self.deserter = None;
         self.couriers.clear();
+        self.impatient.iter_mut().for_each(|it| it.disconnect(&mut self.network));
         self.applications.iter_mut().for_each(|application| application.leave(&mut self.network));
         // A proxy may open sessions of its own to close those of the client libraries, so there are two
         // rounds.

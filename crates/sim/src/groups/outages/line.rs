@@ -5,7 +5,7 @@ use std::task::Poll;
 use bytes::BytesMut;
 use quorate_client::failover::{Aftermath, Choice, Uplink};
 use quorate_client::relay::{Output, RawReply, Relay};
-use quorate_forwarding::{CLOSED_WAIT_MS, Connected, GroupConnection};
+use quorate_forwarding::{CLOSED_WAIT_MS, Connected, Doubts, GroupConnection};
 use quorate_keyspace::Sharding;
 use quorate_multiplex::Ending;
 use quorate_resp::encode_command;
@@ -44,6 +44,10 @@ impl quorate_forwarding::Process for Turn<'_> {
 
     fn session_time_ms(&self, now_ms: u64) -> u64 {
         now_ms * SESSION_FACTOR
+    }
+
+    fn doubts(&self) -> &Doubts {
+        &self.groups.doubts
     }
 
     fn tell_router(&self, router: &mut Router, out: &mut quorate_routing::Output) {

@@ -78,6 +78,8 @@ impl Wire {
 struct End {
     owner: Process,
     is_closed: bool,
+    /// The other end was closed before it had read all bytes.
+    is_reset: bool,
     /// The owner sends nothing more.
     has_ended: bool,
     /// Nothing arrives any more, not even the end of the connection.
@@ -164,6 +166,7 @@ impl Network {
             owner,
             is_closed: false,
             has_ended: false,
+            is_reset: false,
             is_stalled: false,
             incoming: VecDeque::new(),
             is_traced,
@@ -188,6 +191,10 @@ impl Network {
 
     pub(super) fn drop_everything(&mut self, at: usize) {
         [at, at ^ 1].into_iter().for_each(|at| self.ends[at].is_stalled = true);
+    }
+
+    pub(super) fn is_reset(&self, socket: Socket) -> bool {
+        matches!(socket, Socket::Tcp(at) if self.ends[at].is_reset)
     }
 
     /// Whether a firewall drops everything on this connection.
@@ -220,6 +227,7 @@ impl Network {
         match socket {
             Socket::Tcp(at) if self.ends[at].is_closed => {}
             Socket::Tcp(at) => {
+                self.ends[at ^ 1].is_reset |= self.ends[at].incoming.iter().any(|(_, bytes)| bytes.is_some());
                 (self.ends[at].is_closed, self.ends[at].incoming) = (true, VecDeque::new());
                 self.transmit(at, None);
             }
@@ -245,6 +253,7 @@ impl Network {
             return;
         }
         self.ends[from].has_ended = bytes.is_none();
+        self.ends[from].is_reset |= bytes.is_some() && self.ends[from ^ 1].is_closed;
         if self.ends[from].is_traced {
             self.note_bytes(from, format_args!("#{}", from / 2), bytes.as_deref());
         }

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use quorate_client::failover::Chooser;
-use quorate_forwarding::{Allowance, ClientSide, Forwarder, GroupConnection, Process as _};
+use quorate_forwarding::{Allowance, ClientSide, Doubts, Forwarder, GroupConnection, Process as _};
 use quorate_keyspace::{Placement, Sharding};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Router, SharedScripts};
@@ -30,6 +30,7 @@ pub(super) struct Groups {
     pub(super) settings: Settings,
     /// The health of each group that the proxy knows.
     pub(super) health: Vec<Health>,
+    pub(super) doubts: Doubts,
     pub(super) serving: GroupSet,
     pub(super) sharding: Option<Sharding>,
     /// The group connections that clients have left: whether their last commands run, and until when.
@@ -55,6 +56,7 @@ struct Client {
     side: ClientSide,
     forwarder: Forwarder<Line>,
     extended_at_ms: u64,
+    is_settling: bool,
 }
 
 impl Health {
@@ -142,6 +144,7 @@ impl Proxy {
             settings,
             health,
             serving: GroupSet::default(),
+            doubts: Doubts::new(network.prng.draw(), network.now_ms()),
             sharding: None,
             closing: Vec::new(),
         };
@@ -151,6 +154,7 @@ impl Proxy {
     pub(super) fn work(&mut self, network: &mut Network) {
         let (own, Settings { groups, splits, .. }) = (self.groups.own, self.groups.settings);
         network.receive_frames(own);
+        self.groups.doubts.tick(network.now_ms());
         let has_news = self.groups.work(network);
         // Like the real proxy, this one accepts clients only after the first health check of each group.
         if self.groups.health[..usize::from(groups - splits)].iter().any(|it| it.last_round_ms.1 == 0) {
@@ -166,13 +170,14 @@ impl Proxy {
                 router.share_scripts(self.scripts.clone());
             }
             let (input, decoder) = (BytesMut::new(), CommandDecoder::new(CommandLimits::default()));
-            let (side, forwarder) = (ClientSide::default(), Forwarder::new(router));
+            let (side, forwarder) = (ClientSide::default(), Forwarder::new(router, &turn.groups.doubts, b""));
             self.clients.push(Client {
                 socket,
                 input,
                 decoder,
                 side,
                 forwarder,
+                is_settling: false,
                 extended_at_ms: turn.now_ms(),
             });
         }
@@ -197,6 +202,26 @@ impl Proxy {
 impl Client {
     /// Returns whether the client stays.
     fn work(&mut self, turn: &mut Turn<'_>) -> bool {
+        self.forwarder.wake(u32::MAX);
+        if self.forwarder.wake_at_ms().is_some_and(|time_ms| turn.now_ms() >= time_ms) {
+            self.forwarder.tick(turn);
+        }
+        if !self.is_settling {
+            if self.serve(turn) {
+                return true;
+            }
+            self.is_settling = self.forwarder.leave(false, turn);
+            turn.network.close(self.socket);
+        }
+        let stays = self.is_settling && !self.forwarder.settle(turn);
+        if !stays {
+            self.forwarder.finish(!turn.network.is_reset(self.socket), turn);
+        }
+        stays
+    }
+
+    /// Returns whether the client stays connected.
+    fn serve(&mut self, turn: &mut Turn<'_>) -> bool {
         if turn.now_ms() >= self.extended_at_ms + EXTEND_EVERY_MS / SESSION_FACTOR {
             self.extended_at_ms = turn.now_ms();
             self.forwarder.extend_session(turn);
@@ -207,18 +232,16 @@ impl Client {
                 Ok(Some(Incoming::Command(command))) => Some(Ok(command.into_arguments())),
                 Ok(Some(Incoming::TooLarge(_)) | None) | Err(_) => None,
             });
-            self.forwarder.commands(commands, turn);
+            let count = self.forwarder.commands(commands, turn);
+            self.forwarder.end_commands(count, 0, false);
         }
         let held_bytes = turn.groups.settings.held_bytes_max;
-        let allowance = Allowance { command_bytes: usize::MAX, answer_bytes: usize::MAX, held_bytes };
-        self.forwarder.wake(u32::MAX);
+        let allowance = Allowance { held_bytes, ..Allowance::UNLIMITED };
         loop {
             self.forwarder.poll(allowance, turn);
             self.side.written_bytes += self.forwarder.out.client.len() as u64;
             turn.network.send(self.socket, &mut self.forwarder.out.client);
             if self.forwarder.conclude(self.side, allowance, turn) {
-                self.forwarder.leave(false, turn);
-                turn.network.close(self.socket);
                 return false;
             }
             if !self.forwarder.has_work() {

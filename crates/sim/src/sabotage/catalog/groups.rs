@@ -51,6 +51,24 @@ bugs! {
     "credit-leaks": Groups(outages::run_shared), seed 3;
     /// a pipeline hangs, because the proxy does not read the reply that it waits for
     "held-replies-stop-all-groups": Groups(outages::run_parallel_and_shared), seed 1;
+    /// a library's retry runs beside the write that it has given up
+    "given-up-write-forgotten": Groups(outages::run), seed 1;
+    /// a write that was never sent runs after its client has given up, and so does the retry
+    "unsent-write-kept": Groups(outages::run), seed 1;
+    /// a retry runs while the proxy still finds out whether the first attempt has run
+    "retry-overtakes-settling": Groups(outages::run), seed 1;
+    /// a write runs again because its answer came just as the library gave up
+    "unread-answer-counts": Groups(outages::run), seed 1;
+    /// a retried transaction runs twice
+    "retried-transaction-runs": Groups(outages::run), seed 1;
+    /// the first repetition of a write runs, as if it came from another caller
+    "doubt-used-up": Groups(outages::run), seed 1;
+    /// the proxy forgets a write while the retry still waits for its login
+    "doubt-ends-during-login": Groups(outages::run), seed 1;
+    /// a write that has waited in the socket of a frozen proxy runs twice
+    "frozen-proxy-unnoticed": Groups(outages::run), seed 1;
+    /// the write of a client that closes at once is lost, because another client has given up the same write
+    "quick-leaver-refused": Groups(outages::run), seed 1;
     /// a command that a proxy gets while no group serves goes to the wrong group
     "sharding-guessed": Groups(outages::run_whole), seed 7;
     /// the failure of the group with a whole database 0 makes all proxies look dead
