@@ -36,11 +36,11 @@ pub(crate) enum Command {
     Repeated { is_exec: bool },
 }
 
-/// The state of one client for one group. `L` is the [`Process::Line`].
+/// The state of one client for one group. `L` is the [`Process::Wiring`].
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct GroupConnection<L> {
     /// The sockets and timers.
-    pub line: L,
+    pub wiring: L,
     /// The relay, whose session the process takes over at the end.
     pub relay: Relay,
     uplink: Uplink,
@@ -83,9 +83,9 @@ pub(crate) struct Room {
 
 impl<L> GroupConnection<L> {
     /// Retries commands for `wait_ms` if no server answers. The seed varies the pauses between attempts.
-    pub fn new(line: L, relay: Relay, wait_ms: u64, now_ms: u64, seed: u64) -> Self {
+    pub fn new(wiring: L, relay: Relay, wait_ms: u64, now_ms: u64, seed: u64) -> Self {
         Self {
-            line,
+            wiring,
             relay,
             uplink: Uplink::new(wait_ms, seed),
             wait_ms,
@@ -131,11 +131,11 @@ impl<L> GroupConnection<L> {
     }
 
     /// Drops the unsent commands of a client that has given up, and settles its writes in flight.
-    pub(crate) fn abandon(&mut self, process: &mut impl Process<Line = L>) {
+    pub(crate) fn abandon(&mut self, process: &mut impl Process<Wiring = L>) {
         (self.inbox, self.inbox_bytes, self.inquiry) = (VecDeque::new(), 0, None);
         (self.has_client_left, self.is_ending, self.is_connecting, self.may_cache) =
             (false, false, false, false);
-        process.disconnect(&mut self.line);
+        process.disconnect(&mut self.wiring);
         self.uplink.closed();
         self.out.server.clear();
         self.relay.abandon(&mut self.out);
@@ -148,20 +148,20 @@ impl<L> GroupConnection<L> {
     }
 
     /// Whether the group connection has ended. That also ends the connection of the client.
-    pub(crate) fn is_over(&self, process: &impl Process<Line = L>) -> bool {
+    pub(crate) fn is_over(&self, process: &impl Process<Wiring = L>) -> bool {
         let is_done = self.is_ending && (self.is_relay_done() || !self.is_linked());
-        self.relay.is_over() || self.has_missed || is_done || process.is_killed(&self.line)
+        self.relay.is_over() || self.has_missed || is_done || process.is_killed(&self.wiring)
     }
 
     /// The memory of the commands and replies in this group connection.
-    pub(crate) fn memory_bytes(&self, room: Room, process: &impl Process<Line = L>) -> usize {
-        let replies = process.memory_bytes(&self.line, !room.takes_replies);
+    pub(crate) fn memory_bytes(&self, room: Room, process: &impl Process<Wiring = L>) -> usize {
+        let replies = process.memory_bytes(&self.wiring, !room.takes_replies);
         self.inbox_bytes + self.pending_bytes + self.out.server.len() + replies
     }
 
     /// Continues after the client has gone, until the group connection can be released. With `finishes`, its
     /// last commands run. Without the reply to `SESSION OPEN`, no one would know which session to close.
-    pub fn poll_end(&mut self, finishes: bool, process: &mut impl Process<Line = L>) -> Poll<()> {
+    pub fn poll_end(&mut self, finishes: bool, process: &mut impl Process<Wiring = L>) -> Poll<()> {
         let room = Room { command_bytes: usize::MAX, takes_replies: true };
         while finishes && self.poll(room, &mut Vec::new(), process) {}
         if finishes && !self.is_idle() && !self.is_over(process) {
@@ -169,7 +169,7 @@ impl<L> GroupConnection<L> {
         }
         let is_opening =
             |own: &Self| own.relay.is_opening_session() && own.inquiry.is_none() && own.is_linked();
-        while is_opening(self) && process.write(&mut self.line, &mut self.out.server).is_ok() {
+        while is_opening(self) && process.write(&mut self.wiring, &mut self.out.server).is_ok() {
             if !self.read(room, process) && is_opening(self) {
                 return Poll::Pending;
             }
@@ -183,7 +183,7 @@ impl<L> GroupConnection<L> {
         &mut self,
         room: Room,
         answers: &mut Vec<Bytes>,
-        process: &mut impl Process<Line = L>,
+        process: &mut impl Process<Wiring = L>,
     ) -> bool {
         if self.poll_inquiry(process).is_pending() {
             return false;
@@ -197,11 +197,11 @@ impl<L> GroupConnection<L> {
             has_more |= self.take_commands(room, process);
             has_more |= self.check_time(process);
             if self.is_linked() && !self.relay.is_connected() {
-                process.disconnect(&mut self.line);
+                process.disconnect(&mut self.wiring);
                 self.uplink.closed();
             }
             has_more |= self.connect(process);
-            process.exchange_sessions(&mut self.line, &mut self.relay, &mut self.out);
+            process.exchange_sessions(&mut self.wiring, &mut self.relay, &mut self.out);
             self.write(has_more, process);
         }
         self.answer(answers, process);
@@ -217,7 +217,7 @@ impl<L> GroupConnection<L> {
     // ---- the client's side ----
 
     /// Passes commands from the inbox to the relay. Returns whether it could pass more.
-    fn take_commands(&mut self, room: Room, process: &mut impl Process<Line = L>) -> bool {
+    fn take_commands(&mut self, room: Room, process: &mut impl Process<Wiring = L>) -> bool {
         // While the relay waits for a connection, later commands stay here. If the time limit ends, they have
         // not waited for a server yet.
         let may_take = !self.relay.needs_connection() || self.relay.is_idle();
@@ -256,7 +256,7 @@ impl<L> GroupConnection<L> {
     }
 
     /// Encodes the relay's answers for the client.
-    fn answer(&mut self, answers: &mut Vec<Bytes>, process: &mut impl Process<Line = L>) {
+    fn answer(&mut self, answers: &mut Vec<Bytes>, process: &mut impl Process<Wiring = L>) {
         for answer in std::mem::take(&mut self.out.client) {
             let mut no_answer = |text| {
                 process.count_unanswered();
@@ -291,7 +291,7 @@ impl<L> GroupConnection<L> {
     // ---- time limit ----
 
     /// Fails the waiting commands if their time limit has passed. Returns whether that has happened.
-    fn check_time(&mut self, process: &mut impl Process<Line = L>) -> bool {
+    fn check_time(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
         // A subscriber always counts as waiting. So does a client with its own session, because the relay
         // does not count its answers.
         if self.relay.is_idle() && !self.relay.is_waiting() {
@@ -299,14 +299,15 @@ impl<L> GroupConnection<L> {
         } else if self.uplink.is_down() {
             // Commands for other groups wait behind this command. So the time limit counts from the failure
             // of the group. Otherwise each command of a series would wait for the full time.
-            self.uplink.is_down_since(process.down_since_ms(&self.line).unwrap_or_else(|| process.now_ms()));
+            self.uplink
+                .is_down_since(process.down_since_ms(&self.wiring).unwrap_or_else(|| process.now_ms()));
         }
         let deadline_ms = self.uplink.deadline_ms();
         if deadline_ms.is_none_or(|deadline_ms| process.now_ms() < deadline_ms) {
-            return process.wake_at(&mut self.line, deadline_ms);
+            return process.wake_at(&mut self.wiring, deadline_ms);
         }
         if self.uplink.is_down() {
-            self.reason = process.trouble(&self.line);
+            self.reason = process.trouble(&self.wiring);
         }
         if self.is_linked() {
             self.end_link(End::Left, process);
@@ -320,33 +321,33 @@ impl<L> GroupConnection<L> {
     // ---- the server's side ----
 
     /// Gives the relay what has arrived. Returns whether more may have arrived.
-    fn read(&mut self, room: Room, process: &mut impl Process<Line = L>) -> bool {
+    fn read(&mut self, room: Room, process: &mut impl Process<Wiring = L>) -> bool {
         // While a virtual connection is not read, the server holds back its later commands. On a TCP
         // connection, the server would only keep the replies instead of the proxy. Messages cannot be held
         // back.
         let is_held = !room.takes_replies
-            && process.is_virtual(&self.line)
+            && process.is_virtual(&self.wiring)
             && !self.relay.is_idle()
             && !self.relay.is_subscribed();
         if is_held || !self.is_linked() {
             return false;
         }
-        let read = process.read(&mut self.line);
+        let read = process.read(&mut self.wiring);
         read.and_then(|has_more| self.pass_replies(process).map(|()| has_more)).unwrap_or_else(|ending| {
             self.lose(ending, process);
             false
         })
     }
 
-    fn pass_replies(&mut self, process: &mut impl Process<Line = L>) -> Result<(), Ending> {
-        while let Some(reply) = process.next_reply(&mut self.line)? {
+    fn pass_replies(&mut self, process: &mut impl Process<Wiring = L>) -> Result<(), Ending> {
+        while let Some(reply) = process.next_reply(&mut self.wiring)? {
             // Only a blocking command needs the time of its reply, and most replies belong to other commands.
             if !self.relay.awaits_access() {
                 self.relay.set_time(process.session_time_ms(process.now_ms()));
             }
-            let received = process.inspect(&mut self.line, &self.relay, &reply).and_then(|()| {
+            let received = process.inspect(&mut self.wiring, &self.relay, &reply).and_then(|()| {
                 // If the proxy does not know the split yet, the refusal counts as a temporary error.
-                if groups_in_refusal(&reply.0).is_some_and(|it| process.is_known_split(&self.line, it)) {
+                if groups_in_refusal(&reply.0).is_some_and(|it| process.is_known_split(&self.wiring, it)) {
                     self.relay.refused_after_split(reply, &mut self.out)
                 } else {
                     self.relay.received(reply, &mut self.out)
@@ -362,7 +363,7 @@ impl<L> GroupConnection<L> {
 
     /// Sends what the relay wants to send. With `has_more`, a failure waits for the next poll, so that the
     /// replies before it are read first.
-    fn write(&mut self, has_more: bool, process: &mut impl Process<Line = L>) {
+    fn write(&mut self, has_more: bool, process: &mut impl Process<Wiring = L>) {
         let is_last = self.has_client_left && self.inbox.is_empty();
         self.is_ending |= is_last && (self.is_linked() || self.relay.is_idle());
         let must_tell = self.has_client_left && !(is_last && self.is_relay_done());
@@ -370,34 +371,34 @@ impl<L> GroupConnection<L> {
             return;
         }
         if must_tell {
-            process.say_farewell(&mut self.line, false);
+            process.say_farewell(&mut self.wiring, false);
         }
-        match process.write(&mut self.line, &mut self.out.server) {
+        match process.write(&mut self.wiring, &mut self.out.server) {
             Ok(()) if must_tell => {
                 // On a virtual connection, the server has already heard that the client has left.
-                let is_virtual = process.is_virtual(&self.line);
+                let is_virtual = process.is_virtual(&self.wiring);
                 let is_done = if is_virtual { self.relay.has_sent_all() } else { self.relay.may_hang_up() };
-                process.say_farewell(&mut self.line, is_last && is_done && self.out.server.is_empty());
+                process.say_farewell(&mut self.wiring, is_last && is_done && self.out.server.is_empty());
             }
             Err(ending) if !has_more => self.lose(ending, process),
             Ok(()) | Err(_) => {}
         }
     }
 
-    fn end_attempt(&mut self, process: &mut impl Process<Line = L>) {
+    fn end_attempt(&mut self, process: &mut impl Process<Wiring = L>) {
         if std::mem::take(&mut self.is_connecting) {
-            process.disconnect(&mut self.line);
+            process.disconnect(&mut self.wiring);
         }
     }
 
     /// Begins or continues an attempt, if the relay needs a connection. Returns whether the attempt has
     /// ended.
-    fn connect(&mut self, process: &mut impl Process<Line = L>) -> bool {
+    fn connect(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
         if !self.relay.needs_connection() || self.is_over(process) {
             self.end_attempt(process);
             return false;
         }
-        let outcome = process.connect(&mut self.line, &self.relay, &mut self.uplink);
+        let outcome = process.connect(&mut self.wiring, &self.relay, &mut self.uplink);
         self.is_connecting = outcome.is_pending();
         match outcome {
             Poll::Pending => return false,

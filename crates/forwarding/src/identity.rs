@@ -95,9 +95,9 @@ impl Identifier {
                 return Some(Identity::None);
             }
             (b"session", [verb, ..]) => {
-self.has_session |= verb.eq_ignore_ascii_case(b"use");
-return Some(Identity::None);
-}
+                self.has_session |= verb.eq_ignore_ascii_case(b"use");
+                return Some(Identity::None);
+            }
             (b"select", [database]) => {
                 self.database = if database == "0" { 0 } else { hash_of(0, &[database]) }
             }

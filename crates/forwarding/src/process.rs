@@ -25,7 +25,7 @@ pub struct Connected {
 /// connection as soon as that changes.
 pub trait Process {
     /// The sockets and timers of one group connection. It has at most one connection to a server.
-    type Line;
+    type Wiring;
 
     /// Milliseconds of a monotonic clock.
     fn now_ms(&self) -> u64;
@@ -47,28 +47,28 @@ pub trait Process {
     fn founding_sharding(&self) -> Option<Sharding>;
 
     /// Creates a connection to the group with this index, for a router that knows this number of splits.
-    fn open(&mut self, at: usize, splits: u8) -> GroupConnection<Self::Line>;
+    fn open(&mut self, at: usize, splits: u8) -> GroupConnection<Self::Wiring>;
 
     /// Ends a group connection, and releases its session. With `finishes`, its last commands run first.
-    fn close(&mut self, connection: GroupConnection<Self::Line>, finishes: bool);
+    fn close(&mut self, connection: GroupConnection<Self::Wiring>, finishes: bool);
 
     // ---- health ----
 
-    /// The result of the latest health checks of the line's group.
-    fn choice(&self, line: &Self::Line) -> Choice;
+    /// The result of the latest health checks of the wiring's group.
+    fn choice(&self, wiring: &Self::Wiring) -> Choice;
 
-    /// In a sharded cluster: the time since which no server of the line's group has answered.
-    fn down_since_ms(&self, line: &Self::Line) -> Option<u64>;
+    /// In a sharded cluster: the time since which no server of the wiring's group has answered.
+    fn down_since_ms(&self, wiring: &Self::Wiring) -> Option<u64>;
 
-    /// Why the line's group cannot serve.
-    fn trouble(&self, line: &Self::Line) -> String;
+    /// Why the wiring's group cannot serve.
+    fn trouble(&self, wiring: &Self::Wiring) -> String;
 
-    /// Whether the proxy knows that a split after the opening of the line has led to this number of groups.
+    /// Whether the proxy knows that a split after the opening of the wiring has led to this number of groups.
     /// If it knows fewer groups, it asks the servers.
-    fn is_known_split(&mut self, line: &Self::Line, groups: u8) -> bool;
+    fn is_known_split(&mut self, wiring: &Self::Wiring, groups: u8) -> bool;
 
     /// Finds out what has become of the server whose connection has ended.
-    fn inquire(&mut self, line: &mut Self::Line, ending: Ending) -> Poll<Aftermath>;
+    fn inquire(&mut self, wiring: &mut Self::Wiring, ending: Ending) -> Poll<Aftermath>;
 
     // ---- the connection to a server ----
 
@@ -76,37 +76,37 @@ pub trait Process {
     /// says why the attempt has failed.
     fn connect(
         &mut self,
-        line: &mut Self::Line,
+        wiring: &mut Self::Wiring,
         relay: &Relay,
         uplink: &mut Uplink,
     ) -> Poll<Result<Connected, String>>;
 
     /// Closes the connection, or ends the attempt.
-    fn disconnect(&mut self, line: &mut Self::Line);
+    fn disconnect(&mut self, wiring: &mut Self::Wiring);
 
     /// The address of the connection's server.
-    fn server_name(&self, line: &Self::Line) -> String;
+    fn server_name(&self, wiring: &Self::Wiring) -> String;
 
     /// Whether the connection is a virtual connection.
-    fn is_virtual(&self, line: &Self::Line) -> bool;
+    fn is_virtual(&self, wiring: &Self::Wiring) -> bool;
 
     /// Reads once. Returns whether the caller must read again without being woken.
     ///
     /// # Errors
     /// If the connection has ended.
-    fn read(&mut self, line: &mut Self::Line) -> Result<bool, Ending>;
+    fn read(&mut self, wiring: &mut Self::Wiring) -> Result<bool, Ending>;
 
     /// The next complete reply that was read.
     ///
     /// # Errors
     /// If the bytes are not of the Redis protocol.
-    fn next_reply(&mut self, line: &mut Self::Line) -> Result<Option<RawReply>, Ending>;
+    fn next_reply(&mut self, wiring: &mut Self::Wiring) -> Result<Option<RawReply>, Ending>;
 
     /// Shows the process a reply before the relay gets it.
     ///
     /// # Errors
     /// If the connection must be replaced instead.
-    fn inspect(&mut self, _: &mut Self::Line, _: &Relay, _: &RawReply) -> Result<(), Leave> {
+    fn inspect(&mut self, _: &mut Self::Wiring, _: &Relay, _: &RawReply) -> Result<(), Leave> {
         Ok(())
     }
 
@@ -114,26 +114,26 @@ pub trait Process {
     ///
     /// # Errors
     /// If the connection has ended.
-    fn write(&mut self, line: &mut Self::Line, bytes: &mut BytesMut) -> Result<(), Ending>;
+    fn write(&mut self, wiring: &mut Self::Wiring, bytes: &mut BytesMut) -> Result<(), Ending>;
 
     /// Tells the server that the client has left, as early as the connection can. `has_sent_all` means that
     /// no further command follows.
-    fn say_farewell(&mut self, line: &mut Self::Line, has_sent_all: bool);
+    fn say_farewell(&mut self, wiring: &mut Self::Wiring, has_sent_all: bool);
 
     /// Gives the relay a spare session if it needs one, and takes the sessions that it has released.
-    fn exchange_sessions(&mut self, line: &mut Self::Line, relay: &mut Relay, out: &mut Output<RawReply>);
+    fn exchange_sessions(&mut self, wiring: &mut Self::Wiring, relay: &mut Relay, out: &mut Output<RawReply>);
 
     /// Wakes the group connection at this time, in place of an earlier wish. Returns true if the time has
     /// come already.
-    fn wake_at(&mut self, line: &mut Self::Line, time_ms: Option<u64>) -> bool;
+    fn wake_at(&mut self, wiring: &mut Self::Wiring, time_ms: Option<u64>) -> bool;
 
     /// Whether `CLIENT KILL` has named the client.
-    fn is_killed(&self, _: &Self::Line) -> bool {
+    fn is_killed(&self, _: &Self::Wiring) -> bool {
         false
     }
 
     /// The memory of replies that are not complete. `with_unread` also counts those that were not read yet.
-    fn memory_bytes(&self, _: &Self::Line, _with_unread: bool) -> usize {
+    fn memory_bytes(&self, _: &Self::Wiring, _with_unread: bool) -> usize {
         0
     }
 

@@ -17,10 +17,10 @@ use crate::client_socket::{ClientSocket, ClientStream};
 use crate::connector::ClientOrigin;
 use crate::group_waits::Stopwatch;
 use crate::groups::{Groups, News};
-use crate::line::{Line, Surroundings};
 use crate::memory::Share;
 use crate::nodes::NodePort;
 use crate::wakeups::{Alarm, Wakeups};
+use crate::wiring::{Surroundings, Wiring};
 
 /// The most bytes of commands that may wait for an answer. Above this limit, the proxy stops reading from the
 /// client.
@@ -33,7 +33,7 @@ const RARE_EVENT: u32 = 1 << GROUPS_MAX;
 struct Client {
     surroundings: Surroundings,
     socket: ClientSocket,
-    forwarder: Forwarder<Line>,
+    forwarder: Forwarder<Wiring>,
     /// Set while a sharded cluster has one group.
     forecast: Option<Forecast>,
     alarm: Alarm,

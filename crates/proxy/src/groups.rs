@@ -23,7 +23,6 @@ use crate::discovery::Discovery;
 use crate::group_waits::GroupWaits;
 use crate::health::Health;
 use crate::known_sharding::KnownSharding;
-use crate::line::KnownIds;
 use crate::login_proofs::{self, LoginProofs};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -35,6 +34,7 @@ use crate::servers::Servers;
 use crate::sessions::{self, Sessions};
 use crate::spare_sockets::SpareSockets;
 use crate::threads::PerThread;
+use crate::wiring::KnownIds;
 use crate::{CONNECTING_MAX, Group, Secrets, Settings, zone};
 
 /// How long the child of a split counts as serving before it has answered. A command for all groups waits for

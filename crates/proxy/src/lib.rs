@@ -9,7 +9,7 @@
 //! | `threads` | spreads the clients over threads |
 //! | `client` | the task of one client: passes bytes between its socket and its [`Forwarder`] |
 //! | `client_socket` | reads the commands of one client, and writes its answers |
-//! | `line` | gives the forwarder its sockets, timers and health checks |
+//! | `wiring` | gives the forwarder its sockets, timers and health checks |
 //! | `link` | the connection of one relay to one server |
 //! | `attempt`, `connector` | connect to a server for one client |
 //! | `shared_connection` | one connection to a server, which the clients of a thread share |
@@ -53,7 +53,6 @@ mod health;
 mod http;
 mod input;
 mod known_sharding;
-mod line;
 mod link;
 mod listener;
 mod login_proofs;
@@ -69,6 +68,7 @@ mod shared_connection;
 mod spare_sockets;
 mod threads;
 mod wakeups;
+mod wiring;
 mod zone;
 
 use std::fmt;
@@ -178,7 +178,7 @@ struct Group {
     health: Health,
     sessions: Sessions,
     login_proofs: login_proofs::LoginProofs,
-    known_ids: line::KnownIds,
+    known_ids: wiring::KnownIds,
     spare_sockets: PerThread<SpareSockets>,
     connectors: PerThread<Connector>,
     /// Whether the server that was asked last shares connections.

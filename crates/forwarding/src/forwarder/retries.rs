@@ -122,7 +122,7 @@ impl<L> Forwarder<L> {
     pub fn commands(
         &mut self,
         commands: impl Iterator<Item = Incoming>,
-        process: &mut impl Process<Line = L>,
+        process: &mut impl Process<Wiring = L>,
     ) -> u64 {
         let (now_ms, mut count) = (process.now_ms(), 0);
         if self.retries.call.arrive(self.unanswered(), now_ms) && self.busy == 0 {
@@ -169,7 +169,7 @@ impl<L> Forwarder<L> {
     }
 
     #[inline]
-    fn pass(&mut self, command: Incoming, identity: Identity, process: &mut impl Process<Line = L>) {
+    fn pass(&mut self, command: Incoming, identity: Identity, process: &mut impl Process<Wiring = L>) {
         if let Identity::Command(hash) | Identity::Transaction(hash) = identity {
             self.retries.call.hashes.push(hash);
         }
@@ -180,7 +180,7 @@ impl<L> Forwarder<L> {
         }
     }
 
-    fn refuse(&mut self, identity: Identity, process: &mut impl Process<Line = L>) {
+    fn refuse(&mut self, identity: Identity, process: &mut impl Process<Wiring = L>) {
         // If this client gives up too, its next attempt must be refused again.
         if let Identity::Command(hash) | Identity::Transaction(hash) = identity {
             self.retries.call.hashes.push(hash);
@@ -196,7 +196,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Passes on or refuses the held commands, up to one whose earlier write is not settled.
-    fn release(&mut self, now_ms: u64, process: &mut impl Process<Line = L>) {
+    fn release(&mut self, now_ms: u64, process: &mut impl Process<Wiring = L>) {
         let is_early = now_ms < self.retries.held_since_ms + AT_ONCE_MS;
         while let Some((command, identity)) = self.retries.held.front() {
             let doubt = self.retries.doubt_about(command, *identity, process.doubts(), now_ms);
@@ -218,7 +218,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Does what depends on the time. The caller calls this at [`Self::wake_at_ms`], before it polls.
-    pub fn tick(&mut self, process: &mut impl Process<Line = L>) {
+    pub fn tick(&mut self, process: &mut impl Process<Wiring = L>) {
         let (now_ms, unanswered) = (process.now_ms(), self.unanswered());
         if self.retries.settling_until_ms.is_some() {
             return;
@@ -253,7 +253,7 @@ impl<L> Forwarder<L> {
 
     /// Reports that the client has closed its side. Returns whether it has given up waiting.
     #[cold]
-    pub(super) fn has_given_up(&mut self, process: &mut impl Process<Line = L>) -> bool {
+    pub(super) fn has_given_up(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
         let (now_ms, unanswered) = (process.now_ms(), self.unanswered());
         let retries = &mut self.retries;
         retries.call.look(unanswered, now_ms);
@@ -264,8 +264,9 @@ impl<L> Forwarder<L> {
             }
             retries.enter(Some(Doubt::Settling), process.doubts(), now_ms);
             // A client that has just sent its last command may only have closed the sending direction.
-            let may_repeat = !retries.call.hashes.is_empty() || !retries.held.is_empty() || !retries.call.is_beyond_setup;
-if unanswered > 0 && may_repeat && now_ms >= retries.call.arrived_ms + LONG_WAIT_MS {
+            let may_repeat =
+                !retries.call.hashes.is_empty() || !retries.held.is_empty() || !retries.call.is_beyond_setup;
+            if unanswered > 0 && may_repeat && now_ms >= retries.call.arrived_ms + LONG_WAIT_MS {
                 sabotage!("unsent-write-kept" => {
                     retries.call.has_waited = retries.writes > 0;
                     retries.writes > 0
@@ -278,7 +279,7 @@ if unanswered > 0 && may_repeat && now_ms >= retries.call.arrived_ms + LONG_WAIT
     }
 
     /// Begins to settle the writes of a client that is disconnected. Returns whether it may retry them.
-    pub(super) fn abandon(&mut self, process: &mut impl Process<Line = L>) -> bool {
+    pub(super) fn abandon(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
         sabotage!("given-up-write-forgotten" => {
             self.retries.call.has_waited = false;
             false
@@ -305,7 +306,7 @@ if unanswered > 0 && may_repeat && now_ms >= retries.call.arrived_ms + LONG_WAIT
     }
 
     /// Continues after [`Self::leave`] has returned true. Returns whether the writes are settled.
-    pub fn settle(&mut self, process: &mut impl Process<Line = L>) -> bool {
+    pub fn settle(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
         while self.has_work() {
             self.poll(Allowance::UNLIMITED, process);
             self.out.client.clear();
@@ -326,7 +327,7 @@ if unanswered > 0 && may_repeat && now_ms >= retries.call.arrived_ms + LONG_WAIT
 
     /// Ends the state of a client that is disconnected. `has_read_answers` is false if its socket was closed
     /// with unread answers.
-    pub fn finish(&mut self, has_read_answers: bool, process: &mut impl Process<Line = L>) {
+    pub fn finish(&mut self, has_read_answers: bool, process: &mut impl Process<Wiring = L>) {
         (0..self.slots.len()).for_each(|at| self.close(at, process));
         let retries = &mut self.retries;
         let lacks_answers = retries.settling_until_ms.is_some() || lacks_last_answers(has_read_answers);

@@ -12,8 +12,8 @@ impl<L> GroupConnection<L> {
     /// Handles the end of the connection. Finds out whether the server is healthy before the client's
     /// commands are retried.
     #[cold]
-    pub(super) fn lose(&mut self, ending: Ending, process: &mut impl Process<Line = L>) {
-        let server = process.server_name(&self.line);
+    pub(super) fn lose(&mut self, ending: Ending, process: &mut impl Process<Wiring = L>) {
+        let server = process.server_name(&self.wiring);
         self.reason = match ending {
             Ending::Closed => format!("{server} has closed the connection"),
             Ending::Lost => format!("the connection to {server} was lost"),
@@ -24,9 +24,9 @@ impl<L> GroupConnection<L> {
         self.inquiry = Some((ending, process.now_ms()));
     }
 
-    pub(super) fn poll_inquiry(&mut self, process: &mut impl Process<Line = L>) -> Poll<()> {
+    pub(super) fn poll_inquiry(&mut self, process: &mut impl Process<Wiring = L>) -> Poll<()> {
         if let Some((ending, ended_ms)) = self.inquiry {
-            let aftermath = ready!(process.inquire(&mut self.line, ending));
+            let aftermath = ready!(process.inquire(&mut self.wiring, ending));
             self.inquiry = None;
             self.end_link(self.uplink.cause(aftermath, ended_ms), process);
         }
@@ -34,20 +34,20 @@ impl<L> GroupConnection<L> {
     }
 
     /// Reacts to a health check that has chosen another server, or found none.
-    pub(super) fn follow_choice(&mut self, process: &mut impl Process<Line = L>) {
-        if self.uplink.must_follow(process.choice(&self.line), self.may_cache, process.now_ms()) {
+    pub(super) fn follow_choice(&mut self, process: &mut impl Process<Wiring = L>) {
+        if self.uplink.must_follow(process.choice(&self.wiring), self.may_cache, process.now_ms()) {
             self.end_link(End::Left, process);
         }
     }
 
     #[cold]
-    pub(super) fn end_link(&mut self, end: End, process: &mut impl Process<Line = L>) {
+    pub(super) fn end_link(&mut self, end: End, process: &mut impl Process<Wiring = L>) {
         let now_ms = process.now_ms();
         self.uplink.credit(now_ms);
         if self.uplink.ended(end, self.relay.is_idle(), now_ms) {
             process.count_failure();
         }
-        process.disconnect(&mut self.line);
+        process.disconnect(&mut self.wiring);
         self.out.server.clear();
         end.tell(&mut self.relay, &mut self.out);
     }

@@ -14,7 +14,7 @@
 //! | `courier` | the promise that a blocked client misses nothing in a split |
 //! | `scout` | how a proxy hears of a split |
 //! | `health` | sends the health checks of a real chooser |
-//! | `proxy`, `line` | the sockets and timers around the real logic of a proxy |
+//! | `proxy`, `wiring` | the sockets and timers around the real logic of a proxy |
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
 //! | `impatient` | the promise that an unchanged library's retry runs no write twice |
@@ -32,13 +32,13 @@ mod group;
 mod health;
 mod impatient;
 mod leftovers;
-mod line;
 mod network;
 mod package;
 mod proxy;
 mod scout;
 mod sharing;
 mod splits;
+mod wiring;
 mod workload;
 
 use quorate_client::relay::SESSION_TTL_MS;

@@ -223,7 +223,9 @@ impl Record {
     /// Whether everything has been running, without any fault or repair, since well before this time.
     pub(super) fn is_calm_since(&self, begin: Micros) -> bool {
         let is_calm = |(state, since): &(State, Micros)| *state == State::Running && since + SETTLING < begin;
-        self.states.values().all(is_calm) && self.disturbed_until + SETTLING < begin && self.split_until < begin
+        self.states.values().all(is_calm)
+            && self.disturbed_until + SETTLING < begin
+            && self.split_until < begin
     }
 
     /// The time of the latest fault or repair of one of these processes, or of any shared connection.

@@ -10,9 +10,9 @@ use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Router, SharedScripts};
 use super::Settings;
 use super::group::{GROUP_SIZE, servers_of};
 use super::health::Prober;
-use super::line::{Line, Turn};
 use super::network::{Network, Process, Socket};
 use super::scout::Scout;
+use super::wiring::{Turn, Wiring};
 use crate::world::outside::SESSION_FACTOR;
 
 /// How long the child of a split counts as serving before it has answered.
@@ -34,7 +34,7 @@ pub(super) struct Groups {
     pub(super) serving: GroupSet,
     pub(super) sharding: Option<Sharding>,
     /// The group connections that clients have left: whether their last commands run, and until when.
-    pub(super) closing: Vec<(GroupConnection<Line>, bool, u64)>,
+    pub(super) closing: Vec<(GroupConnection<Wiring>, bool, u64)>,
 }
 
 /// What one proxy knows about one group.
@@ -54,7 +54,7 @@ struct Client {
     input: BytesMut,
     decoder: CommandDecoder,
     side: ClientSide,
-    forwarder: Forwarder<Line>,
+    forwarder: Forwarder<Wiring>,
     extended_at_ms: u64,
     is_settling: bool,
 }
@@ -191,8 +191,8 @@ impl Proxy {
                 turn.groups.closing.push((connection, finishes, deadline_ms));
             } else {
                 connection.relay.release_session();
-                turn.network.report_sessions(&mut connection.relay, (own, connection.line.peer));
-                turn.disconnect(&mut connection.line);
+                turn.network.report_sessions(&mut connection.relay, (own, connection.wiring.peer));
+                turn.disconnect(&mut connection.wiring);
             }
         }
         network.send_frames(own);

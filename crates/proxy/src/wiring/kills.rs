@@ -12,7 +12,7 @@ use quorate_client::relay::{RawReply, Relay};
 use quorate_keyspace::commands::is_word;
 use quorate_resp::parse_integer;
 
-use super::Line;
+use super::Wiring;
 use crate::Group;
 
 struct Target {
@@ -64,7 +64,7 @@ impl Drop for KnownId {
     }
 }
 
-impl Line {
+impl Wiring {
     /// Looks at a reply that the relay has not received yet, if it answers `CLIENT` or `HELLO`.
     pub(super) fn note_ids(&mut self, relay: &Relay, RawReply(reply): &RawReply) {
         let mut words = relay.awaited_command_without_data().into_iter().flatten().peekable();

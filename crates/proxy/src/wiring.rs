@@ -40,7 +40,7 @@ pub(crate) struct Surroundings {
 }
 
 /// The sockets and timers of one group connection.
-pub(crate) struct Line {
+pub(crate) struct Wiring {
     group: Arc<Group>,
     /// The number of splits by which the router routed when it opened this group connection.
     splits: u8,
@@ -59,7 +59,7 @@ pub(crate) struct Line {
     known_id: Option<Box<KnownId>>,
 }
 
-impl Line {
+impl Wiring {
     /// The command that tells a server by how many splits the commands on this connection are routed. The
     /// server assumes the number in its own answer to `GROUP`, which is right until a server reports a split.
     fn expectation(&self) -> Option<Bytes> {
@@ -87,7 +87,7 @@ fn needed_majority(relay: &Relay, reply: &RawReply) -> bool {
 }
 
 impl Process for Surroundings {
-    type Line = Line;
+    type Wiring = Wiring;
 
     fn now_ms(&self) -> u64 {
         self.groups.clock.now_ms()
@@ -110,12 +110,12 @@ impl Process for Surroundings {
         self.groups.sharding.heard().map(Sharding::at_founding)
     }
 
-    fn open(&mut self, at: usize, splits: u8) -> GroupConnection<Line> {
+    fn open(&mut self, at: usize, splits: u8) -> GroupConnection<Wiring> {
         let group = self.groups.at(at).clone();
         let wait_ms = milliseconds(group.settings.wait);
         let mut relay = Relay::default().with_pool().behind_router(group.servers.is_of_group());
         relay.retry_for(wait_ms);
-        let line = Line {
+        let wiring = Wiring {
             group,
             splits,
             user: self.origin.user.clone(),
@@ -128,38 +128,38 @@ impl Process for Surroundings {
             has_logged_in: false,
             known_id: None,
         };
-        GroupConnection::new(line, relay, wait_ms, self.now_ms(), fastrand::u64(..))
+        GroupConnection::new(wiring, relay, wait_ms, self.now_ms(), fastrand::u64(..))
     }
 
-    fn close(&mut self, connection: GroupConnection<Line>, finishes: bool) {
+    fn close(&mut self, connection: GroupConnection<Wiring>, finishes: bool) {
         pool::close(self, connection, finishes);
     }
 
-    fn choice(&self, line: &Line) -> Choice {
-        line.group.health.chosen()
+    fn choice(&self, wiring: &Wiring) -> Choice {
+        wiring.group.health.chosen()
     }
 
-    fn down_since_ms(&self, line: &Line) -> Option<u64> {
-        line.group.health.down_since_ms().filter(|_| line.group.servers.is_of_group())
+    fn down_since_ms(&self, wiring: &Wiring) -> Option<u64> {
+        wiring.group.health.down_since_ms().filter(|_| wiring.group.servers.is_of_group())
     }
 
-    fn trouble(&self, line: &Line) -> String {
-        line.group.health.trouble()
+    fn trouble(&self, wiring: &Wiring) -> String {
+        wiring.group.health.trouble()
     }
 
-    fn is_known_split(&mut self, line: &Line, groups: u8) -> bool {
-        let Some(known) = line.group.servers.group() else { return false };
+    fn is_known_split(&mut self, wiring: &Wiring, groups: u8) -> bool {
+        let Some(known) = wiring.group.servers.group() else { return false };
         let is_known = groups <= known.sharding.groups_in_use();
         if !is_known {
-            line.group.health.hurry();
+            wiring.group.health.hurry();
         }
-        is_known && groups > known.numbers[1] + line.splits
+        is_known && groups > known.numbers[1] + wiring.splits
     }
 
-    fn inquire(&mut self, line: &mut Line, ending: Ending) -> Poll<Aftermath> {
-        let Some(link) = &line.link else { return Poll::Ready(Aftermath::Unwell) };
-        let inquiry = line.inquiry.get_or_insert_with(|| {
-            let (group, server) = (line.group.clone(), link.server);
+    fn inquire(&mut self, wiring: &mut Wiring, ending: Ending) -> Poll<Aftermath> {
+        let Some(link) = &wiring.link else { return Poll::Ready(Aftermath::Unwell) };
+        let inquiry = wiring.inquiry.get_or_insert_with(|| {
+            let (group, server) = (wiring.group.clone(), link.server);
             let shared = link.shared().filter(|_| ending == Ending::Lost).cloned();
             Box::pin(async move {
                 let has_ended = || {
@@ -172,98 +172,104 @@ impl Process for Surroundings {
                 Aftermath::of(has_crashed, group.health.is_well(server).await, ending == Ending::Closed)
             })
         });
-        inquiry.as_mut().poll(&mut Context::from_waker(&line.waker))
+        inquiry.as_mut().poll(&mut Context::from_waker(&wiring.waker))
     }
 
     fn connect(
         &mut self,
-        line: &mut Line,
+        wiring: &mut Wiring,
         relay: &Relay,
         uplink: &mut Uplink,
     ) -> Poll<Result<Connected, String>> {
-        let attempt = line.attempt.get_or_insert_with(|| {
+        let attempt = wiring.attempt.get_or_insert_with(|| {
             let pause = Duration::from_millis(uplink.pause_ms());
-            attempt::begin(line.group.clone(), self.origin.clone(), pause, relay.is_new())
+            attempt::begin(wiring.group.clone(), self.origin.clone(), pause, relay.is_new())
         });
-        let outcome = ready!(attempt.as_mut().poll(&mut Context::from_waker(&line.waker)));
-        line.attempt = None;
+        let outcome = ready!(attempt.as_mut().poll(&mut Context::from_waker(&wiring.waker)));
+        wiring.attempt = None;
         Poll::Ready(match outcome {
             Outcome::Connected { transport, server, clean_up: mut first } => {
-                line.link = Some(Link::new(transport, server, &line.waker));
-                first.extend([line.expectation(), line.presentation_of_proof(relay)].into_iter().flatten());
+                wiring.link = Some(Link::new(transport, server, &wiring.waker));
+                first.extend(
+                    [wiring.expectation(), wiring.presentation_of_proof(relay)].into_iter().flatten(),
+                );
                 Ok(Connected { server, first })
             }
             Outcome::Failed(reason) => Err(reason),
         })
     }
 
-    fn disconnect(&mut self, line: &mut Line) {
-        (line.link, line.attempt, line.inquiry) = (None, None, None);
+    fn disconnect(&mut self, wiring: &mut Wiring) {
+        (wiring.link, wiring.attempt, wiring.inquiry) = (None, None, None);
     }
 
-    fn server_name(&self, line: &Line) -> String {
-        line.link.as_ref().map(|link| line.group.servers.name(link.server).to_string()).unwrap_or_default()
+    fn server_name(&self, wiring: &Wiring) -> String {
+        wiring
+            .link
+            .as_ref()
+            .map(|link| wiring.group.servers.name(link.server).to_string())
+            .unwrap_or_default()
     }
 
-    fn is_virtual(&self, line: &Line) -> bool {
-        line.link.as_ref().is_some_and(|link| link.shared().is_some())
+    fn is_virtual(&self, wiring: &Wiring) -> bool {
+        wiring.link.as_ref().is_some_and(|link| link.shared().is_some())
     }
 
-    fn read(&mut self, line: &mut Line) -> Result<bool, Ending> {
-        line.link.as_mut().map_or(Ok(false), |link| link.read(&mut Context::from_waker(&line.waker)))
+    fn read(&mut self, wiring: &mut Wiring) -> Result<bool, Ending> {
+        wiring.link.as_mut().map_or(Ok(false), |link| link.read(&mut Context::from_waker(&wiring.waker)))
     }
 
-    fn next_reply(&mut self, line: &mut Line) -> Result<Option<RawReply>, Ending> {
-        line.link.as_mut().map_or(Ok(None), |link| link.next_reply().map_err(|_| Ending::Closed))
+    fn next_reply(&mut self, wiring: &mut Wiring) -> Result<Option<RawReply>, Ending> {
+        wiring.link.as_mut().map_or(Ok(None), |link| link.next_reply().map_err(|_| Ending::Closed))
     }
 
-    fn inspect(&mut self, line: &mut Line, relay: &Relay, reply: &RawReply) -> Result<(), Leave> {
-        if line.group.health.wants_proof() && needed_majority(relay, reply) {
-            line.group.health.has_served();
+    fn inspect(&mut self, wiring: &mut Wiring, relay: &Relay, reply: &RawReply) -> Result<(), Leave> {
+        if wiring.group.health.wants_proof() && needed_majority(relay, reply) {
+            wiring.group.health.has_served();
         }
         if !relay.awaits_access() {
-            line.has_logged_in |= relay.awaits_login() && reply.error().is_none();
-            line.note_ids(relay, reply);
+            wiring.has_logged_in |= relay.awaits_login() && reply.error().is_none();
+            wiring.note_ids(relay, reply);
         }
         // The proxy's previous password was removed. The next connection uses the current password.
         let is_outdated = reply.0.starts_with(b"-NOAUTH")
             && !relay.has_login()
-            && line.group.servers.upstream().login.is_some();
+            && wiring.group.servers.upstream().login.is_some();
         if is_outdated { Err(Leave(reply.0.slice(1..))) } else { Ok(()) }
     }
 
-    fn write(&mut self, line: &mut Line, bytes: &mut BytesMut) -> Result<(), Ending> {
-        line.link.as_mut().map_or(Ok(()), |link| link.write(bytes, &mut Context::from_waker(&line.waker)))
+    fn write(&mut self, wiring: &mut Wiring, bytes: &mut BytesMut) -> Result<(), Ending> {
+        wiring.link.as_mut().map_or(Ok(()), |link| link.write(bytes, &mut Context::from_waker(&wiring.waker)))
     }
 
-    fn say_farewell(&mut self, line: &mut Line, has_sent_all: bool) {
-        if let Some(link) = &mut line.link {
-            link.say_farewell(has_sent_all, &mut Context::from_waker(&line.waker));
+    fn say_farewell(&mut self, wiring: &mut Wiring, has_sent_all: bool) {
+        if let Some(link) = &mut wiring.link {
+            link.say_farewell(has_sent_all, &mut Context::from_waker(&wiring.waker));
         }
     }
 
-    fn exchange_sessions(&mut self, line: &mut Line, relay: &mut Relay, out: &mut Output<RawReply>) {
-        if std::mem::take(&mut line.has_logged_in) {
-            line.proof = login_proofs::of_login(&line.group, &relay.login());
+    fn exchange_sessions(&mut self, wiring: &mut Wiring, relay: &mut Relay, out: &mut Output<RawReply>) {
+        if std::mem::take(&mut wiring.has_logged_in) {
+            wiring.proof = login_proofs::of_login(&wiring.group, &relay.login());
         }
         // The relay releases a spare session that is too old, and asks again.
         while relay.wants_session() {
-            relay.offer_session(line.group.sessions.take_spare(&line.user, &relay.login()), out);
+            relay.offer_session(wiring.group.sessions.take_spare(&wiring.user, &relay.login()), out);
         }
-        line.take_released_sessions(relay);
+        wiring.take_released_sessions(relay);
     }
 
-    fn wake_at(&mut self, line: &mut Line, time_ms: Option<u64>) -> bool {
-        line.alarm.has_rung();
-        line.alarm.set(time_ms, line.group.clock, &mut Context::from_waker(&line.waker))
+    fn wake_at(&mut self, wiring: &mut Wiring, time_ms: Option<u64>) -> bool {
+        wiring.alarm.has_rung();
+        wiring.alarm.set(time_ms, wiring.group.clock, &mut Context::from_waker(&wiring.waker))
     }
 
-    fn is_killed(&self, line: &Line) -> bool {
-        line.is_killed()
+    fn is_killed(&self, wiring: &Wiring) -> bool {
+        wiring.is_killed()
     }
 
-    fn memory_bytes(&self, line: &Line, with_unread: bool) -> usize {
-        line.link.as_ref().map_or(0, |link| link.memory_bytes(with_unread))
+    fn memory_bytes(&self, wiring: &Wiring, with_unread: bool) -> usize {
+        wiring.link.as_ref().map_or(0, |link| link.memory_bytes(with_unread))
     }
 
     fn count_failure(&mut self) {
