@@ -2,7 +2,7 @@
 # ./check: the tests that prove the most for their time. They need only Rust and a C compiler, and are built without
 # optimisations, because an optimised build alone would take longer than all of them.
 
-essential_packages=(quorate quorate-{client,cutover,frontend,json,keyspace,layout,lua,raft,rdb,replica,resp,routing,sim,storage})
+essential_packages=(quorate quorate-{client,cutover,forwarding,frontend,json,keyspace,layout,lua,raft,rdb,replica,resp,routing,sim,storage})
 
 # Each row begins with a test target, or with `lib` for the unit tests of these packages. The other words are parts of the
 # names of tests: NAME selects only such tests, and -NAME leaves them out because they are slow without optimisations.

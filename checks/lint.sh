@@ -28,7 +28,7 @@ lint_javascript() {
     step "lint the package for JavaScript"
     NODE_PATH=$javascript_linter/node_modules "$javascript_linter/node_modules/.bin/eslint" \
         --config clients/javascript/eslint.config.cjs clients/{,testing/}javascript \
-        crates/quorate/tests/clients/{fixture*,idle_clients,machine_*,pipelines,slow_server}.cjs \
+        crates/quorate/tests/clients/{defaults/*,fixture*,idle_clients,machine_*,one_write,pipelines,slow_server}.cjs \
         scripts/{comparison,daily}/programs crates/server/console/{charts,lists,work}.js
 }
 

@@ -3,7 +3,7 @@
 const { Duplex } = require("node:stream");
 const { performance } = require("node:perf_hooks");
 const { Frames, join } = require("./frames.js");
-const { Condition, Health, adviceFor, closeElsewhere, explain, hasEnded, isBlocked, open, SILENCE_MS } = require("./health.js");
+const { Condition, Health, adviceFor, closeElsewhere, explain, hasEnded, isBlocked, nameOf, open, SILENCE_MS } = require("./health.js");
 const { closeSession } = require("./leaving.js");
 const { Relay, UNKNOWN, UNSENT, line } = require("./relay.js");
 const { TimeLimit } = require("./time_limit.js");
@@ -30,9 +30,6 @@ class NoAnswer extends Error {
  */
 const connections = new Set();
 process.on("exit", () => connections.forEach((connection) => connection.isOpen && connection.hangUp()));
-
-/** `10.0.0.1:6379`, or the path of a socket. */
-const nameOf = ({ host, port, path }) => path ?? (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
 
 /**
  * The object that ioredis uses instead of a socket. It stays open when a server fails. The other end is a
@@ -215,17 +212,21 @@ class Connection extends Duplex {
   connect() {
     let cause = new Error("the connection has ended");
     const replies = new Frames();
-    const socket = open(this.servers[this.at], this.options, () => {
+    const connected = () => {
       this.isOpen = true;
       this.openedAt = performance.now();
       this.limit.connected(this.openedAt);
       this.setDeadline();
       this.relay.nowMs = this.openedAt;
       this.relay.connected();
+      socket.on("data", read);
       this.step();
-    });
+    };
+    const socket = open(this.servers[this.at], this.options, connected, SILENCE_MS + this.limit.patience);
     this.socket = socket;
-    socket.on("data", (chunk) => {
+    // All servers may be slow, so the next attempt gets more time.
+    socket.on("timeout", () => (this.limit.checkTime = socket.timeout));
+    const read = (chunk) => {
       if (socket !== this.socket) return;
       try {
         this.receive(replies.read(chunk));
@@ -233,7 +234,7 @@ class Connection extends Duplex {
         if (error.code !== "NOT_REDIS") throw error;
         this.refuse(error);
       }
-    });
+    };
     socket.on("error", (error) => {
       cause = error;
     });
@@ -343,7 +344,7 @@ class Connection extends Duplex {
     this.unusable = 0;
     const where = servers.map(nameOf).join(", ");
     const reason = isUsable ? `no answer from ${where} within ${this.retryFor / 1_000} s.` : "no server can be used.";
-    const cause = `${isUsable ? "The last attempt ended with: " : ""}${this.cause.message.replace(/\s+/g, " ")}`;
+    const cause = `${isUsable ? "The last attempt ended with: " : ""}${(this.options.clusters.rival || this.cause.message).replace(/\s+/g, " ")}`;
     const answers = new Map([
       [UNKNOWN, line(`-NOANSWER ${reason} The command may have run, or may still run. ${cause}`)],
       [UNSENT, line(`-NOANSWER ${reason} The command has not run. ${cause}`)],

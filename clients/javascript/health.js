@@ -2,6 +2,7 @@
 
 const net = require("node:net");
 const tls = require("node:tls");
+const { QUESTION } = require("./clusters.js");
 const { waits } = require("./crashes.js");
 const { Frames, encode, texts } = require("./frames.js");
 const { errorOf, isTemporary } = require("./reply.js");
@@ -36,17 +37,35 @@ const Condition = {
   WELL: 2,
 };
 
-/** Connects to a server, which is `{ host, port }` or `{ path }`. */
-function open(server, { tls: security, connectTimeout = CONNECT_TIMEOUT_MS }, connected) {
+/** `10.0.0.1:6379`, or the path of a socket. */
+const nameOf = ({ host, port, path }) => path ?? (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
+
+/**
+ * Connects to a server of the known cluster, which is `{ host, port }` or `{ path }`. The caller may use the
+ * socket from `connected` on. The server has `patience` milliseconds to name its cluster; 0 means no limit.
+ */
+function open(server, { tls: security, clusters, connectTimeout = CONNECT_TIMEOUT_MS }, connected, patience = 0) {
   const servername = net.isIP(server.host ?? "") ? undefined : server.host;
   const socket = security ? tls.connect({ servername, ...security, ...server }) : net.connect(server);
   socket.setNoDelay(true);
   const timeout = Math.min(connectTimeout, CONNECT_TIMEOUT_MS);
-  socket.setTimeout(timeout, () => socket.destroy(new Error(`no connection within ${timeout} ms`)));
-  socket.once(security ? "secureConnect" : "connect", () => {
-    socket.setTimeout(0);
-    socket.setKeepAlive(true, KEEP_ALIVE_MS);
+  socket.setTimeout(timeout, () => socket.destroy(new Error(`no connection within ${socket.timeout} ms`)));
+  const replies = new Frames();
+  const verify = (chunk) => {
+    try {
+      const [reply] = replies.read(chunk);
+      if (!reply) return;
+      clusters.accept(nameOf(server), reply);
+    } catch (error) {
+      socket.destroy(error);
+      return;
+    }
+    socket.off("data", verify).setTimeout(0);
     connected();
+  };
+  socket.once(security ? "secureConnect" : "connect", () => {
+    socket.setTimeout(patience).setKeepAlive(true, KEEP_ALIVE_MS);
+    socket.on("data", verify).write(QUESTION.bytes);
   });
   return socket;
 }
@@ -59,6 +78,8 @@ const ADVICE = [
   [/^(ERR_SSL_(WRONG_VERSION|PACKET_LENGTH)|EPROTO|PLAIN$)/, "The server does not use TLS: remove the option tls, or correct the port"],
   [/^ERR_SSL.*ALERT/, "The server refuses the certificate of the client: check tls.cert and tls.key"],
   [/^(CERT|ERR_TLS|ERR_SSL|ERR_OSSL|UNABLE_TO|DEPTH_ZERO|SELF_SIGNED|HOSTNAME)/, "Check tls.ca, and that the certificate names this address"],
+  [/^DEMANDS_TLS$/, "Set the option tls"],
+  [/^DENIED$/, "Check the settings of the server"],
   [/^NOT_REDIS$/, "Check the port"],
 ];
 const adviceFor = ({ code = "" }) => ADVICE.find(([pattern]) => pattern.test(code))?.[1];
@@ -116,27 +137,33 @@ class Health {
   /** `login` are the commands with which the client has logged in. */
   constructor(server, options, login) {
     this.settle = () => {};
-    this.socket = open(server, options, () => {});
+    /** The commands that wait for the connection. */
+    this.unsent = [...login];
+    this.socket = open(server, options, () => {
+      this.socket.on("data", read);
+      for (const command of this.unsent) this.socket.write(command.bytes);
+      this.unsent = undefined;
+      this.timer?.refresh();
+    });
     this.socket.on("error", () => {});
     this.socket.on("close", () => this.settle());
     const answers = new Frames();
     let missing = login.length;
-    this.socket.on("data", (chunk) => {
+    const read = (chunk) => {
       for (const answer of answers.read(chunk)) {
         if (missing > 0) missing -= 1;
         else this.settle(answer);
       }
-    });
-    for (const command of login) this.socket.write(command.bytes);
+    };
   }
 
   get isClosed() {
     return this.socket.destroyed;
   }
 
-  /** Finds out the `Condition` of the server within `patience` milliseconds. */
+  /** Finds out the `Condition` of the server within `patience` milliseconds. Connecting may take as long again. */
   async check(patience) {
-    const timer = setTimeout(() => this.close(), patience);
+    this.timer = setTimeout(() => this.close(), patience);
     try {
       const read = await this.ask(READ);
       if (read && errorOf(read).startsWith(NEEDS_ALL_GROUPS)) return Condition.LACKS_GROUPS;
@@ -146,7 +173,7 @@ class Health {
       const isUnwell = !verdict || isTemporary(verdict) || String(texts(verdict)[0]) === NOT_SERVING;
       return isUnwell ? Condition.UNWELL : Condition.WELL;
     } finally {
-      clearTimeout(timer);
+      clearTimeout(this.timer);
     }
   }
 
@@ -155,6 +182,7 @@ class Health {
     return new Promise((resolve) => {
       this.settle = resolve;
       if (this.isClosed) resolve();
+      else if (this.unsent) this.unsent.push(question);
       else this.socket.write(question.bytes);
     });
   }
@@ -185,4 +213,4 @@ async function closeElsewhere(servers, options, commands) {
   clearTimeout(timer);
 }
 
-module.exports = { Condition, Health, adviceFor, closeElsewhere, explain, hasEnded, isBlocked, open, SILENCE_MS };
+module.exports = { Condition, Health, adviceFor, closeElsewhere, explain, hasEnded, isBlocked, nameOf, open, SILENCE_MS };

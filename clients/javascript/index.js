@@ -5,6 +5,7 @@ const tls = require("node:tls");
 const { inspect } = require("node:util");
 
 const IORedis = require("ioredis");
+const { KnownClusters } = require("./clusters.js");
 const { Connection, NoAnswer } = require("./connection.js");
 const { parse } = require("./options.js");
 
@@ -37,6 +38,7 @@ class Redis extends IORedis {
     class Connector {
       constructor(resolved) {
         this.options = resolved;
+        this.clusters = new KnownClusters();
       }
 
       async connect() {
@@ -47,6 +49,7 @@ class Redis extends IORedis {
         this.connection = new Connection({
           ...options,
           tls: security,
+          clusters: this.clusters,
           retryFor: Math.min(retryFor * 1_000, TIMER_MAX_MS),
           saved: last ? last.leaveState() : saved,
           hasAnswered: last?.hasAnswered,

@@ -210,6 +210,8 @@ function onReply(relay, reply, error) {
   relay.hasRefusedRetry &&= role !== Role.MULTI;
   if (role === Role.MULTI) relay.isQueueing ||= !error;
   else if (role === Role.WATCH && !error) relay.watch = Watch.ACTIVE;
+  // A transaction behind a refused `WATCH` must not run unwatched on the next connection.
+  else if (role === Role.WATCH && !relay.isQueueing && relay.answered < relay.commands.length) relay.watch = Watch.LOST;
   else if (role === Role.UNWATCH && !relay.isQueueing) relay.watch = Watch.NONE;
   // Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
   else if (relay.isQueueing && (role === Role.EXEC || role === Role.DISCARD)) {

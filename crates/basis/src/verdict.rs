@@ -28,7 +28,7 @@ impl Condition {
     /// them.
     pub fn words(self) -> &'static str {
         match self {
-            Self::NotServing => "Not serving",
+            Self::NotServing => quorate_resp::phrases::NOT_SERVING,
             Self::Unknown => "Unknown",
             Self::NotAcceptingData => "Not accepting data",
             Self::Degraded => "Degraded",

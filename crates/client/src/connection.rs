@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -15,9 +15,12 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 
+use crate::clusters::KnownClusters;
 use crate::event::{AttemptId, Event, Login};
 use crate::message::{Refusal, Request, Response, Unsent};
+use crate::relay::UNSENT;
 use crate::tls::Tls;
+use crate::upstream::Socket;
 use crate::wire::{self, Expected};
 
 /// The maximum number of encoded bytes that wait for the socket. Above this limit, requests stay in the
@@ -33,6 +36,9 @@ pub(crate) struct Target {
     pub(crate) server: Arc<str>,
     pub(crate) tls: Option<Tls>,
     pub(crate) login: Option<Login>,
+    pub(crate) proof: Option<Bytes>,
+    /// `None` if the caller verifies the cluster itself.
+    pub(crate) clusters: Option<Arc<KnownClusters>>,
 }
 
 /// A request from the Clerk's driver to a connection.
@@ -63,21 +69,14 @@ pub(crate) async fn run(
     events: UnboundedSender<Event>,
 ) {
     // Resolves the name for each connection, because the address may have changed.
-    let reason = match timeout(connect_timeout, connect(&target)).await {
-        Ok(Ok((_, Err(refusal)))) => {
-            // Each request gets the error of the login as its answer.
-            requests.close();
-            while let Some(request) = requests.recv().await {
-                if let ConnectionRequest::Send { attempt, .. } = request {
-                    report(
-                        &events,
-                        Event::Answered { attempt, response: Response::Refused(refusal.clone()) },
-                    );
-                }
-            }
-            return;
+    let reason = match timeout(connect_timeout, open(&target)).await {
+        Ok(Ok((_, Ok(Err(refusal))))) => {
+            let refused = |attempt| Event::Answered { attempt, response: Response::Refused(refusal.clone()) };
+            return report_all(requests, &events, refused).await;
         }
-        Ok(Ok((stream, Ok(())))) => {
+        // This is also how a server refuses a client without a certificate.
+        Ok(Ok((_, Err(_)))) => return report_all(requests, &events, |attempt| Event::Lost { attempt }).await,
+        Ok(Ok((stream, Ok(Ok(()))))) => {
             let pipe = Pipe::new(&events);
             match stream {
                 Stream::Plain(mut stream) => {
@@ -96,10 +95,19 @@ pub(crate) async fn run(
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Unsent::Untrusted,
         Ok(Err(_)) | Err(_) => Unsent::Unreachable,
     };
+    report_all(requests, &events, |attempt| Event::Unsent { attempt, reason }).await;
+}
+
+/// Closes the queue, and reports this event for each of its sends.
+async fn report_all(
+    mut requests: UnboundedReceiver<ConnectionRequest>,
+    events: &UnboundedSender<Event>,
+    event: impl Fn(AttemptId) -> Event,
+) {
     requests.close();
     while let Some(request) = requests.recv().await {
         if let ConnectionRequest::Send { attempt, .. } = request {
-            report(&events, Event::Unsent { attempt, reason });
+            report(events, event(attempt));
         }
     }
 }
@@ -109,10 +117,16 @@ pub(crate) enum Stream {
     Encrypted(Box<TlsStream<TcpStream>>),
 }
 
-/// Connects and logs in. The second result is the server's answer to the login.
-pub(crate) async fn connect(
-    Target { server, tls, login }: &Target,
-) -> io::Result<(Stream, Result<(), Refusal>)> {
+/// Connects, verifies the server, and logs in. The second result is the refusal of a server that cannot be
+/// used, or of the login.
+pub(crate) async fn connect(target: &Target) -> io::Result<(Stream, Result<(), Refusal>)> {
+    let (stream, answer) = open(target).await?;
+    Ok((stream, answer?))
+}
+
+/// Like [`connect`], but a failure after the connection was established is an inner error.
+async fn open(target: &Target) -> io::Result<(Stream, io::Result<Result<(), Refusal>>)> {
+    let Target { server, tls, .. } = target;
     let stream = TcpStream::connect(&**server).await?;
     // Without `TCP_NODELAY`, a request may wait for the acknowledgement of the previous request. If setting
     // the option fails, the connection is only slower.
@@ -125,32 +139,80 @@ pub(crate) async fn connect(
         None => Stream::Plain(stream),
         Some(tls) => Stream::Encrypted(Box::new(tls.connect(server, stream).await?)),
     };
-    let answer = match (login, &mut stream) {
-        (None, _) => Ok(()),
-        (Some(login), Stream::Plain(stream)) => log_in(stream, login, None).await?,
-        (Some(login), Stream::Encrypted(stream)) => log_in(stream, login, None).await?,
+    let answer = match &mut stream {
+        Stream::Plain(stream) => begin(stream, target).await,
+        Stream::Encrypted(stream) => begin(stream, target).await,
     };
     Ok((stream, answer))
 }
 
-pub(crate) async fn log_in(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    login: &Login,
-    mut proof: Option<&bytes::Bytes>,
+async fn begin(stream: &mut dyn Socket, target: &Target) -> io::Result<Result<(), Refusal>> {
+    // A server that demands TLS refuses the first command, which therefore must not be the login.
+    if (target.clusters.is_some() || target.login.is_some() && target.tls.is_none())
+        && let Err(refusal) = verify(stream, &target.server, target.clusters.as_deref()).await?
+    {
+        return Ok(Err(refusal));
+    }
+    match &target.login {
+        Some(login) => log_in(stream, login, target.proof.as_ref()).await,
+        None => Ok(Ok(())),
+    }
+}
+
+/// Asks a server for its map, without a login. The inner error says why the server must not be used.
+pub(crate) async fn verify(
+    stream: &mut dyn Socket,
+    server: &str,
+    clusters: Option<&KnownClusters>,
 ) -> io::Result<Result<(), Refusal>> {
-    let mut bytes = BytesMut::new();
-    proof.iter().for_each(|proof| encode_command(&mut bytes, &[&b"GROUP"[..], b"PROOF", proof]));
-    encode_command(&mut bytes, &["AUTH", &login.user, &login.password]);
-    stream.write_all_buf(&mut bytes).await?;
+    let temporary = |reason: &str| Refusal::parse(&format!("CLUSTERDOWN {reason}"));
+    let reply = call(stream, &[&["GROUP", "MAP"]]).await?;
+    let Frame::Error(text) = &reply else {
+        let map = reply.as_text().map_or(&[][..], |map| map);
+        return Ok(clusters.map_or(Ok(()), |it| it.accept(server, map)).map_err(|reason| temporary(&reason)));
+    };
+    Ok(match String::from_utf8_lossy(text) {
+        // The next commands get errors that explain more.
+        text if is_of_redis(&text) && clusters.is_none_or(KnownClusters::is_empty) => Ok(()),
+        text if is_of_redis(&text) || text.starts_with(UNSENT) => Err(temporary(&text)),
+        text => Err(Refusal::parse(&text)),
+    })
+}
+
+fn is_of_redis(error: &str) -> bool {
+    error.starts_with("ERR unknown command") || error.starts_with("NOAUTH")
+}
+
+pub(crate) async fn log_in(
+    stream: &mut dyn Socket,
+    login: &Login,
+    proof: Option<&Bytes>,
+) -> io::Result<Result<(), Refusal>> {
+    let auth = [&b"AUTH"[..], login.user.as_bytes(), login.password.as_bytes()];
+    // The login works without the proof, too.
+    let reply = match proof {
+        Some(proof) => call(stream, &[&[&b"GROUP"[..], b"PROOF", proof], &auth]).await?,
+        None => call(stream, &[&auth]).await?,
+    };
+    Ok(if let Frame::Error(text) = reply {
+        Err(Refusal::parse(&String::from_utf8_lossy(&text)))
+    } else {
+        Ok(())
+    })
+}
+
+/// Sends these commands, and returns the reply to the last one.
+pub(crate) async fn call(mut stream: &mut dyn Socket, commands: &[&[impl AsRef<[u8]>]]) -> io::Result<Frame> {
+    let (mut bytes, mut missing) = (BytesMut::new(), commands.len());
+    commands.iter().for_each(|words| encode_command(&mut bytes, words));
+    (&mut stream).write_all_buf(&mut bytes).await?;
     stream.flush().await?;
     let mut decoder = ReplyDecoder::new(ReplyLimits::default());
     loop {
         match decoder.decode(&mut bytes).map_err(io::Error::other)? {
-            // The login works without the proof, too.
-            Some(_) if proof.is_some() => proof = None,
-            Some(Frame::Error(text)) => return Ok(Err(Refusal::parse(&String::from_utf8_lossy(&text)))),
-            Some(_) => return Ok(Ok(())),
-            None if stream.read_buf(&mut bytes).await? == 0 => {
+            Some(reply) if missing <= 1 => return Ok(reply),
+            Some(_) => missing -= 1,
+            None if (&mut stream).read_buf(&mut bytes).await? == 0 => {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             None => {}

@@ -81,6 +81,7 @@
 //! | `clerk` | the pure Clerk: chooses the server, retries, and decides what an error may claim |
 //! | `session`, `attempts` | the sequence numbers of a session; the sends of one request |
 //! | `servers`, `pause` | the Clerk's next server; exponential backoff |
+//! | `clusters` | keeps a client with the cluster that it has found first |
 //! | `cause` | the causes of failed attempts, for the text of a timeout |
 //! | `wire`, `connection`, `tls` | the Clerk's requests in the Redis protocol; its sockets; TLS |
 //! | [`tcp`], [`blocking`] | the Clerk's drivers, with and without tokio |
@@ -112,6 +113,7 @@ pub mod blocking;
 mod blocking_redis;
 mod cause;
 mod clerk;
+mod clusters;
 mod connection;
 pub mod conversation;
 mod event;
@@ -138,6 +140,7 @@ mod wire;
 
 pub use cause::{Cause, Causes};
 pub use clerk::Clerk;
+pub use clusters::{KnownClusters, other_cluster};
 pub use event::{Action, Actions, AttemptId, CallId, Config, Event, Login};
 pub use message::{
     Class, Command, Failure, Operation, Query, Refusal, Reply, Request, Response, SessionId, Unsent, Why,

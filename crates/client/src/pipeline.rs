@@ -189,13 +189,13 @@ impl Driver {
             match ended {
                 None => return,
                 Some(Ended::Refused(text)) => {
-                    let unknown = self.late(String::from_utf8_lossy(&text).into());
+                    let unknown = self.route.late(String::from_utf8_lossy(&text).into());
                     self.give_up(&Unanswered::Refused(text), &unknown);
                 }
                 Some(Ended::Failed(..)) if self.conversation.is_idle() => self.route.uplink.restart(),
                 Some(Ended::Failed(end, cause)) => {
                     if self.route.fail(end, &cause) {
-                        let unknown = self.late(cause);
+                        let unknown = self.route.late(cause);
                         self.give_up(&unknown, &unknown);
                     }
                 }
@@ -215,10 +215,6 @@ impl Driver {
         if !self.has_one_session {
             self.conversation.set_time(self.route.clock.now_ms());
         }
-    }
-
-    fn late(&self, cause: String) -> Unanswered {
-        Unanswered::Late { servers: self.config.servers.join(", "), cause }
     }
 
     /// Fails all commands. Commands that were never sent get `refused`, and all others get `unknown`.

@@ -22,10 +22,8 @@
 //!
 //! ```text
 //! 0                       answered                sent                    len
-//! ├───────────────────────┼───────────────────────┼───────────────────────┤
-//!   answered, but part of   in flight               not yet sent on this
-//!   an open transaction                             connection
-//! ```
+//! ├───────────────────────┼───────────────────────┼───────────────────────┤   answered, but part of   in
+//! flight               not yet sent on this   an open transaction                             connection ```
 //!
 //! The *next command* is the one at `sent`. When a connection ends, `answered` and `sent` return to 0, so the
 //! next connection sends the whole queue.
@@ -43,16 +41,14 @@
 //! AwaitingSetup (skipped if there is no login and no setting)
 //!   │ last reply
 //!   ▼
-//! AwaitingReplies ◄─────────────────────────────────────────────────────────────────────────┐
-//!   │ The next command …     The relay sends                                                │
-//!   ├─ finds an old session ─ SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │
-//!   │                                                  ▼ reply                              │
-//!   ├─ finds no session (3) ─ SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
-//!   ├─ needs counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
-//!   ├─ is XREAD BLOCK … $ ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤
-//!   ├─ was stopped (2) ────── one or two probes ───► AwaitingOutcome ────── last reply ─────┤
-//!   └─ listens (4) ────────── that command ────────► AwaitingMessages ───── refused ────────┘
-//! ```
+//! AwaitingReplies ◄─────────────────────────────────────────────────────────────────────────┐   │ The next
+//! command …     The relay sends                                                │   ├─ finds an old session ─
+//! SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │   │ ▼ reply                              │
+//! ├─ finds no session (3) ─ SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤   ├─ needs
+//! counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤   ├─ is XREAD BLOCK … $
+//! ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤   ├─ was stopped (2) ────── one or two
+//! probes ───► AwaitingOutcome ────── last reply ─────┤   └─ listens (4) ────────── that command ────────►
+//! AwaitingMessages ───── refused ────────┘ ```
 //!
 //! 1. The server does not yet count the commands on this connection. `SESSION USE` is also repeated after an
 //!    idle period, to let the server forget its stored replies, and to begin or end the storing of reads.
@@ -108,6 +104,8 @@ mod waiting;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
+use quorate_resp::phrases::PARALLEL_OFFER;
+pub use quorate_resp::phrases::UNSENT;
 
 pub use abandoning::REPEATED;
 use effect::Effect;
@@ -133,12 +131,6 @@ const CLOSED_MAX: u32 = 3;
 
 /// The error classes after which the relay retries on another connection.
 const TEMPORARY: [&[u8]; 4] = [b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT"];
-
-/// The beginning of a proxy's error for a command that the proxy has given up without sending it.
-pub const UNSENT: &str = "ERR the command was not sent";
-
-/// The end of the id of a session in which a proxy offers to use the groups of a sharded cluster in parallel.
-const PARALLEL_OFFER: &[u8] = b",parallel";
 
 /// An answer or a message for the client.
 #[derive(Debug, Clone, PartialEq)]
@@ -411,7 +403,7 @@ impl Relay {
     /// Whether the relay accepts parallel groups in its session. A proxy may then divide a command, and run a
     /// later command in one group although an earlier command fails in another group.
     fn is_parallel(&self) -> bool {
-        self.session.as_ref().is_some_and(|session| session.ends_with(PARALLEL_OFFER))
+        self.session.as_ref().is_some_and(|session| session.ends_with(PARALLEL_OFFER.as_bytes()))
     }
 
     // ---- the client ---------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use crate::event::Config;
 use crate::failover::{Aftermath, Check, Chooser, Decision, End, Uplink};
+use crate::pipeline::Unanswered;
 use crate::prober::{Checking, Clock, Prober};
 use crate::relay::Relay;
 use crate::tcp::seed;
@@ -64,7 +65,7 @@ impl Route {
         let servers = config.servers.iter().map(|server| server.as_str().into()).collect();
         let clock = Clock::start();
         Self {
-            upstream: Upstream::new(servers, config.tls.clone(), config.login.clone()),
+            upstream: Upstream::new(servers, config.tls.clone(), config.login.clone()).with_one_cluster(),
             uplink: Uplink::new(milliseconds(RETRY_FOR), seed()),
             clock,
             prober: Prober::new(Chooser::on_demand(config.servers.len(), seed()), clock),
@@ -143,6 +144,13 @@ impl Route {
         let ended_ms = self.clock.now_ms();
         let has_crashed = self.upstream.has_ended(&self.upstream.servers[self.server]).await;
         self.uplink.cause(if has_crashed { Aftermath::Crashed } else { Aftermath::Running }, ended_ms)
+    }
+
+    /// The error for commands that no server has answered in time. A server of another cluster explains more
+    /// than the last attempt does.
+    pub(crate) fn late(&self, cause: String) -> Unanswered {
+        let rival = self.upstream.clusters.as_ref().and_then(|clusters| clusters.rival());
+        Unanswered::Late { servers: self.upstream.servers.join(", "), cause: rival.unwrap_or(cause) }
     }
 
     /// Reports a failure while commands wait. Returns whether they must be given up.

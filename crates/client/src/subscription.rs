@@ -10,7 +10,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
 
 use crate::event::Config;
-use crate::pipeline::Unanswered;
 use crate::redis::{refused, value};
 use crate::route::{Ended, Route};
 use crate::tcp::now;
@@ -114,8 +113,7 @@ impl Subscription {
             match ended {
                 Ended::Refused(text) => return Err(refused(text)),
                 Ended::Failed(end, cause) if self.route.fail(end, &cause) => {
-                    let servers = self.route.upstream.servers.join(", ");
-                    return Err(Unanswered::Late { servers, cause }.into());
+                    return Err(self.route.late(cause).into());
                 }
                 Ended::Failed(..) => {}
             }

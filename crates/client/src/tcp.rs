@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::clerk::Clerk as Machine;
+use crate::clusters::KnownClusters;
 use crate::connection::{self, ConnectionRequest, Target};
 use crate::event::{Action, Actions, CallId, Config, Event, Login};
 use crate::message::{Command, Failure, Operation, Query, Reply, Why};
@@ -161,6 +162,7 @@ struct Driver {
     tls: Option<Tls>,
     login: Option<Login>,
     connect_timeout: Duration,
+    clusters: Arc<KnownClusters>,
     started_at: Instant,
     wake_at_ms: Option<u64>,
 }
@@ -169,6 +171,7 @@ impl Driver {
     fn new(config: Config, inbox: UnboundedReceiver<Call>) -> Self {
         let (reports, events) = unbounded_channel();
         Self {
+            clusters: Arc::default(),
             // The connect timeout is shorter than the timeout of an attempt, so that the Clerk learns in time
             // that the request was not sent.
             connect_timeout: Duration::from_millis(
@@ -245,7 +248,8 @@ impl Driver {
         };
         let (requests, inbox) = unbounded_channel();
         drop(requests.send(request));
-        let to = Target { server: server.clone(), tls: self.tls.clone(), login: self.login.clone() };
+        let (tls, login, clusters) = (self.tls.clone(), self.login.clone(), Some(self.clusters.clone()));
+        let to = Target { server: server.clone(), tls, login, proof: None, clusters };
         tokio::spawn(connection::run(to, self.connect_timeout, inbox, self.reports.clone()));
         self.connections.insert(server, requests);
     }

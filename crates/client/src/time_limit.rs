@@ -12,6 +12,8 @@
 
 use std::time::Duration;
 
+use quorate_resp::phrases::SPLIT_REFUSAL;
+
 /// A server answers within 4 seconds, if only with an error. So if a command has waited on a server for
 /// longer than this time, the server has accepted the command.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
@@ -20,9 +22,6 @@ pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 /// apart. A blocking command gets more time, because its retry loses its place among the waiting clients.
 const CHECKS_UNTIL_STALLED: u64 = 10;
 const CHECKS_UNTIL_STALLED_WHILE_BLOCKED: u64 = 30;
-/// The beginning of the error with which a group refuses commands after its split. The number of groups
-/// follows.
-const SPLIT_REFUSAL: &[u8] = b"TRYAGAIN the number of groups has grown to ";
 const GROUPS_MAX: u8 = 16;
 
 /// Converts a duration to the unit of [`TimeLimit`]. A duration that overflows becomes a limit that never
@@ -135,8 +134,9 @@ impl TimeLimit {
     /// several splits in a row would end a blocking command. A script can return the same text again and
     /// again, so each number of groups counts only once.
     pub fn note_error(&mut self, text: &[u8]) {
-        let number =
-            text.strip_prefix(SPLIT_REFUSAL).and_then(|rest| rest.split(|byte| *byte == b' ').next());
+        let number = text
+            .strip_prefix(SPLIT_REFUSAL.as_bytes())
+            .and_then(|rest| rest.split(|byte| *byte == b' ').next());
         let groups = number.and_then(|number| std::str::from_utf8(number).ok()?.parse::<u8>().ok());
         if let Some(groups) = groups.filter(|groups| (self.groups + 1..=GROUPS_MAX).contains(groups)) {
             self.groups = groups;

@@ -4,13 +4,15 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use bytes::Bytes;
+use quorate_resp::Frame;
+use quorate_resp::phrases::NOT_SERVING;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::connection::{Stream, Target, connect, log_in};
+use crate::clusters::KnownClusters;
+use crate::connection::{Stream, Target, call, connect, log_in, verify};
 use crate::event::Login;
 use crate::failover::Finding;
 use crate::message::Refusal;
@@ -26,8 +28,6 @@ pub(crate) const CLOSING_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without a command, a connection may have ended unnoticed ([`Relay::was_idle`]).
 pub const IDLE_AFTER: Duration = Duration::from_secs(5);
 
-/// How a server without a majority begins its answer to `GROUP VERDICT`.
-const NOT_SERVING: &str = "Not serving";
 /// The pause before a server without a majority is asked again. An election may be about to end.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
@@ -50,42 +50,65 @@ pub struct Upstream {
     pub login: Option<Login>,
     /// The proof for `login`.
     pub proof: LoginProof,
+    /// The clusters to which the servers must belong. `None` if the caller verifies the servers itself.
+    pub clusters: Option<Arc<KnownClusters>>,
 }
 
 impl Upstream {
     /// Begins without a proof for the login.
     #[must_use]
     pub fn new(servers: Vec<Arc<str>>, tls: Option<Tls>, login: Option<Login>) -> Self {
-        Self { servers, tls, login, proof: LoginProof::default() }
+        Self { servers, tls, login, proof: LoginProof::default(), clusters: None }
+    }
+
+    /// Refuses the servers of any other cluster than the one that answers first.
+    #[must_use]
+    pub fn with_one_cluster(self) -> Self {
+        Self { clusters: Some(Arc::default()), ..self }
     }
 
     /// Returns a copy with these certificates and this login. It keeps the proof if the login is the same.
     #[must_use]
     pub fn renewed(&self, tls: Option<Tls>, login: Option<Login>) -> Self {
         let proof = if login == self.login { self.proof.clone() } else { LoginProof::default() };
-        Self { servers: self.servers.clone(), tls, login, proof }
+        Self { tls, login, proof, ..self.clone() }
     }
 
-    /// Connects to a server and logs in. The inner error is the server's refusal of the login.
+    /// Connects to a server and logs in. The inner error is the refusal of a server that cannot be used, or
+    /// of the login.
     ///
     /// # Errors
     /// If no connection can be established.
     pub async fn connect(&self, server: &Arc<str>) -> io::Result<Result<Box<dyn Socket>, Refusal>> {
-        let target = Target { server: server.clone(), tls: self.tls.clone(), login: None };
-        let mut socket: Box<dyn Socket> = match connect(&target).await?.0 {
-            Stream::Plain(stream) => Box::new(stream),
+        let (tls, login, clusters) = (self.tls.clone(), self.login.clone(), self.clusters.clone());
+        let target =
+            Target { server: server.clone(), tls, login, proof: self.proof.get().cloned(), clusters };
+        let (stream, answer) = connect(&target).await?;
+        Ok(answer.map(|()| match stream {
+            Stream::Plain(stream) => Box::new(stream) as Box<dyn Socket>,
             Stream::Encrypted(stream) => stream,
-        };
-        Ok(self.log_in(&mut socket).await?.map(|()| socket))
+        }))
+    }
+
+    /// Verifies the server of a connection that [`Self::connect`] has not made. The inner error says why the
+    /// server must not be used.
+    ///
+    /// # Errors
+    /// If the connection fails.
+    pub async fn verify(&self, server: &str, socket: &mut dyn Socket) -> io::Result<Result<(), Refusal>> {
+        match &self.clusters {
+            Some(clusters) => verify(socket, server, Some(clusters)).await,
+            None => Ok(Ok(())),
+        }
     }
 
     /// Logs in, if there is a login. The inner error is the server's refusal.
     ///
     /// # Errors
     /// If the connection fails.
-    pub async fn log_in(&self, mut socket: &mut dyn Socket) -> io::Result<Result<(), Refusal>> {
+    pub async fn log_in(&self, socket: &mut dyn Socket) -> io::Result<Result<(), Refusal>> {
         let Some(login) = &self.login else { return Ok(Ok(())) };
-        log_in(&mut socket, login, self.proof.get()).await
+        log_in(socket, login, self.proof.get()).await
     }
 
     /// Whether the server's process has ended: its machine refuses connections. This holds from a crash until
@@ -95,8 +118,8 @@ impl Upstream {
         matches!(timeout(SILENCE, TcpStream::connect(&**server)).await, Ok(Err(error)) if refused(&error))
     }
 
-    /// Checks that the server can serve. Also returns the server's refusal of the login, if any. A server that
-    /// only refuses the login counts as healthy.
+    /// Checks that the server can serve. Also returns the server's refusal of the login, if any. A server
+    /// that only refuses the login counts as healthy.
     pub async fn check(&self, server: &Arc<str>) -> (Finding, Option<String>) {
         match self.ask(server).await {
             Ok(Ok(Frame::Error(text))) => (Finding::of_error(&text), None),
@@ -118,9 +141,9 @@ impl Upstream {
             }
             let mut socket = connected.ok()?.ok()?;
             if !session.login.is_empty() {
-                call(&mut socket, &session.login).await.ok()?;
+                call(&mut socket, &[&session.login]).await.ok()?;
             }
-            call(&mut socket, &[&b"SESSION"[..], b"CLOSE", &session.id]).await.ok()
+            call(&mut socket, &[&[&b"SESSION"[..], b"CLOSE", &session.id]]).await.ok()
         };
         drop(timeout(CLOSING_TIMEOUT, closing).await);
     }
@@ -132,35 +155,18 @@ impl Upstream {
             Ok(socket) => socket,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let answer = call(&mut socket, &["DBSIZE"]).await?;
+        let answer = call(&mut socket, &[&["DBSIZE"]]).await?;
         if !matches!(&answer, Frame::Error(text) if !Relay::is_temporary(text)) {
             return Ok(Ok(answer));
         }
         // The user has no permission for `DBSIZE`. A server sends that refusal even without a majority, so
         // the refusal shows nothing. `GROUP VERDICT` needs no permission.
         loop {
-            let verdict = call(&mut socket, &["GROUP", "VERDICT"]).await?;
+            let verdict = call(&mut socket, &[&["GROUP", "VERDICT"]]).await?;
             if !matches!(&verdict, Frame::Array(items) if items.first() == Some(&Frame::bulk(NOT_SERVING))) {
                 return Ok(Ok(verdict));
             }
             sleep(ASK_AGAIN_AFTER).await;
-        }
-    }
-}
-
-async fn call(socket: &mut Box<dyn Socket>, words: &[impl AsRef<[u8]>]) -> io::Result<Frame> {
-    let mut bytes = BytesMut::new();
-    encode_command(&mut bytes, words);
-    socket.write_all_buf(&mut bytes).await?;
-    socket.flush().await?;
-    let mut decoder = ReplyDecoder::new(ReplyLimits::default());
-    loop {
-        match decoder.decode(&mut bytes).map_err(io::Error::other)? {
-            Some(frame) => return Ok(frame),
-            None if socket.read_buf(&mut bytes).await? == 0 => {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            None => {}
         }
     }
 }

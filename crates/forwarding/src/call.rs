@@ -74,7 +74,8 @@ impl Call {
         false
     }
 
-    /// Reports how many commands have arrived, in how many bytes, and whether a part of a further command has.
+    /// Reports how many commands have arrived, in how many bytes, and whether a part of a further command
+    /// has.
     #[inline]
     pub(crate) fn arrived(&mut self, count: u64, bytes: usize, has_part: bool) {
         self.received += count;

@@ -12,7 +12,7 @@ pub const LONG_WAIT_MS: u64 = 500;
 /// How long a write is refused after the same write has run for a client that gave up. The longest pause of a
 /// common library between two attempts is ten seconds.
 const REFUSED_FOR_MS: u64 = 12_000;
-/// The same while clients wait for their logins, and so cannot send their retries yet.
+/// The longest refusal, while clients wait for their logins and so cannot send their retries yet.
 const REFUSED_FOR_MS_MAX: u64 = 600_000;
 /// The most hashes in the table, which then needs about 50 MB. A client whose writes do not fit is entered by
 /// its login, so that all writes with that login are refused.
@@ -21,7 +21,7 @@ const HASHES_MAX: usize = 1 << 20;
 pub const TICK_MS: u64 = 250;
 const SWEEP_EVERY_MS: u64 = 2_000;
 
-/// What is known about an earlier write, from the least to the most serious.
+/// The state of an earlier write, from the least to the most serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Doubt {
     /// Its client still waits, or has left a moment ago.
@@ -130,7 +130,7 @@ impl Doubts {
         !self.has_entries.load(Ordering::SeqCst)
     }
 
-    /// What is known about the write with this hash, from a client with this login.
+    /// The state of the write with this hash, from a client with this login.
     pub(crate) fn about(&self, hash: u64, login: u64, now_ms: u64) -> Option<Doubt> {
         let table = &mut *self.table();
         let doubt = |key| table.entries.get(&key)?.doubt(table.delayed_ms, now_ms);

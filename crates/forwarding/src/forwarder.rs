@@ -47,8 +47,8 @@ pub struct ClientSide {
 }
 
 /// A group connection, with what the client knows about it.
-struct Slot<L> {
-    connection: GroupConnection<L>,
+struct Slot<W> {
+    connection: GroupConnection<W>,
     /// The memory of the group connection after its last poll, and the part that counts as waiting commands.
     bytes: (usize, usize),
 }
@@ -56,14 +56,14 @@ struct Slot<L> {
 /// The number of commands without an answer, and the bytes of answers that the client has taken.
 type Progress = (usize, u64);
 
-/// The state of one client of a proxy. `L` is the [`Process::Wiring`].
-pub struct Forwarder<L> {
+/// The state of one client of a proxy. `W` is the [`Process::Wiring`].
+pub struct Forwarder<W> {
     /// `None` without sharding.
     pub router: Option<Router>,
     /// The caller takes the bytes for the client, and the notes for the operator.
     pub out: Output,
     /// The connection to each group, which is opened for the first command to that group.
-    slots: [Option<Box<Slot<L>>>; GROUPS_MAX as usize],
+    slots: [Option<Box<Slot<W>>>; GROUPS_MAX as usize],
     /// The sums of [`Slot::bytes`].
     slot_bytes: (usize, usize),
     /// One bit for each group connection that must be polled.
@@ -79,7 +79,7 @@ pub struct Forwarder<L> {
     patience: Option<(Progress, u64)>,
 }
 
-impl<L> Forwarder<L> {
+impl<W> Forwarder<W> {
     /// A client without any group connection. The user is empty unless its certificate names one.
     #[must_use]
     pub fn new(router: Option<Router>, doubts: &Doubts, certified_user: &[u8]) -> Self {
@@ -118,7 +118,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Follows a change of the groups or their health. Returns the groups whose connections that has closed.
-    pub fn hear(&mut self, process: &mut impl Process<Wiring = L>) -> u32 {
+    pub fn hear(&mut self, process: &mut impl Process<Wiring = W>) -> u32 {
         for (at, slot) in self.slots.iter_mut().enumerate() {
             if let Some(slot) = slot {
                 slot.connection.has_new_choice = true;
@@ -132,7 +132,7 @@ impl<L> Forwarder<L> {
 
     /// Tells the router what it must know to understand this reply, which can overtake the news. Returns the
     /// groups whose connections that has closed.
-    fn catch_up_with(&mut self, reply: &[u8], process: &mut impl Process<Wiring = L>) -> u32 {
+    fn catch_up_with(&mut self, reply: &[u8], process: &mut impl Process<Wiring = W>) -> u32 {
         let Some(router) = &mut self.router else { return 0 };
         if router.awaits_sharding()
             && let Some(sharding) = process.founding_sharding()
@@ -146,7 +146,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Keeps the session of a client library from expiring in the groups that it does not use.
-    pub fn extend_session(&mut self, process: &mut impl Process<Wiring = L>) {
+    pub fn extend_session(&mut self, process: &mut impl Process<Wiring = W>) {
         if let Some(router) = self.router.as_mut().filter(|router| router.has_session()) {
             router.extend_session(&mut self.out);
             self.follow(process);
@@ -169,7 +169,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Performs the router's orders. Returns the groups whose connections it has closed.
-    fn follow(&mut self, process: &mut impl Process<Wiring = L>) -> u32 {
+    fn follow(&mut self, process: &mut impl Process<Wiring = W>) -> u32 {
         if self.out.to_groups.is_empty() {
             return 0;
         }
@@ -191,7 +191,7 @@ impl<L> Forwarder<L> {
         closed
     }
 
-    fn push(&mut self, at: usize, command: Command, process: &mut impl Process<Wiring = L>) {
+    fn push(&mut self, at: usize, command: Command, process: &mut impl Process<Wiring = W>) {
         let slot = self.slots[at].get_or_insert_with(|| {
             let connection = process.open(at, self.router.as_ref().map_or(0, Router::splits));
             Box::new(Slot { connection, bytes: (0, 0) })
@@ -200,7 +200,7 @@ impl<L> Forwarder<L> {
         self.due |= 1 << at;
     }
 
-    fn close(&mut self, at: usize, process: &mut impl Process<Wiring = L>) {
+    fn close(&mut self, at: usize, process: &mut impl Process<Wiring = W>) {
         if let Some(slot) = self.slots[at].take() {
             self.slot_bytes = (self.slot_bytes.0 - slot.bytes.0, self.slot_bytes.1 - slot.bytes.1);
             self.busy &= !(1 << at);
@@ -219,7 +219,7 @@ impl<L> Forwarder<L> {
 
     /// Polls the group connections that are due. The caller then writes the output for the client, and calls
     /// [`Self::conclude`].
-    pub fn poll(&mut self, allowance: Allowance, process: &mut impl Process<Wiring = L>) {
+    pub fn poll(&mut self, allowance: Allowance, process: &mut impl Process<Wiring = W>) {
         for at in bits(self.due) {
             (self.due, self.held) = (self.due & !(1 << at), self.held & !(1 << at));
             let takes_replies = self.takes_replies(at, allowance);
@@ -254,7 +254,7 @@ impl<L> Forwarder<L> {
         &mut self,
         at: usize,
         answers: Vec<Bytes>,
-        process: &mut impl Process<Wiring = L>,
+        process: &mut impl Process<Wiring = W>,
     ) -> bool {
         answers.into_iter().all(|answer| {
             if self.catch_up_with(&answer, process) & 1 << at != 0 {
@@ -300,7 +300,7 @@ impl<L> Forwarder<L> {
         &mut self,
         side: ClientSide,
         allowance: Allowance,
-        process: &mut impl Process<Wiring = L>,
+        process: &mut impl Process<Wiring = W>,
     ) -> bool {
         let has_closed = side.is_leaving || side.is_deaf;
         if has_closed && self.retries.closed_ms.is_none() && self.has_given_up(process) {
@@ -338,7 +338,7 @@ impl<L> Forwarder<L> {
     /// Closes the group connections. The caller does that before it closes the client's socket, so that no
     /// blocking command takes an element for this client. If this returns true, the caller calls
     /// [`Self::settle`] whenever it is woken. [`Self::finish`] comes last in any case.
-    pub fn leave(&mut self, is_evicted: bool, process: &mut impl Process<Wiring = L>) -> bool {
+    pub fn leave(&mut self, is_evicted: bool, process: &mut impl Process<Wiring = W>) -> bool {
         if self.abandon(process) {
             return true;
         }

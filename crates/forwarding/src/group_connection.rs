@@ -36,11 +36,11 @@ pub(crate) enum Command {
     Repeated { is_exec: bool },
 }
 
-/// The state of one client for one group. `L` is the [`Process::Wiring`].
+/// The state of one client for one group. `W` is the [`Process::Wiring`].
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub struct GroupConnection<L> {
+pub struct GroupConnection<W> {
     /// The sockets and timers.
-    pub wiring: L,
+    pub wiring: W,
     /// The relay, whose session the process takes over at the end.
     pub relay: Relay,
     uplink: Uplink,
@@ -51,7 +51,8 @@ pub struct GroupConnection<L> {
     pub(crate) inbox_bytes: usize,
     /// The bytes of the commands that the relay has received since it was last idle.
     pub(crate) pending_bytes: usize,
-    /// How and when the connection has ended, while the process finds out why. Nothing else happens meanwhile.
+    /// How and when the connection has ended, while the process finds out why. Nothing else happens
+    /// meanwhile.
     inquiry: Option<(Ending, u64)>,
     is_connecting: bool,
     /// When the client sent its last commands.
@@ -81,9 +82,9 @@ pub(crate) struct Room {
     pub(crate) takes_replies: bool,
 }
 
-impl<L> GroupConnection<L> {
+impl<W> GroupConnection<W> {
     /// Retries commands for `wait_ms` if no server answers. The seed varies the pauses between attempts.
-    pub fn new(wiring: L, relay: Relay, wait_ms: u64, now_ms: u64, seed: u64) -> Self {
+    pub fn new(wiring: W, relay: Relay, wait_ms: u64, now_ms: u64, seed: u64) -> Self {
         Self {
             wiring,
             relay,
@@ -131,7 +132,7 @@ impl<L> GroupConnection<L> {
     }
 
     /// Drops the unsent commands of a client that has given up, and settles its writes in flight.
-    pub(crate) fn abandon(&mut self, process: &mut impl Process<Wiring = L>) {
+    pub(crate) fn abandon(&mut self, process: &mut impl Process<Wiring = W>) {
         (self.inbox, self.inbox_bytes, self.inquiry) = (VecDeque::new(), 0, None);
         (self.has_client_left, self.is_ending, self.is_connecting, self.may_cache) =
             (false, false, false, false);
@@ -148,20 +149,20 @@ impl<L> GroupConnection<L> {
     }
 
     /// Whether the group connection has ended. That also ends the connection of the client.
-    pub(crate) fn is_over(&self, process: &impl Process<Wiring = L>) -> bool {
+    pub(crate) fn is_over(&self, process: &impl Process<Wiring = W>) -> bool {
         let is_done = self.is_ending && (self.is_relay_done() || !self.is_linked());
         self.relay.is_over() || self.has_missed || is_done || process.is_killed(&self.wiring)
     }
 
     /// The memory of the commands and replies in this group connection.
-    pub(crate) fn memory_bytes(&self, room: Room, process: &impl Process<Wiring = L>) -> usize {
+    pub(crate) fn memory_bytes(&self, room: Room, process: &impl Process<Wiring = W>) -> usize {
         let replies = process.memory_bytes(&self.wiring, !room.takes_replies);
         self.inbox_bytes + self.pending_bytes + self.out.server.len() + replies
     }
 
     /// Continues after the client has gone, until the group connection can be released. With `finishes`, its
     /// last commands run. Without the reply to `SESSION OPEN`, no one would know which session to close.
-    pub fn poll_end(&mut self, finishes: bool, process: &mut impl Process<Wiring = L>) -> Poll<()> {
+    pub fn poll_end(&mut self, finishes: bool, process: &mut impl Process<Wiring = W>) -> Poll<()> {
         let room = Room { command_bytes: usize::MAX, takes_replies: true };
         while finishes && self.poll(room, &mut Vec::new(), process) {}
         if finishes && !self.is_idle() && !self.is_over(process) {
@@ -183,7 +184,7 @@ impl<L> GroupConnection<L> {
         &mut self,
         room: Room,
         answers: &mut Vec<Bytes>,
-        process: &mut impl Process<Wiring = L>,
+        process: &mut impl Process<Wiring = W>,
     ) -> bool {
         if self.poll_inquiry(process).is_pending() {
             return false;
@@ -217,7 +218,7 @@ impl<L> GroupConnection<L> {
     // ---- the client's side ----
 
     /// Passes commands from the inbox to the relay. Returns whether it could pass more.
-    fn take_commands(&mut self, room: Room, process: &mut impl Process<Wiring = L>) -> bool {
+    fn take_commands(&mut self, room: Room, process: &mut impl Process<Wiring = W>) -> bool {
         // While the relay waits for a connection, later commands stay here. If the time limit ends, they have
         // not waited for a server yet.
         let may_take = !self.relay.needs_connection() || self.relay.is_idle();
@@ -256,7 +257,7 @@ impl<L> GroupConnection<L> {
     }
 
     /// Encodes the relay's answers for the client.
-    fn answer(&mut self, answers: &mut Vec<Bytes>, process: &mut impl Process<Wiring = L>) {
+    fn answer(&mut self, answers: &mut Vec<Bytes>, process: &mut impl Process<Wiring = W>) {
         for answer in std::mem::take(&mut self.out.client) {
             let mut no_answer = |text| {
                 process.count_unanswered();
@@ -291,7 +292,7 @@ impl<L> GroupConnection<L> {
     // ---- time limit ----
 
     /// Fails the waiting commands if their time limit has passed. Returns whether that has happened.
-    fn check_time(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
+    fn check_time(&mut self, process: &mut impl Process<Wiring = W>) -> bool {
         // A subscriber always counts as waiting. So does a client with its own session, because the relay
         // does not count its answers.
         if self.relay.is_idle() && !self.relay.is_waiting() {
@@ -321,7 +322,7 @@ impl<L> GroupConnection<L> {
     // ---- the server's side ----
 
     /// Gives the relay what has arrived. Returns whether more may have arrived.
-    fn read(&mut self, room: Room, process: &mut impl Process<Wiring = L>) -> bool {
+    fn read(&mut self, room: Room, process: &mut impl Process<Wiring = W>) -> bool {
         // While a virtual connection is not read, the server holds back its later commands. On a TCP
         // connection, the server would only keep the replies instead of the proxy. Messages cannot be held
         // back.
@@ -339,7 +340,7 @@ impl<L> GroupConnection<L> {
         })
     }
 
-    fn pass_replies(&mut self, process: &mut impl Process<Wiring = L>) -> Result<(), Ending> {
+    fn pass_replies(&mut self, process: &mut impl Process<Wiring = W>) -> Result<(), Ending> {
         while let Some(reply) = process.next_reply(&mut self.wiring)? {
             // Only a blocking command needs the time of its reply, and most replies belong to other commands.
             if !self.relay.awaits_access() {
@@ -363,7 +364,7 @@ impl<L> GroupConnection<L> {
 
     /// Sends what the relay wants to send. With `has_more`, a failure waits for the next poll, so that the
     /// replies before it are read first.
-    fn write(&mut self, has_more: bool, process: &mut impl Process<Wiring = L>) {
+    fn write(&mut self, has_more: bool, process: &mut impl Process<Wiring = W>) {
         let is_last = self.has_client_left && self.inbox.is_empty();
         self.is_ending |= is_last && (self.is_linked() || self.relay.is_idle());
         let must_tell = self.has_client_left && !(is_last && self.is_relay_done());
@@ -385,7 +386,7 @@ impl<L> GroupConnection<L> {
         }
     }
 
-    fn end_attempt(&mut self, process: &mut impl Process<Wiring = L>) {
+    fn end_attempt(&mut self, process: &mut impl Process<Wiring = W>) {
         if std::mem::take(&mut self.is_connecting) {
             process.disconnect(&mut self.wiring);
         }
@@ -393,7 +394,7 @@ impl<L> GroupConnection<L> {
 
     /// Begins or continues an attempt, if the relay needs a connection. Returns whether the attempt has
     /// ended.
-    fn connect(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
+    fn connect(&mut self, process: &mut impl Process<Wiring = W>) -> bool {
         if !self.relay.needs_connection() || self.is_over(process) {
             self.end_attempt(process);
             return false;

@@ -54,17 +54,17 @@ pub trait Process {
 
     // ---- health ----
 
-    /// The result of the latest health checks of the wiring's group.
+    /// The result of the latest health checks of the connection's group.
     fn choice(&self, wiring: &Self::Wiring) -> Choice;
 
-    /// In a sharded cluster: the time since which no server of the wiring's group has answered.
+    /// In a sharded cluster: the time since which no server of the connection's group has answered.
     fn down_since_ms(&self, wiring: &Self::Wiring) -> Option<u64>;
 
-    /// Why the wiring's group cannot serve.
+    /// Why the connection's group cannot serve.
     fn trouble(&self, wiring: &Self::Wiring) -> String;
 
-    /// Whether the proxy knows that a split after the opening of the wiring has led to this number of groups.
-    /// If it knows fewer groups, it asks the servers.
+    /// Whether the proxy knows that a split after the opening of the group connection has led to this number
+    /// of groups. If it knows fewer groups, it asks the servers.
     fn is_known_split(&mut self, wiring: &Self::Wiring, groups: u8) -> bool;
 
     /// Finds out what has become of the server whose connection has ended.

@@ -15,6 +15,8 @@ use crate::client::Client;
 use crate::clients::{Clients, bytes_of};
 use crate::page::Part;
 
+/// More commands behind a refused `WATCH` count as a transaction, because searching them would take long.
+const SEARCHED_COMMANDS_MAX: usize = 1_000;
 /// The most bytes of one client's commands that may be queued. From this size on, the client's connection is
 /// not read.
 const WAITING_BYTES_MAX: usize = 64 << 10;
@@ -79,6 +81,12 @@ pub(crate) struct FairShare {
 }
 
 impl Arrived {
+    #[cold]
+    fn may_have_multi(&self) -> bool {
+        let mut names = self.commands.iter().filter_map(|command| command.words.as_ref().ok()?.first());
+        self.commands.len() > SEARCHED_COMMANDS_MAX || names.any(|name| name.eq_ignore_ascii_case(b"multi"))
+    }
+
     fn next(&mut self) -> Option<SentCommand> {
         sabotage!(next(self));
         self.commands.pop_front()
@@ -226,6 +234,15 @@ impl Clients {
         })
     }
 
+    /// Reports that the server refuses this command. If that is `WATCH`, a transaction is aborted whose
+    /// `MULTI` arrives before the refusal is sent. A client that has seen the refusal expects its transaction
+    /// to run.
+    pub fn note_refusal(&mut self, id: ConnectionId, name: &[u8]) {
+        if let Some(client) = self.by_id.get_mut(&id).filter(|client| client.multi.is_none()) {
+            client.has_unseen_refusal |= name.eq_ignore_ascii_case(b"watch");
+        }
+    }
+
     /// Drops the queued commands of this client, and all commands that it sends later.
     pub fn ignore(&mut self, id: ConnectionId) {
         if let Some(client) = self.by_id.get_mut(&id) {
@@ -240,6 +257,9 @@ impl Clients {
     pub fn send(&mut self, id: ConnectionId, give: impl FnMut(Part)) -> bool {
         let Some(client) = self.by_id.get_mut(&id) else { return false };
         client.outbox.send(give);
+        if client.has_unseen_refusal && client.outbox.is_empty() {
+            client.has_unseen_refusal = client.arrived.may_have_multi();
+        }
         let is_over = client.is_over();
         self.give_turn(id);
         is_over

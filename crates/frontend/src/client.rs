@@ -40,6 +40,8 @@ pub struct Client {
     /// The commands between `MULTI` and `EXEC`.
     pub(crate) multi: Option<Multi>,
     pub(crate) watched: Watched,
+    /// A `WATCH` was refused, and the client cannot have seen that before its next `MULTI`.
+    pub(crate) has_unseen_refusal: bool,
     /// Set if the client continues a session on this connection (`SESSION USE`).
     pub(crate) numbering: Option<Numbering>,
     pub(crate) outbox: Outbox,
@@ -73,6 +75,7 @@ impl Default for Client {
             splits: None,
             multi: None,
             watched: Watched::default(),
+            has_unseen_refusal: false,
             numbering: None,
             outbox: Outbox::default(),
             is_held: false,
@@ -149,7 +152,7 @@ impl Client {
     /// Ends the transaction without running it.
     pub(crate) fn end_transaction(&mut self) {
         self.multi = None;
-        self.watched = Watched::default();
+        (self.watched, self.has_unseen_refusal) = (Watched::default(), false);
     }
 
     /// Makes the open transaction fail, if there is one, because one of its commands was refused.
@@ -236,6 +239,13 @@ impl Client {
         if !self.is_silent() {
             self.outbox.push_shared(answer);
         }
+    }
+
+    pub(crate) fn begin_transaction(&mut self) {
+        if std::mem::take(&mut self.has_unseen_refusal) {
+            self.watched.lose();
+        }
+        self.multi = Some(Multi::new(self.database));
     }
 
     pub(crate) fn refuse(&mut self, error: &str) {

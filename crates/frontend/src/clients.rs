@@ -24,7 +24,7 @@ use crate::offered::{Around, Offered};
 use crate::outbox::QUEUED;
 use crate::pause::Pause;
 use crate::tracking::Tracking;
-use crate::transaction::{Multi, Queued};
+use crate::transaction::Queued;
 use crate::waiting::{Block, Look, Waiting};
 
 const MESSAGE_BYTES_MAX: usize = 128 << 20;
@@ -369,7 +369,7 @@ impl Clients {
                 Err("ERR MULTI calls can not be nested".to_owned())
             }
             ClientRequest::Multi => {
-                client.multi = Some(Multi::new(client.database));
+                client.begin_transaction();
                 Ok(Some(Bytes::from_static(OK)))
             }
             ClientRequest::Exec(exec) => self.exec(&call, *exec, out),
@@ -384,6 +384,7 @@ impl Clients {
             }
             ClientRequest::Unwatch => {
                 client.watched.take();
+                client.has_unseen_refusal = false;
                 Ok(Some(Bytes::from_static(OK)))
             }
             ClientRequest::Select => select(client, &arguments[1]),

@@ -21,6 +21,9 @@ const TEXT_BYTES_MAX: usize = 255;
 pub struct Map {
     /// The groups by their numbers. Without sharding, the only group has the number 1.
     pub groups: BTreeMap<u8, GroupMap>,
+    /// In a reply to `GROUP MAP`: the cluster ids of the groups whose members the sender cannot name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unlocated: BTreeMap<u8, String>,
     /// The cluster ids that an operator has replaced by a restore or a recovery, each with its group.
     pub retired: BTreeMap<String, u8>,
     /// The client addresses of the machines that the sender's supervisor knows, including empty machines.

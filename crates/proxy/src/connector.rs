@@ -135,6 +135,12 @@ async fn open_virtual(
         *sharing = Sharing::RefusedAt(Instant::now());
         return Ok(None);
     };
+    // The address may lead to another cluster since the last health check.
+    if !group.servers.is_of_group() {
+        let mut first = connection.open(0).ok_or(io::ErrorKind::ConnectionAborted)?;
+        let verified = group.servers.upstream().verify(&group.servers.name(server), &mut first).await?;
+        verified.map_err(|refusal| io::Error::other(refusal.text))?;
+    }
     *sharing = Sharing::Shared { connection: Arc::downgrade(&connection), upstream };
     connection.open(name_bytes).map(Some).ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
 }

@@ -66,6 +66,8 @@ pub(crate) struct Discovery {
     pub(crate) reply: SharedMap,
     /// The value of [`ProxyReport::is_outdated`].
     pub(crate) is_outdated: AtomicBool,
+    /// A proxy without a supervisor has learned that its cluster was replaced.
+    pub(crate) has_successor: Notify,
     /// Begins the next search at once.
     pub(crate) hurry: Notify,
 }
@@ -134,10 +136,9 @@ fn learn(groups: &Groups, heard: &[Heard]) {
                 let _ = claim.learn(&given);
                 claim.cluster().cloned()
             }
-            None => given
-                .first()
-                .map(|((), cluster)| cluster.clone())
-                .or(map.cluster_of(group).map(|it| it.to_owned().into())),
+            None => {
+                state.servers.upstream().clusters.as_ref().and_then(|it| it.of_group(group)).map(Bytes::from)
+            }
         };
         let Some(cluster) = cluster else { continue };
         map.groups.retain(|number, known| *number != group || known.cluster == cluster);
@@ -154,7 +155,25 @@ fn learn(groups: &Groups, heard: &[Heard]) {
     if groups.is_sharded() {
         groups.sharding.hear_of_groups(map.count_groups(founding));
     }
+    drop(map);
+    publish(groups);
+}
+
+/// Updates the reply to `GROUP MAP`. Client libraries learn from it which cluster the proxy uses.
+pub(crate) fn publish(groups: &Groups) {
+    let known = groups.discovery.map();
+    let mut map = known.clone();
+    for (group, state) in (1..).zip(groups.all()).filter(|(group, _)| !known.groups.contains_key(group)) {
+        let cluster = state.servers.claim().and_then(|claim| claim.cluster());
+        map.unlocated.extend(cluster.map(|id| (group, String::from_utf8_lossy(id).into_owned())));
+    }
     groups.discovery.reply.set(map.to_json());
+}
+
+/// Whether this map of a supervised machine says that a restore or a recovery has replaced a cluster in use.
+fn names_succession(groups: &Groups, map: &Map) -> bool {
+    let used = groups.all().iter().filter_map(|state| state.servers.claim()?.cluster());
+    !map.groups.is_empty() && used.into_iter().any(|used| map.retired.keys().any(|retired| retired == used))
 }
 
 /// Asks for maps as long as the proxy runs. With a supervisor, that is only needed for groups that the
@@ -202,6 +221,10 @@ pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
             });
         }
         let heard: Vec<Heard> = questions.join_all().await.into_iter().flatten().collect();
+        if !is_supervised && heard.iter().any(|heard| names_succession(&groups, &heard.map)) {
+            groups.discovery.is_outdated.store(true, Ordering::Relaxed);
+            return groups.discovery.has_successor.notify_one();
+        }
         if !heard.is_empty() {
             learn(&groups, &heard);
         }
@@ -264,6 +287,7 @@ async fn answer(groups: &Groups, supervisor: &mut Supervisor) -> bool {
         groups.discovery.is_outdated.fetch_or(is_outdated, Ordering::Relaxed);
     }
     groups.discovery.map().machines.clone_from(&map.machines);
+    groups.discovery.map().retired.clone_from(&map.retired);
     learn(groups, &[Heard { map, source: Source::Supervisor }]);
     let report = ProxyReport {
         metrics: groups.metrics.text(&groups.serving()),

@@ -19,7 +19,7 @@ use tracing::info;
 
 use crate::connector::Connector;
 use crate::cross_slots::{CrossSlots, ForecastCounts};
-use crate::discovery::Discovery;
+use crate::discovery::{self, Discovery};
 use crate::group_waits::GroupWaits;
 use crate::health::Health;
 use crate::known_sharding::KnownSharding;
@@ -118,7 +118,7 @@ impl Groups {
             state(upstream, Some(KnownGroup::new([group, count], Arc::clone(&sharding))))
         };
         let possible = match count {
-            0 => vec![state(settings.upstream.clone(), None)],
+            0 => vec![state(settings.upstream.clone().with_one_cluster(), None)],
             _ => (1..=GROUPS_MAX).map(one_of_several).collect(),
         };
         let (id, tls) = (format!("{:032x}", fastrand::u128(..)), Mutex::new(settings.for_clients.clone()));
@@ -242,6 +242,7 @@ impl Groups {
 
     /// Tells the clients which groups serve, together with this change of the news.
     fn tell_serving(&self, change: impl FnOnce(&mut News)) {
+        discovery::publish(self);
         self.news.send_modify(|news| {
             change(news);
             let well = (1..).zip(&self.possible).filter(|(_, state)| state.health.chosen().is_well());

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::bail;
 use quorate_client::failover::{Check, Choice, Chooser, Patience};
 use quorate_client::prober::{Checking, Clock, Prober};
+use quorate_resp::phrases::DEMANDS_TLS;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -214,10 +215,7 @@ impl Health {
         let (choice, reason) = self.choose().await;
         let trouble = match self.checks.refusal_of(choice.server) {
             _ if !choice.is_well() => format!("no server of the cluster answers: {reason}"),
-            Some(text) => format!(
-                "{} refuses the login of the proxy: {text}. Check --user and --password-file",
-                self.servers.name(choice.server)
-            ),
+            Some(text) => explain_refusal(&self.servers.name(choice.server), &text),
             None => String::new(),
         };
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
@@ -251,6 +249,16 @@ impl Health {
         let decision = self.prober.decide(&start).await;
         self.wants_proof.store(self.prober.chooser().wants_proof(), Ordering::Relaxed);
         (decision.choice, self.explain(&decision.failures))
+    }
+}
+
+fn explain_refusal(server: &str, text: &str) -> String {
+    if text.contains(DEMANDS_TLS) {
+        format!("{server} refuses the proxy: {text}. Add --ca")
+    } else if text.starts_with("DENIED") {
+        format!("{server} refuses the proxy: {text}")
+    } else {
+        format!("{server} refuses the login of the proxy: {text}. Check --user and --password-file")
     }
 }
 

@@ -171,6 +171,16 @@ pub struct Settings {
     pub http_listen: Option<String>,
 }
 
+/// Why a proxy has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// It was told to.
+    Stopped,
+    /// A supervised machine says that a restore or a recovery has replaced the cluster. The sessions and the
+    /// sharding belong to the old cluster, so the caller drops the runtime, and runs a new proxy.
+    Replaced,
+}
+
 /// What all clients of one group share.
 struct Group {
     settings: Settings,
@@ -187,7 +197,7 @@ struct Group {
     /// Limits how many clients connect to a server at the same time. Connections beyond what the server
     /// accepts at once would wait for a second or longer.
     connecting: Semaphore,
-    /// The same in all groups.
+    /// All groups of a proxy have one clock.
     clock: Clock,
 }
 
@@ -211,7 +221,7 @@ pub async fn run(
     settings: Settings,
     renew: Renew,
     stop: impl Future<Output = ()> + Send,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Ending> {
     run_under(None, settings, renew, stop).await
 }
 
@@ -225,7 +235,7 @@ pub async fn run_under(
     settings: Settings,
     renew: Renew,
     stop: impl Future<Output = ()> + Send,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Ending> {
     serve_boxed(supervisor, settings, renew, pin!(stop)).await
 }
 
@@ -239,7 +249,7 @@ fn serve_boxed(
     settings: Settings,
     renew: Renew,
     stop: Stop<'_>,
-) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + '_>> {
+) -> Pin<Box<dyn Future<Output = anyhow::Result<Ending>> + Send + '_>> {
     Box::pin(serve(supervisor, settings, renew, stop))
 }
 
@@ -248,7 +258,7 @@ async fn serve(
     settings: Settings,
     renew: Renew,
     stop: Stop<'_>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Ending> {
     let mut listeners = Vec::new();
     for address in &settings.listen {
         listeners.push((Listener::bind(address).await.with_context(|| format!("--listen {address}"))?, None));
@@ -290,14 +300,21 @@ async fn serve(
     if let Some(first) = settings.cluster_listen.clone() {
         accepting.spawn(accept_for_children(first, groups.clone(), threads.clone(), places.clone()));
     }
-    tokio::select! {
-        () = stop => {}
-        () = released => {}
-    }
+    let ending = tokio::select! {
+        () = stop => Ending::Stopped,
+        () = released => Ending::Stopped,
+        () = groups.discovery.has_successor.notified() => Ending::Replaced,
+    };
     accepting.abort_all();
+    wind_down(&groups, &places).await;
+    Ok(ending)
+}
+
+/// Waits until each client has its answers, and closes the sessions.
+async fn wind_down(groups: &Groups, places: &Semaphore) {
     groups.stop();
     // All permits are free when the last client has left.
-    let all = u32::try_from(settings.clients_max.with_sharing).unwrap_or(u32::MAX);
+    let all = u32::try_from(groups.at(0).settings.clients_max.with_sharing).unwrap_or(u32::MAX);
     let is_outdated = groups.discovery.is_outdated.load(Ordering::Relaxed);
     let wait = if is_outdated { OUTDATED_STOP_WAIT } else { STOP_WAIT };
     let stopping_since = Instant::now();
@@ -308,7 +325,6 @@ async fn serve(
     if !is_outdated && timeout(close_wait, groups.close_sessions(CLOSE_WAIT)).await != Ok(true) {
         info!("stopped before all sessions were closed; they expire by themselves");
     }
-    Ok(())
 }
 
 /// Opens the port for clients of Redis Cluster that belongs to this group. Group 0 stands for the base port.

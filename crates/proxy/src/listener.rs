@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorate_basis::certificate_users::Bearer;
 use quorate_basis::log_throttle::LogThrottle;
 use quorate_basis::open_files;
+use quorate_resp::phrases::DEMANDS_TLS;
 use rustix::fs::Mode;
 use rustix::process::umask;
 use tokio::io::AsyncWriteExt as _;
@@ -38,9 +39,6 @@ const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
 const REFUSED_WAIT: Duration = Duration::from_secs(1);
 /// The first byte of a TLS connection. No command begins with this byte.
 const HANDSHAKE: u8 = 0x16;
-const NOT_ENCRYPTED: &[u8] =
-    b"-ERR this proxy has a certificate, so clients on other machines must use TLS\r\n";
-const ONLY_ENCRYPTED: &[u8] = b"-ERR this proxy accepts only encrypted connections: use TLS (rediss://)\r\n";
 
 /// The most clients that a proxy serves at once.
 #[derive(Debug, Clone, Copy)]
@@ -198,7 +196,13 @@ async fn secure(
     if may_be_plain {
         return Ok((Box::new(stream), None));
     }
-    stream.write_all(if plain == PlainClients::Refused { ONLY_ENCRYPTED } else { NOT_ENCRYPTED }).await?;
+    let refusal = match plain == PlainClients::Refused {
+        true => format!("-ERR this proxy accepts only encrypted connections: {DEMANDS_TLS} (rediss://)\r\n"),
+        false => {
+            format!("-ERR this proxy has a certificate, so clients on other machines must {DEMANDS_TLS}\r\n")
+        }
+    };
+    stream.write_all(refusal.as_bytes()).await?;
     Err(io::ErrorKind::PermissionDenied.into())
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::BytesMut;
 use quorate_basis::address::Address;
 use quorate_basis::verdict::{Condition, Verdict};
+use quorate_client::other_cluster;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
 use quorate_keyspace::GroupReply;
 use quorate_layout::map::{MAP_BYTES_MAX, Map};
@@ -86,9 +87,11 @@ impl KnownGroup {
         let reply = group_reply(socket, &Vec::from_iter(words)).await?;
         let GroupReply { cluster: name, sharding, .. } = checked(reply, self.numbers)?;
         if !self.claim.accepts(&name) {
-            return Err(io::Error::other(
-                "it belongs to another cluster than before. If this group was restored, restart all proxies",
-            ));
+            let Some(own) = self.claim.cluster() else {
+                return Err(io::Error::other("the cluster is not known yet"));
+            };
+            let [own, other] = [own, &name].map(|id| String::from_utf8_lossy(id));
+            return Err(io::Error::other(other_cluster("it", &self.numbers[0].to_string(), &own, &other)));
         }
         self.sharding.hear(sharding)
     }
@@ -112,7 +115,7 @@ impl KnownGroup {
 
 /// Connects without a login.
 pub(crate) async fn connect(upstream: &Upstream, server: &Arc<str>) -> io::Result<Box<dyn Socket>> {
-    let stranger = Upstream { login: None, ..upstream.clone() };
+    let stranger = Upstream { login: None, clusters: None, ..upstream.clone() };
     stranger.connect(server).await?.map_err(|refusal| io::Error::other(refusal.text))
 }
 

@@ -141,8 +141,8 @@ impl Servers {
         *self.upstream.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(upstream);
     }
 
-    /// Fails unless the server belongs to the known cluster. Sends no password. Without sharding, a given
-    /// address is trusted, so a restored cluster can take the place of the old one.
+    /// Fails unless the server belongs to the known cluster. Sends no password. Without sharding, each
+    /// connection to a given address is verified when it is made.
     pub(crate) async fn identify(&self, server: usize) -> io::Result<()> {
         let (upstream, name) = (self.upstream(), self.name(server));
         let is_learned = self.list().needs_proof(server);
@@ -156,7 +156,10 @@ impl Servers {
             (Some(claim), _) => claim.verify(&mut questions::connect(&upstream, &name).await?).await,
             (None, Some(cluster)) => {
                 match questions::description(&mut questions::connect(&upstream, &name).await?).await? {
-                    said if said.cluster != cluster => Err(io::Error::other("it belongs to another cluster")),
+                    said if said.cluster != cluster => {
+                        let other = String::from_utf8_lossy(&said.cluster);
+                        Err(io::Error::other(quorate_client::other_cluster("it", "1", &cluster, &other)))
+                    }
                     said if said.sharding.is_alone() => Ok(()),
                     _ => Err(io::Error::other(
                         "its cluster is sharded, so only the proxies of the machines have all keys",

@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
 const CLIENT_MEMORY_MAX: u64 = 50 << 20;
+const MAP: &str = "$23\r\n{\"unlocated\":{\"1\":\"c\"}}\r\n";
 
 /// The commands that the servers have received, except session commands and health checks.
 type Received = Arc<Mutex<Vec<String>>>;
@@ -72,6 +73,8 @@ async fn serve(mut stream: TcpStream, mock: Arc<Mock>) -> bool {
                 "HAS-LAGGED" if mock.lag.lock().unwrap().is_some() => "+yes\r\n",
                 "HAS-LAGGED" => "+no\r\n",
                 "GROUP" if words.get(1).is_some_and(|word| word == "VERDICT") => &verdict,
+                "GROUP" if words.get(1).is_some_and(|word| word == "MAP") => MAP,
+                _ if words.last().is_some_and(|word| word == "hang-up") => return false,
                 "SESSION" if words[1] == "OPEN" => "$2\r\ns1\r\n",
                 "SESSION" => "+OK\r\n",
                 "GROUP" if words.get(1).is_some_and(|word| word == "SHARE") => "-ERR unknown subcommand\r\n",
@@ -172,6 +175,16 @@ async fn a_command_that_ends_servers_does_not_end_all_of_them() {
     assert_eq!(client.call("INCR n").await, "done");
     assert_eq!(other.call("GET n").await, "done");
     assert_eq!(*received.lock().unwrap(), ["INCR n", "CRASH", "CRASH", "INCR n", "GET n"]);
+}
+
+#[tokio::test]
+async fn after_three_closed_connections_the_client_stays_unless_its_setting_has_failed() {
+    let mut client = proxy(vec![server(Received::default()).await]).await;
+    let refusal = client.call("INCR hang-up").await;
+    assert!(refusal.starts_with("INDOUBT the command may have run"), "{refusal}");
+    assert_eq!(client.call("INCR n").await, "done");
+    client.stream.write_all(b"SELECT hang-up\r\n").await.unwrap();
+    assert_eq!(timeout(SOON, client.stream.read(&mut [0; 100])).await.unwrap().unwrap(), 0);
 }
 
 /// Whether the proxy uses its server for all of this time, after that server has received this command.

@@ -133,7 +133,7 @@ fn main() -> ExitCode {
         Command::Top(args) => cli::exit(cli::top(&args)),
         Command::Databases(args) => cli::exit(cli::databases(&args)),
         Command::Config(args) => cli::exit(cli::config(&args)),
-        Command::Proxy(args) => cli::exit(cli::proxy(args, &notes)),
+        Command::Proxy(args) => cli::exit(cli::proxy(&args, &notes)),
         Command::Status(args) => cli::status(&args),
         Command::Demo(args) => cli::exit(demo::demo(&args)),
         Command::Put(args) => cli::exit(cli::put(args)),

@@ -5,9 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use quorate_keyspace::slots::SPLIT_REFUSAL;
 use quorate_keyspace::{Command, CommandError};
 use quorate_raft::Entry;
+use quorate_resp::phrases::{NOT_STORED, SPLIT_REFUSAL, TAKEN};
 use quorate_storage::ClusterId;
 
 use crate::cluster::members::{MembersCall, MembersReply};
@@ -274,7 +274,7 @@ const REFUSED_BEFORE: &str = "OOM not executed: there was no memory or disk spac
 const OUT_OF_ORDER: &str = "TRYAGAIN an earlier command of this connection must be sent again first; not executed: continue the \
      session with SESSION USE";
 /// Relays recognize the beginning of this text.
-const READ_NOT_STORED: &str = "TRYAGAIN the reply cannot be stored: this read is too long, or there is no room; not executed: continue \
+const READ_NOT_STORED: &str = "this read is too long, or there is no room; not executed: continue \
      the session without STORED";
 const COUNT_LOST: &str = "PARTIAL these keys were deleted before their group was split, and the number of deleted keys \
      was lost with a connection";
@@ -300,7 +300,7 @@ impl fmt::Display for ReplyError {
             }
             Self::RefusedBefore => f.write_str(REFUSED_BEFORE),
             Self::OutOfOrder => f.write_str(OUT_OF_ORDER),
-            Self::ReadNotStored => f.write_str(READ_NOT_STORED),
+            Self::ReadNotStored => write!(f, "{NOT_STORED}: {READ_NOT_STORED}"),
             Self::ReadOvertaken => f.write_str(READ_OVERTAKEN),
             Self::SessionsFull { limit } => {
                 write!(
@@ -353,7 +353,7 @@ impl fmt::Display for ReplyError {
             Self::StaleSequence { seq: Seq(seq) } => {
                 write!(f, "STALESEQ sequence {seq} was acknowledged by the client; its reply is forgotten")
             }
-            Self::SequenceReused { seq } => write!(f, "ERR sequence {} was used for another command", seq.0),
+            Self::SequenceReused { seq } => write!(f, "ERR sequence {} was {TAKEN}", seq.0),
         }
     }
 }

@@ -314,6 +314,7 @@ impl Replica {
         self.flush();
         self.look_for_removal();
         self.report_leader();
+        self.doubt_caches();
         self.tell_routes();
         std::mem::take(&mut self.outbox.actions)
     }

@@ -14,6 +14,7 @@
 //! | `frame` | replies as values, and the two versions of the protocol |
 //! | `decode` | the decoders of commands, inline commands and replies |
 //! | `encode` | the encoders of replies and commands |
+//! | `phrases` | the words of replies on which relays depend |
 //! | `number` | parsing and formatting numbers as Redis does |
 //!
 //! ```
@@ -44,6 +45,7 @@ mod decode;
 mod encode;
 mod frame;
 mod number;
+pub mod phrases;
 
 pub use decode::command::{
     CommandDecoder, CommandLimits, CommandWords, Incoming, ProtocolError, TooLarge,

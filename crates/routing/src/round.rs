@@ -4,14 +4,12 @@
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::Sharding;
 use quorate_resp::Frame;
+use quorate_resp::phrases::TAKEN;
 
 use crate::replies::{OK, command, decoded, encoded, error, head, is_error, text_of};
 use crate::session::{SEPARATOR, part_of};
 use crate::target::WRAPPED_AT;
 use crate::{GroupSet, Words, groups_in_refusal};
-
-/// The end of the error for a sequence number that another command has used.
-const TAKEN: &[u8] = b"used for another command\r\n";
 
 /// The kind of a round, which decides how the replies are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -242,7 +240,11 @@ impl Round {
     /// The answer to `ONCE … EXISTS`.
     fn answer_of_owner(&self, owner: u8) -> Bytes {
         let least_free = self.replies.iter().max_by_key(|(group, reply)| {
-            (is_error(reply) && reply.ends_with(TAKEN), !is_free(reply), *group == owner)
+            (
+                is_error(reply) && reply.trim_ascii_end().ends_with(TAKEN.as_bytes()),
+                !is_free(reply),
+                *group == owner,
+            )
         });
         least_free.map_or(OK, |(_, reply)| reply.clone())
     }

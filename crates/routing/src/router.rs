@@ -580,6 +580,9 @@ impl Router {
         }
         let (words, is_silent) = self.take_next();
         out.cross_slots.extend(CommandName::of(&words).if_cross_slot(&answer));
+        if words.first().is_some_and(|name| is_word(name, "watch")) {
+            self.note_answer_to_watch(&answer);
+        }
         self.tell(answer, is_silent, out);
         true
     }

@@ -59,7 +59,7 @@ pub(crate) fn scanned(reply: Bytes, group: u8, sharding: Sharding) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use quorate_keyspace::slots::SPLIT_REFUSAL;
+    use quorate_resp::phrases::SPLIT_REFUSAL;
 
     use super::*;
     use crate::replies::command;

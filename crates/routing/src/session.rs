@@ -16,6 +16,7 @@ use quorate_keyspace::Sharding;
 use quorate_keyspace::commands::is_word;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_resp::parse_integer;
+use quorate_resp::phrases::{PARALLEL_OFFER, UNSENT};
 
 use crate::GroupSet;
 use crate::replies::command;
@@ -25,9 +26,6 @@ pub const EXTEND_EVERY_MS: u64 = 60_000;
 
 /// Separates the parts of the groups in the id of a session.
 pub(crate) const SEPARATOR: u8 = b',';
-/// The end of the id of a session in which the client may use parallel groups. To a client that does not
-/// know them, it looks like the part of a further group.
-pub(crate) const PARALLEL_OFFER: &[u8] = b",parallel";
 /// The most bytes of a session's id, with room to spare.
 const ID_BYTES_MAX: usize = 128 * GROUPS_MAX as usize;
 
@@ -45,7 +43,7 @@ pub(crate) fn part_of(session: &Bytes, mut group: u8, sharding: Sharding) -> Opt
 
 fn without_offer(session: &[u8]) -> &[u8] {
     sabotage!(without_offer(session));
-    session.strip_suffix(PARALLEL_OFFER).unwrap_or(session)
+    session.strip_suffix(PARALLEL_OFFER.as_bytes()).unwrap_or(session)
 }
 
 /// The router's state for the session that the client named in `SESSION USE`.
@@ -88,7 +86,7 @@ impl Session {
         // A copy, because the word shares a buffer with other commands.
         let id = Bytes::copy_from_slice(is_valid.then_some(id)?);
         Some(Self {
-            is_parallel: has_announced(is_announced) && id.ends_with(PARALLEL_OFFER),
+            is_parallel: has_announced(is_announced) && id.ends_with(PARALLEL_OFFER.as_bytes()),
             id,
             first,
             latest,
@@ -213,5 +211,5 @@ pub(crate) fn is_sent_again(answer: &[u8]) -> bool {
 
 /// Whether the relay of a group connection has given up a command before sending it.
 pub(crate) fn is_unsent(answer: &[u8]) -> bool {
-    answer.starts_with(b"-ERR the command was not sent")
+    answer.strip_prefix(b"-").is_some_and(|text| text.starts_with(UNSENT.as_bytes()))
 }

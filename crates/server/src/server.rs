@@ -82,6 +82,7 @@ impl Server {
                 memory_left: Cell::default(),
                 memory_shortage: RefCell::default(),
                 diagnosis: RefCell::default(),
+                retired: RefCell::default(),
             },
             clients: ClientSide::new(config.client_memory_max(), started),
             users: KnownUsers::new(passwords),
@@ -121,6 +122,8 @@ pub(crate) struct Process {
     pub(crate) memory_shortage: RefCell<Option<Shortage>>,
     /// The supervisor's latest diagnosis of the whole cluster, as one line of JSON, and when it has come.
     pub(crate) diagnosis: RefCell<Option<(Instant, String)>>,
+    /// The cluster ids that the supervisor's map has retired. Clients of those clusters may continue here.
+    pub(crate) retired: RefCell<BTreeMap<String, u8>>,
 }
 
 /// The settings that `CONFIG SET` can change until the server restarts.

@@ -168,7 +168,7 @@ pub(crate) fn serve(config: &ServeConfig, own: &Own) -> anyhow::Result<()> {
     });
     // This shutdown does not wait for a DNS lookup in progress.
     runtime.shutdown_background();
-    served
+    served.map(drop)
 }
 
 /// The proxy has no login of its own: each client logs in itself.

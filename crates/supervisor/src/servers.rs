@@ -28,13 +28,15 @@ pub(crate) use slot::{Found, Slot};
 pub(crate) async fn ask(supervisor: &Rc<Supervisor>) {
     let _turn = supervisor.asking.lock().await;
     let (groups_here, is_proxy_down) = (groups_here(supervisor), supervisor.is_proxy_down());
+    let retired = serde_json::json!(supervisor.state().map.retired).to_string();
     let mut questions = JoinSet::new();
     for (group, slot) in &supervisor.slots {
         let mut slot = slot.borrow_mut();
         let Some(running) = &mut slot.running else { continue };
+        let retired = retired.clone();
         let (group, directory, owner) = (*group, supervisor.store.directory(*group), running.owner.take());
         questions.spawn_local(async move {
-            (group, owner::ask(owner, &directory, groups_here, is_proxy_down).await)
+            (group, owner::ask(owner, &directory, groups_here, is_proxy_down, &retired).await)
         });
     }
     let mut maps = Vec::new();

@@ -16,6 +16,7 @@ use quorate_basis::database_figures::{DatabaseFigures, INFO_PREFIX};
 use quorate_basis::owner_path::OwnerPath;
 use quorate_client::{Login, Tls};
 use quorate_keyspace::{GroupReply, Sharding};
+use quorate_resp::phrases::DEMANDS_TLS;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use rustls::{AlertDescription, ClientConfig, ClientConnection, StreamOwned};
 use serde::Serialize;
@@ -212,9 +213,16 @@ impl ServerConnection {
     }
 
     fn log_in(&mut self, login: Option<&Login>, wait: Duration) -> io::Result<()> {
-        if let Some(login) = login
-            && let Frame::Error(text) = self.call(&login_command(login), wait)?
+        let Some(login) = login else { return Ok(()) };
+        // A server that demands TLS refuses the first command, which therefore must not be the login.
+        if matches!(self.stream, Stream::Plain(_))
+            && !self.has_answered
+            && let Frame::Error(text) = self.call(&["PING"], wait)?
+            && String::from_utf8_lossy(&text).contains(DEMANDS_TLS)
         {
+            return Err(refusal(&text));
+        }
+        if let Frame::Error(text) = self.call(&login_command(login), wait)? {
             return Err(refusal(&text));
         }
         Ok(())

@@ -18,6 +18,7 @@ from typing import Any
 
 from redis.exceptions import RedisError
 
+from .clusters import QUESTION
 from .frames import Commands, NotRedis, Replies
 from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict
 from .leaving import close_session
@@ -92,7 +93,7 @@ class Channel:
         servers: Sequence[tuple[str, int]],
         retry_for: float,
     ) -> None:
-        self._open = open_socket
+        self._open_socket = open_socket
         self._attempts = Attempts(servers, retry_for)
         self._timeout: float | None = None
         self._begin()
@@ -374,17 +375,30 @@ class Channel:
             connection = self._open(*attempts.address, None)
         except FileNotFoundError as error:
             raise missing_file(error) from error
-        except (OSError, RedisError) as error:
+        except (OSError, RedisError, NotRedis) as error:
             attempts.failed(error)
             attempts.use_next()
             return
-        connection.setblocking(False)
         self._socket, self._replies, self._unsent = connection, Replies(), b""
         self._silent_since = time.monotonic()
         attempts.connected()
         self.relay.now_ms = 1000 * self._silent_since
         self.relay.connected()
         self._pass_on()
+
+    def _open(self, host: str, port: int, timeout: float | None) -> socket.socket:
+        """Connects to a server of the known cluster."""
+        connection = self._open_socket(host, port, timeout)
+        limit, began = self._attempts.limit, time.monotonic()
+        try:
+            connection.setblocking(False)
+            reply = last_answer(connection, [QUESTION], began + (timeout or limit.greeting_patience))
+            self._attempts.servers.clusters.accept(f"{host}:{port}", reply)
+        except BaseException:
+            limit.check_time = max(limit.check_time, time.monotonic() - began)
+            connection.close()
+            raise
+        return connection
 
     def _end_session(self) -> None:
         """Closes the session together with the connection, because the cluster limits the number of
@@ -448,7 +462,6 @@ class Channel:
             deadline = time.monotonic() + CLOSING_TIMEOUT
             for address in addresses:
                 with suppress(ConnectionRefusedError), self._open(*address, CLOSING_TIMEOUT) as connection:
-                    connection.setblocking(False)
                     last_answer(connection, commands, deadline)
                     return
 
@@ -511,16 +524,13 @@ class Channel:
 
     def _check(self, place: int, patience: float = SILENCE) -> Condition:
         """Runs a health check on a second connection."""
-        deadline = time.monotonic() + patience
         is_new = self._second is None or self._second[0] != place
         try:
             if is_new:
                 self._close_second()
-                connection = self._open(*self._attempts.servers[place], patience)
-                connection.setblocking(False)
-                self._second = place, connection
+                self._second = place, self._open(*self._attempts.servers[place], patience)
             assert self._second is not None
-            _, connection = self._second
+            (_, connection), deadline = self._second, time.monotonic() + patience
             commands = [*self.relay.settings.logins, READ] if is_new else [READ]
             condition = condition_after_read(last_answer(connection, commands, deadline))
             if condition is None:

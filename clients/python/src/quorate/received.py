@@ -276,6 +276,9 @@ def _conclude(relay: RelayState, role: Role, is_failed: bool, is_nil: bool) -> N
             relay.has_refused_retry = False
         elif role is Role.WATCH and not is_failed:
             relay.watch = Watch.ACTIVE
+        elif role is Role.WATCH and not relay.is_queueing and relay.answered < len(relay.commands):
+            # A transaction behind it must not run unwatched on the next connection.
+            relay.watch = Watch.LOST
         elif role is Role.UNWATCH and not relay.is_queueing:
             relay.watch = Watch.NONE
         elif role in (Role.EXEC, Role.DISCARD) and relay.is_queueing:

@@ -17,6 +17,7 @@ from redis.backoff import NoBackoff
 from redis.connection import DefaultParser, parse_url
 from redis.exceptions import ConnectionError, RedisError, ResponseError
 
+from .clusters import DEMANDS_TLS, KnownClusters, Refused
 from .frames import NotRedis
 from .health import Condition, is_blocked
 from .relay import Relay
@@ -83,6 +84,10 @@ class Servers(list[tuple[str, int]]):
 
     # While this is false, a configuration error fails the command without waiting for `retry_for`.
     have_answered = False
+
+    def __init__(self, addresses: Sequence[tuple[str, int]] = ()) -> None:
+        super().__init__(addresses)
+        self.clusters = KnownClusters()
 
 
 def shown(text: str) -> str:
@@ -223,6 +228,10 @@ def advice(error: object) -> str | None:
         return "Check ssl_ca_certs, and that the certificate names this address"
     if isinstance(error, (ssl.SSLEOFError, ssl.SSLZeroReturnError)):
         return None
+    if isinstance(error, Refused) and DEMANDS_TLS in str(error):
+        return "Set ssl=True and ssl_ca_certs"
+    if isinstance(error, Refused) and str(error).startswith("DENIED"):
+        return "Check the settings of the server"
     if isinstance(error, NotEncrypted):
         return "Remove ssl=True, or correct the port"
     if isinstance(error, ssl.SSLError) and error.reason in NOT_ENCRYPTED:
@@ -390,7 +399,7 @@ class Attempts:
         may_run = "may have run, or may still run" if answer is NoReply.UNKNOWN else "has not run"
         return NoAnswer(
             f"no answer from {servers} within {self.retry_for:g} s. The command {may_run}. "
-            f"The last attempt ended with: {self.reason}"
+            f"The last attempt ended with: {self.servers.clusters.rival or self.reason}"
         )
 
     def closed_error(self) -> NoAnswer:

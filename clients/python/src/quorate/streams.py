@@ -11,6 +11,7 @@ from typing import Any
 
 from redis.exceptions import RedisError
 
+from .clusters import QUESTION
 from .frames import Commands, NotRedis, Replies
 from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict
 from .leaving import close_session
@@ -79,7 +80,7 @@ class Channel:
         servers: Sequence[tuple[str, int]],
         retry_for: float,
     ) -> None:
-        self._open = open_streams
+        self._open_streams = open_streams
         self._attempts = Attempts(servers, retry_for)
         self._loop = asyncio.get_running_loop()
         self.relay = self._attempts.new_relay()
@@ -319,6 +320,20 @@ class Channel:
         self._task = None
         self._wake()
 
+    async def _open(self, host: str, port: int, timeout: float | None) -> Streams:
+        """Connects to a server of the known cluster."""
+        streams = await self._open_streams(host, port, timeout)
+        limit, began = self._attempts.limit, self._loop.time()
+        try:
+            answer = last_answer(streams, [QUESTION])
+            reply = await asyncio.wait_for(answer, timeout or limit.greeting_patience)
+            self._attempts.servers.clusters.accept(f"{host}:{port}", reply)
+        except BaseException:
+            limit.check_time = max(limit.check_time, self._loop.time() - began)
+            streams[1].transport.abort()
+            raise
+        return streams
+
     async def _connect(self) -> None:
         attempts = self._attempts
         if attempts.is_late:
@@ -331,7 +346,7 @@ class Channel:
             _, writer = await self._open(*attempts.address, None)
         except FileNotFoundError as error:
             raise missing_file(error) from error
-        except (OSError, RedisError, asyncio.TimeoutError) as error:
+        except (OSError, RedisError, NotRedis, asyncio.TimeoutError) as error:
             attempts.failed(error)
             attempts.use_next()
             return
@@ -406,7 +421,11 @@ class Channel:
         """Runs a health check on a second connection."""
         is_new = self._second is None or self._second[0] != place
         try:
-            return await asyncio.wait_for(self._ask(place, is_new, patience), patience)
+            if is_new:
+                self._close_second()
+                opening = self._open(*self._attempts.servers[place], patience)
+                self._second = place, await asyncio.wait_for(opening, patience)
+            return await asyncio.wait_for(self._ask(is_new), patience)
         except asyncio.TimeoutError:
             is_new = True
         except (OSError, RedisError, NotRedis):
@@ -414,10 +433,7 @@ class Channel:
         self._close_second()
         return Condition.UNWELL if is_new else await self._check(place, patience)
 
-    async def _ask(self, place: int, is_new: bool, patience: float) -> Condition:
-        if is_new:
-            self._close_second()
-            self._second = place, await self._open(*self._attempts.servers[place], patience)
+    async def _ask(self, is_new: bool) -> Condition:
         assert self._second is not None
         _, streams = self._second
         commands = [*self.relay.settings.logins, READ] if is_new else [READ]

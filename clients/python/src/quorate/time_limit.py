@@ -65,6 +65,13 @@ class TimeLimit:
         """
         return max(PATIENCE_MIN, min(2 * self.check_time, self._limit / CHECKS_PER_LIMIT, PATIENCE_MAX))
 
+    @property
+    def greeting_patience(self) -> float:
+        """How long a new connection may wait for its first reply: as long as it takes to give up a
+        silent server.
+        """
+        return PATIENCE_MIN + self.patience
+
     def restart(self) -> None:
         """Restarts the limit, because a command has received its answer or no command is waiting."""
         self._failing_since, self.check_time = None, 0.0

@@ -7,11 +7,11 @@
 //! Slow servers have not failed. If no server answers in time, *patient checks* wait much longer, and a late
 //! answer makes the [`Patience`] grow. Meanwhile, the replies to clients can prove that the group serves.
 
+use quorate_resp::phrases::NEEDS_ALL_GROUPS;
+
 use super::patience::{CHECK_MS_MAX, Patience};
 use crate::relay::Relay;
 
-/// How a proxy begins its answer to `DBSIZE` while one of its groups is down.
-const NEEDS_ALL_GROUPS: &[u8] = b"CLUSTERDOWN this command needs all groups";
 /// Time between two rounds of a proxy.
 const ROUND_EVERY_MS: u64 = 500;
 /// Time between two rounds for a healthy group that no client uses.
@@ -92,7 +92,7 @@ pub enum Finding {
     Passed,
     /// The server serves, but another server of the group would save a network hop.
     Farther,
-    /// The server is a proxy that cannot reach all of its groups, and says so with this error.
+    /// The server is a proxy that cannot reach all of its groups, and answers with this error.
     LacksGroups(String),
     /// The server cannot serve, for this reason.
     Failed(String),
@@ -104,7 +104,7 @@ impl Finding {
     #[must_use]
     pub fn of_error(error: &[u8]) -> Self {
         let text = String::from_utf8_lossy(error).into_owned();
-        if error.starts_with(NEEDS_ALL_GROUPS) {
+        if error.starts_with(NEEDS_ALL_GROUPS.as_bytes()) {
             Self::LacksGroups(text)
         } else if Relay::is_temporary(error) {
             Self::Failed(text)

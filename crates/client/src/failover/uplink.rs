@@ -44,7 +44,7 @@ impl End {
     }
 }
 
-/// What has become of a server whose connection has ended.
+/// The state of a server whose connection has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aftermath {
     /// Its machine refuses connections.

@@ -4,6 +4,7 @@
 //! stored reply. If not, the probe uses up the number, so the command never runs.
 
 use quorate_resp::encode_command;
+use quorate_resp::phrases::TAKEN;
 
 use super::effect::Effect;
 use super::reply::Reply;
@@ -18,9 +19,6 @@ pub(super) const STOPPED: &str = "ERR not executed: two servers have crashed dur
      Their logs say why. If it was not the reason, send it again";
 pub(super) const IN_DOUBT: &str = "INDOUBT the command may have run: two servers have crashed during it, so it was not sent to another one. \
      Their logs say why";
-
-/// The end of the error for a sequence number that another command has used.
-pub(super) const TAKEN: &[u8] = b"used for another command";
 
 /// A harmless command that is sent with the sequence number of a stopped command. A probe uses up the number,
 /// so the stopped command never runs if it has not run yet.
@@ -190,7 +188,8 @@ impl Relay {
             // probe has then used up the number all the same.
             Probe::IsFree if error.is_empty() || error.starts_with(b"WRONGGROUP") => STOPPED,
             Probe::IsFree => {
-                let meaning = if error.ends_with(TAKEN) { MeaningOfOk::HasRun } else { MeaningOfOk::Either };
+                let meaning =
+                    if error.ends_with(TAKEN.as_bytes()) { MeaningOfOk::HasRun } else { MeaningOfOk::Either };
                 return self.send_probe(Probe::Answer(meaning), out);
             }
             Probe::Answer(MeaningOfOk::HasNotRun) if is_ok => STOPPED,

@@ -7,6 +7,8 @@
 //! A stored read costs as much as a write. So the relay asks for that only while the client *mixes*, which
 //! means that it sends writes behind unanswered reads. The mode changes only when nothing is in flight.
 
+use quorate_resp::phrases::NOT_STORED;
+
 use super::effect::{Effect, QueuedEffect};
 use super::reply::Reply;
 use super::request::{Request, Role};
@@ -21,8 +23,6 @@ const KEPT_READS_MAX: u64 = 32;
 /// A read that cannot be stored needs a retry. So a caller that retries for fewer milliseconds than this gets
 /// no stored reads.
 pub(super) const RETRY_MS_MIN: u64 = 1_000;
-/// A server's error for a read that it cannot store. No later command has run.
-const NOT_STORED: &[u8] = b"TRYAGAIN the reply cannot be stored";
 
 /// What the relay knows about the reads of its client.
 #[derive(Debug, Default)]
@@ -154,6 +154,6 @@ impl ReadOrder {
 
     /// Looks at an error after which the relay retries.
     pub(super) fn note(&mut self, error: &[u8]) {
-        self.is_refused |= error.starts_with(NOT_STORED);
+        self.is_refused |= error.starts_with(NOT_STORED.as_bytes());
     }
 }

@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_resp::phrases::{NEVER_RUN, OVERTAKEN, UNKNOWN_WORD};
 
 use super::crashes::STOPPED;
 use super::effect::Effect;
@@ -18,14 +19,6 @@ use super::reply::Reply;
 use super::request::{Request, Role};
 use super::state::{ClientTransaction, ConnectionState, Watch};
 use super::{Answer, Leave, Output, Relay, UNSENT};
-
-/// A proxy's error if the session was not opened in the command's group, so that no attempt can have run.
-const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
-/// A proxy's error if the session has ended in the command's group, after later commands have gone to other
-/// groups. In a new session, those commands would run again.
-const OVERTAKEN: &[u8] = b"SESSIONEXPIRED later commands may have run";
-/// The answer to `SESSION USE … PARALLEL` from a machine that runs no proxy yet.
-const UNKNOWN_WORD: &[u8] = b"ERR syntax error";
 
 impl Relay {
     /// Handles a reply or a push message from the server.
@@ -158,7 +151,7 @@ impl Relay {
                 (self.reads.is_refused, self.reads.stores, self.is_counted) = (true, false, false);
             }
             // Only a proxy can tell which parts of the unanswered commands have run.
-            Some(error) if self.is_parallel() && error.starts_with(UNKNOWN_WORD) => {
+            Some(error) if self.is_parallel() && error.starts_with(UNKNOWN_WORD.as_bytes()) => {
                 return Err(Leave(Bytes::copy_from_slice(error)));
             }
             Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.answer_next_with(reply, out),
@@ -229,7 +222,7 @@ impl Relay {
             && !is_overtaken(error)
             && (command.sends == 1
                 || self.is_queueing && command.request.role != Role::Exec
-                || error.starts_with(NEVER_RUN))
+                || error.starts_with(NEVER_RUN.as_bytes()))
         {
             // The session had expired before this command was sent, or nothing of its transaction has run. A
             // retry in a new session is safe.
@@ -264,6 +257,9 @@ impl Relay {
         self.answered += 1;
         if role == Role::Watch && !is_failed {
             self.watch = Watch::Active;
+        } else if role == Role::Watch && !self.is_queueing && self.answered < self.commands.len() {
+            // A transaction behind it must not run unwatched on the next connection.
+            self.watch = Watch::Lost;
         } else if has_ended || role == Role::Unwatch && !self.is_queueing {
             self.watch = Watch::None;
         }
@@ -305,7 +301,7 @@ impl Relay {
 
 fn is_overtaken(error: &[u8]) -> bool {
     sabotage!(is_overtaken());
-    error.starts_with(OVERTAKEN)
+    error.starts_with(OVERTAKEN.as_bytes())
 }
 
 /// Whether this error reports a failed or missing login.

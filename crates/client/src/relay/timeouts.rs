@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_resp::phrases::TAKEN;
 
-use super::crashes::TAKEN;
 use super::effect::Effect;
 use super::request::{Request, Role, words};
 use super::{Command, Relay};
@@ -144,7 +144,9 @@ impl Command {
     /// attempt. Returns whether the command must be sent again.
     pub(super) fn try_earlier_timeout(&mut self, error: &[u8]) -> bool {
         sabotage!(try_earlier_timeout());
-        let Some(timeout) = self.timeout.as_mut().filter(|_| error.ends_with(TAKEN)) else { return false };
+        let Some(timeout) = self.timeout.as_mut().filter(|_| error.ends_with(TAKEN.as_bytes())) else {
+            return false;
+        };
         let Some(word) = timeout.earlier.pop_front() else { return false };
         timeout.has_run = true;
         self.request.replace_word(timeout.place, &word);

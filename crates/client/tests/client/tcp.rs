@@ -104,6 +104,7 @@ enum Answer {
 impl Store {
     fn answer(&mut self, arguments: &[Bytes]) -> Answer {
         match arguments {
+            [name, _] if name == "GROUP" => Answer::Reply(Frame::bulk(r#"{"unlocated":{"1":"c"}}"#)),
             [name, verb, _] if name == "SESSION" && verb == "CLOSE" => {
                 self.closed += 1;
                 Answer::Reply(Frame::simple("OK"))

@@ -1,5 +1,5 @@
-//! Keeps a Redis library's own retry from running a write twice. A library that has waited too long closes its
-//! connection, and sends the same commands on another one.
+//! Keeps a Redis library's own retry from running a write twice. A library that has waited too long closes
+//! its connection, and sends the same commands on another one.
 //!
 //! 1. When a client leaves after a [long wait](LONG_WAIT_MS), its unsent commands are dropped. Its writes in
 //!    flight are *settled*: each has either run, or never runs.
@@ -92,7 +92,7 @@ impl Retries {
             .for_each(|earlier| doubts.withdraw(earlier));
     }
 
-    /// What is known about an earlier write that this command may repeat.
+    /// The state of an earlier write that this command may repeat.
     fn doubt_about(
         &self,
         command: &Incoming,
@@ -117,12 +117,12 @@ fn bytes_of(command: &Incoming) -> usize {
     command.iter().flatten().map(|word| WORD_BYTES + word.len()).sum::<usize>() + WORD_BYTES
 }
 
-impl<L> Forwarder<L> {
+impl<W> Forwarder<W> {
     /// Takes the commands that were read together. The caller then calls [`Self::end_commands`].
     pub fn commands(
         &mut self,
         commands: impl Iterator<Item = Incoming>,
-        process: &mut impl Process<Wiring = L>,
+        process: &mut impl Process<Wiring = W>,
     ) -> u64 {
         let (now_ms, mut count) = (process.now_ms(), 0);
         if self.retries.call.arrive(self.unanswered(), now_ms) && self.busy == 0 {
@@ -169,7 +169,7 @@ impl<L> Forwarder<L> {
     }
 
     #[inline]
-    fn pass(&mut self, command: Incoming, identity: Identity, process: &mut impl Process<Wiring = L>) {
+    fn pass(&mut self, command: Incoming, identity: Identity, process: &mut impl Process<Wiring = W>) {
         if let Identity::Command(hash) | Identity::Transaction(hash) = identity {
             self.retries.call.hashes.push(hash);
         }
@@ -180,7 +180,7 @@ impl<L> Forwarder<L> {
         }
     }
 
-    fn refuse(&mut self, identity: Identity, process: &mut impl Process<Wiring = L>) {
+    fn refuse(&mut self, identity: Identity, process: &mut impl Process<Wiring = W>) {
         // If this client gives up too, its next attempt must be refused again.
         if let Identity::Command(hash) | Identity::Transaction(hash) = identity {
             self.retries.call.hashes.push(hash);
@@ -196,7 +196,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Passes on or refuses the held commands, up to one whose earlier write is not settled.
-    fn release(&mut self, now_ms: u64, process: &mut impl Process<Wiring = L>) {
+    fn release(&mut self, now_ms: u64, process: &mut impl Process<Wiring = W>) {
         let is_early = now_ms < self.retries.held_since_ms + AT_ONCE_MS;
         while let Some((command, identity)) = self.retries.held.front() {
             let doubt = self.retries.doubt_about(command, *identity, process.doubts(), now_ms);
@@ -218,7 +218,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Does what depends on the time. The caller calls this at [`Self::wake_at_ms`], before it polls.
-    pub fn tick(&mut self, process: &mut impl Process<Wiring = L>) {
+    pub fn tick(&mut self, process: &mut impl Process<Wiring = W>) {
         let (now_ms, unanswered) = (process.now_ms(), self.unanswered());
         if self.retries.settling_until_ms.is_some() {
             return;
@@ -253,7 +253,7 @@ impl<L> Forwarder<L> {
 
     /// Reports that the client has closed its side. Returns whether it has given up waiting.
     #[cold]
-    pub(super) fn has_given_up(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
+    pub(super) fn has_given_up(&mut self, process: &mut impl Process<Wiring = W>) -> bool {
         let (now_ms, unanswered) = (process.now_ms(), self.unanswered());
         let retries = &mut self.retries;
         retries.call.look(unanswered, now_ms);
@@ -279,7 +279,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Begins to settle the writes of a client that is disconnected. Returns whether it may retry them.
-    pub(super) fn abandon(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
+    pub(super) fn abandon(&mut self, process: &mut impl Process<Wiring = W>) -> bool {
         sabotage!("given-up-write-forgotten" => {
             self.retries.call.has_waited = false;
             false
@@ -306,7 +306,7 @@ impl<L> Forwarder<L> {
     }
 
     /// Continues after [`Self::leave`] has returned true. Returns whether the writes are settled.
-    pub fn settle(&mut self, process: &mut impl Process<Wiring = L>) -> bool {
+    pub fn settle(&mut self, process: &mut impl Process<Wiring = W>) -> bool {
         while self.has_work() {
             self.poll(Allowance::UNLIMITED, process);
             self.out.client.clear();
@@ -327,7 +327,7 @@ impl<L> Forwarder<L> {
 
     /// Ends the state of a client that is disconnected. `has_read_answers` is false if its socket was closed
     /// with unread answers.
-    pub fn finish(&mut self, has_read_answers: bool, process: &mut impl Process<Wiring = L>) {
+    pub fn finish(&mut self, has_read_answers: bool, process: &mut impl Process<Wiring = W>) {
         (0..self.slots.len()).for_each(|at| self.close(at, process));
         let retries = &mut self.retries;
         let lacks_answers = retries.settling_until_ms.is_some() || lacks_last_answers(has_read_answers);

@@ -8,11 +8,11 @@ use quorate_multiplex::Ending;
 use super::GroupConnection;
 use crate::Process;
 
-impl<L> GroupConnection<L> {
+impl<W> GroupConnection<W> {
     /// Handles the end of the connection. Finds out whether the server is healthy before the client's
     /// commands are retried.
     #[cold]
-    pub(super) fn lose(&mut self, ending: Ending, process: &mut impl Process<Wiring = L>) {
+    pub(super) fn lose(&mut self, ending: Ending, process: &mut impl Process<Wiring = W>) {
         let server = process.server_name(&self.wiring);
         self.reason = match ending {
             Ending::Closed => format!("{server} has closed the connection"),
@@ -24,7 +24,7 @@ impl<L> GroupConnection<L> {
         self.inquiry = Some((ending, process.now_ms()));
     }
 
-    pub(super) fn poll_inquiry(&mut self, process: &mut impl Process<Wiring = L>) -> Poll<()> {
+    pub(super) fn poll_inquiry(&mut self, process: &mut impl Process<Wiring = W>) -> Poll<()> {
         if let Some((ending, ended_ms)) = self.inquiry {
             let aftermath = ready!(process.inquire(&mut self.wiring, ending));
             self.inquiry = None;
@@ -34,14 +34,14 @@ impl<L> GroupConnection<L> {
     }
 
     /// Reacts to a health check that has chosen another server, or found none.
-    pub(super) fn follow_choice(&mut self, process: &mut impl Process<Wiring = L>) {
+    pub(super) fn follow_choice(&mut self, process: &mut impl Process<Wiring = W>) {
         if self.uplink.must_follow(process.choice(&self.wiring), self.may_cache, process.now_ms()) {
             self.end_link(End::Left, process);
         }
     }
 
     #[cold]
-    pub(super) fn end_link(&mut self, end: End, process: &mut impl Process<Wiring = L>) {
+    pub(super) fn end_link(&mut self, end: End, process: &mut impl Process<Wiring = W>) {
         let now_ms = process.now_ms();
         self.uplink.credit(now_ms);
         if self.uplink.ended(end, self.relay.is_idle(), now_ms) {

@@ -17,9 +17,6 @@ pub const IMPORT_RECORD: &str = "quorate:import";
 /// An import builds a large value under a temporary key: this name, or this name followed by the final key.
 /// In the second case, both keys have the same slot.
 pub const IMPORT_PART: &str = "quorate:import:";
-/// The beginning of the error for a command that was routed before its group was split. The number of groups
-/// follows.
-pub const SPLIT_REFUSAL: &str = "TRYAGAIN the number of groups has grown to ";
 
 /// CRC-16/XMODEM of each byte.
 static CRC: [u16; 256] = {

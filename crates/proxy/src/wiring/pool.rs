@@ -21,7 +21,7 @@ impl Wiring {
         }
     }
 
-    /// Makes the wiring wake another task than that of its client.
+    /// Makes the sockets and timers wake another task than that of its client.
     fn follow_task(&mut self, waker: &Waker) {
         if !self.waker.will_wake(waker) {
             (self.waker, self.alarm) = (waker.clone(), Alarm::default());

@@ -18,13 +18,13 @@ use quorate_basis::text_file;
 use quorate_basis::units::{parse_bytes, parse_duration};
 use quorate_client::upstream::Upstream;
 use quorate_proxy::{
-    Address as Listen, ClientLimit, ClientTls, PlainClients, Secrets, Settings, THREADS_MAX,
+    Address as Listen, ClientLimit, ClientTls, Ending, PlainClients, Renew, Secrets, Settings, THREADS_MAX,
 };
 use rustls::ServerConfig;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::warn;
 
-use super::{Access, Failed, LOGIN, TLS};
+use super::{Access, Failed, LOGIN};
 
 /// The number of clients that stands for no limit. The limit of open files is reached earlier.
 const CLIENTS_MAX: usize = 1 << 24;
@@ -133,26 +133,32 @@ impl ProxyArgs {
 }
 
 /// Tests the settings, or serves until a signal comes.
-pub(crate) fn proxy(args: ProxyArgs, notes: &Notes) -> Result<(), Failed> {
+pub(crate) fn proxy(args: &ProxyArgs, notes: &Notes) -> Result<(), Failed> {
     if args.check {
-        return check::check(&args, notes);
+        return check::check(args, notes);
     }
     log_output::start(args.log_format);
     notes.warnings().for_each(|warning| warn!(name: "setting", "{warning}"));
     // The start must not wait for a name server that does not answer.
     let port_warnings = args.port_warnings(notes);
     std::thread::spawn(|| port_warnings().iter().for_each(|warning| warn!(name: "setting", "{warning}")));
-    serve(args).map_err(|failed| Failed { text: notes.locate(&failed.text), ..failed })
+    let mut result = args.access.read_secrets().map_err(Failed::from).and_then(|()| serve(args));
+    while matches!(result, Ok(Ending::Replaced)) {
+        warn!("a restore or a recovery has replaced the cluster, so the proxy starts again");
+        result = serve(args);
+    }
+    log_output::finish();
+    result.map(drop).map_err(|failed| Failed { text: notes.locate(&failed.text), ..failed })
 }
 
-fn serve(args: ProxyArgs) -> Result<(), Failed> {
+fn serve(args: &ProxyArgs) -> Result<Ending, Failed> {
     let own = args.tls_certs.iter().flat_map(|path| [path.join(CERTIFICATE_FILE), path.join(KEY_FILE)]);
     let files: Vec<PathBuf> = args.access.certificate_files().into_iter().chain(own).collect();
     let mut certificates = read_all(&files);
-    args.access.read_secrets()?;
+    let (login, tls) = args.access.secrets()?;
     let groups = args.access.groups.unwrap_or(1);
     let listen = args.listen.iter().map(|text| parse_listen(text)).collect::<anyhow::Result<Vec<_>>>()?;
-    if let Some(warning) = check_for_groups(&args, groups)? {
+    if let Some(warning) = check_for_groups(args, groups)? {
         warn!(name: "setting", "{warning}");
     }
     let wanted = if args.clients_max == 0 { CLIENTS_MAX } else { args.clients_max.min(CLIENTS_MAX) };
@@ -168,21 +174,18 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
         for_clients: args.tls_certs.as_deref().map(for_clients).transpose()?,
         plain_clients: PlainClients::Local,
         discovers: args.access.discovers,
-        avoids_loopback: groups > 1 && open_port(&args).is_some(),
-        upstream: Upstream::new(names(&args.access.servers), TLS.get().cloned(), LOGIN.get().cloned()),
+        avoids_loopback: open_port(args).is_some(),
+        upstream: Upstream::new(names(&args.access.servers), tls.clone(), login.clone()),
         listen,
         wait: args.wait,
         clients_max,
         threads: args.threads,
         client_memory_max: args.client_memory_max,
-        http_listen: args.http_listen.map(|address| address.to_string()),
+        http_listen: args.http_listen.as_ref().map(ToString::to_string),
     };
-    let (access, tls_certs) = (args.access, args.tls_certs);
-    let mut secrets = Secrets {
-        tls: TLS.get().cloned(),
-        login: LOGIN.get().cloned(),
-        for_clients: settings.for_clients.clone(),
-    };
+    let (access, tls_certs) = (args.access.clone(), args.tls_certs.clone());
+    let mut secrets =
+        Secrets { tls: tls.clone(), login: login.clone(), for_clients: settings.for_clients.clone() };
     let renew = move || {
         let (login, found) = (access.login()?, read_all(&files));
         if login == secrets.login && found == certificates {
@@ -195,8 +198,12 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
         (secrets.login, certificates) = (login, found);
         Ok(Some(secrets.clone()))
     };
+    Ok(run(settings, Box::new(renew), args.exit_on_stdin_close)?)
+}
+
+fn run(settings: Settings, renew: Renew, exits_on_stdin_close: bool) -> anyhow::Result<Ending> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(async {
+    runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         // Tools that rotate logs send SIGHUP. Without a handler, that signal would terminate the proxy.
@@ -205,13 +212,11 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
-                () = end_of_input(), if args.exit_on_stdin_close => {}
+                () = end_of_input(), if exits_on_stdin_close => {}
             }
         };
-        quorate_proxy::run(settings, Box::new(renew), stop).await
-    });
-    log_output::finish();
-    Ok(result?)
+        quorate_proxy::run(settings, renew, stop).await
+    })
 }
 
 async fn end_of_input() {
@@ -224,18 +229,16 @@ async fn end_of_input() {
     let _ = has_ended.await;
 }
 
-/// Checks the settings that concern sharding. Returns a warning if connections are not encrypted.
+/// Checks the settings that concern sharding and other machines. Returns a warning if connections are not
+/// encrypted.
 fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<String>> {
     if args.access.group.is_some() {
         bail!("a proxy serves all groups: leave out --group");
     }
-    if groups == 1 {
-        if args.cluster_listen.is_some() || args.tls_certs.is_some() {
-            bail!(
-                "--cluster-listen and --tls-certs need --groups. With one group, clients of other machines connect to the servers"
-            );
-        }
-        return Ok(None);
+    if groups == 1 && (args.cluster_listen.is_some() || args.tls_certs.is_some()) {
+        bail!(
+            "--cluster-listen and --tls-certs need --groups. With one group, clients of other machines connect to the servers"
+        );
     }
     if let Some(address) = &args.cluster_listen {
         parse_listen(&address.to_string())?;
@@ -248,7 +251,7 @@ fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<Strin
              because {server} in --servers is a loopback address. In --servers, use the network address of \
              this machine"
         ),
-        None => Ok(args.tls_certs.is_none().then(|| {
+        None => Ok((groups > 1 && args.tls_certs.is_none()).then(|| {
             format!("clients of other machines can reach {open}, and without --tls-certs, their passwords and data are not encrypted")
         })),
     }

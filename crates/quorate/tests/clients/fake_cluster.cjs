@@ -113,6 +113,7 @@ class Server {
 
   receive(client, words) {
     const command = words.join(" ");
+    if (command === "GROUP MAP") return client.socket.write(text('{"groups": {"1": {"cluster": "c"}}}'));
     this.received.push(command);
     // Answers come in the order of the commands, also if one waits.
     const slot = {};

@@ -164,6 +164,9 @@ class Connection:
 
     def answer(self, words):
         cluster, name = self.cluster, words[0]
+        if words == ["GROUP", "MAP"] and cluster.has_sessions:
+            self.send(text(b'{"groups": {"1": {"cluster": "c"}}}'))
+            return
         with cluster.changed:
             cluster.received.append(words)
             cluster.changed.notify_all()
@@ -211,6 +214,9 @@ class Connection:
             return b"-SESSIONEXPIRED the session has ended\r\n"
         self.session, self.next = rest[0], int(rest[1])
         return b"+OK\r\n"
+
+    def run_group(self, *_):
+        return b"+OK\r\n" if self.cluster.has_sessions else b"-ERR unknown command 'GROUP'\r\n"
 
     def run_once(self, _, session, number, acknowledged, *words):
         """The number is free, because only commands that crash servers are asked for."""

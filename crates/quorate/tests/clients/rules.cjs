@@ -113,6 +113,17 @@ for (const name of scripts) {
   }
 }
 
+const { KnownClusters } = require(path.join(process.argv[2], "clusters.js"));
+for (const { name, steps } of JSON.parse(fs.readFileSync(path.join(rules, "clusters.json"), "utf8"))) {
+  const clusters = new KnownClusters();
+  for (const { map, refusal } of steps) {
+    const text = JSON.stringify(map);
+    const accept = () => clusters.accept("host:1", [...new Frames().read(Buffer.from(`$${text.length}\r\n${text}\r\n`))][0]);
+    if (refusal) assert.throws(accept, { message: refusal }, name);
+    else accept();
+  }
+}
+
 // Replies are split in the same way, whatever arrives together.
 const replies = ["+OK", "-ERR no", "nil", '"a\\r\\nb"', '""', '[-5, [], nil, "c"]', '>["sunsubscribe", nil, 0]'].map(reply);
 replies.push("%1\r\n$1\r\nk\r\n~2\r\n#t\r\n,0.5\r\n", "|1\r\n+a\r\n:1\r\n:2\r\n", "=5\r\ntxt:x\r\n", "!2\r\nno\r\n", "*-1\r\n", "_\r\n");

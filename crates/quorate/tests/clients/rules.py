@@ -3,10 +3,13 @@
 With WRITE_RULES=1, it writes down what the relay does.
 """
 
+import json
 import os
 import re
 import sys
+from pathlib import Path
 
+from quorate.clusters import KnownClusters
 from quorate.frames import Commands, Replies, encoded, texts
 from quorate.leaving import close_session
 from quorate.relay import Relay
@@ -166,4 +169,14 @@ for path in sys.argv[1:]:
 
         difference = difflib.unified_diff(script.splitlines(), text.splitlines(), path, "the relay", n=8, lineterm="")
         raise SystemExit("\n".join(difference))
+
+for case in json.loads(Path(sys.argv[1]).with_name("clusters.json").read_text(encoding="utf-8")):
+    clusters = KnownClusters()
+    for step in case["steps"]:
+        found, refusal = json.dumps(step["map"]).encode(), None
+        try:
+            clusters.accept("host:1", b"$%d\r\n%s\r\n" % (len(found), found))
+        except OSError as error:
+            refusal = str(error)
+        assert refusal == step["refusal"], (case["name"], refusal)
 print(f"{len(sys.argv) - 1} scripts ok")

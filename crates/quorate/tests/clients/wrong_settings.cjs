@@ -28,7 +28,8 @@ const redis = net.createServer((socket) => {
     if (/^[^*]?PING\r\n/.test(text)) socket.write("-ERR unknown command\r\n");
     if (!text.startsWith("*")) return;
     for (const [name] of text.matchAll(/\*\d+\r\n\$\d+\r\n\w+/g)) {
-      socket.write(/SESSION$/.test(name) ? "-ERR unknown command 'SESSION'\r\n" : "+OK\r\n");
+      const unknown = /(SESSION|GROUP)$/.exec(name)?.[0];
+      socket.write(unknown ? `-ERR unknown command '${unknown}'\r\n` : "+OK\r\n");
     }
     text = "";
   });

@@ -7,6 +7,7 @@ mod idle_clients;
 pub(crate) mod javascript_library;
 mod lost_replies;
 pub(crate) mod maintenance_notices;
+mod one_cluster;
 pub(crate) mod outages;
 pub(crate) mod proxy;
 pub(crate) mod python_library;

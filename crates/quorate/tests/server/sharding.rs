@@ -284,7 +284,7 @@ fn a_proxy_keeps_to_the_cluster_that_it_knows() {
     std::fs::rename(machines.plans[0].data.join("group-2"), machines.directory.path().join("old")).unwrap();
     machines.start_group(2);
     let mut client = proxy.client();
-    eventually("the reason", || text(&call(&mut client, "set a 2")).contains("restart all proxies"));
+    eventually("the reason", || text(&call(&mut client, "set a 2")).contains("restart the program"));
     answers(&mut machines.proxy(&[]).client(), &[("get a", "$-1")]);
 
     let other = Machines::start(1, 2, &[]);

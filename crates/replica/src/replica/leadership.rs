@@ -9,6 +9,9 @@ use super::{Replica, TICK_MS};
 
 /// Milliseconds without a leader after which a warning is logged. An election takes less time.
 const LEADERLESS_MS: u64 = 1_000;
+/// Milliseconds without a leader after which the other servers may be accepting writes that this server does
+/// not hear of.
+const CUT_OFF_MS: u64 = 3_000;
 
 /// What the operator was told last.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub(super) struct Leadership {
     last_leader: Option<NodeId>,
     /// When this server last knew a leader.
     led_tick: u64,
+    /// The clients were told to forget their cached keys since then.
+    has_told_caches: bool,
     /// The servers to which this server can send.
     connected: BTreeSet<NodeId>,
 }
@@ -47,10 +52,19 @@ impl Leadership {
 }
 
 impl Replica {
+    /// Reports once that any key may have changed, if this server has been without a leader for long. Clients
+    /// that cache keys would otherwise keep old values for as long as their server is cut off.
+    pub(super) fn doubt_caches(&mut self) {
+        let leaderless_ms = (self.ticks - self.entered_tick.max(self.leadership.led_tick)) * TICK_MS;
+        if leaderless_ms >= CUT_OFF_MS && !std::mem::replace(&mut self.leadership.has_told_caches, true) {
+            self.outbox.actions.changed = None;
+        }
+    }
+
     /// Reports a new leader at once, and the loss of a leader unless another one follows soon.
     pub(super) fn report_leader(&mut self) {
         let Some(node) = self.raft() else { return };
-        let Leadership { reported, last_leader, led_tick, connected } = &self.leadership;
+        let Leadership { reported, last_leader, led_tick, connected, .. } = &self.leadership;
         if let Some(leader) = node.leader() {
             if *reported != Reported::Leader(leader) {
                 let before = last_leader.filter(|before| *before != leader);
@@ -62,7 +76,7 @@ impl Replica {
                 self.leadership.reported = Reported::Leader(leader);
                 self.leadership.last_leader = Some(leader);
             }
-            self.leadership.led_tick = self.ticks;
+            (self.leadership.led_tick, self.leadership.has_told_caches) = (self.ticks, false);
             return;
         }
         let leaderless_ticks = self.ticks - self.entered_tick.max(*led_tick);

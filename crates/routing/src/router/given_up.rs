@@ -8,15 +8,12 @@
 use super::{Expected, Router};
 use crate::target::Target;
 
-/// The beginnings of the errors with which a relay gives up a command.
-const GIVEN_UP: [&[u8]; 2] = [b"-INDOUBT", b"-ERR the command was not sent"];
-
 impl Router {
     /// Ends the client's connection if `reply` says that a relay has given up a command that changes a
     /// setting. Also notes that the relay has dropped an open transaction.
     pub(super) fn end_if_setting_is_given_up(&mut self, expected: &Expected, reply: &[u8]) {
         sabotage!(end_if_setting_is_given_up());
-        if !GIVEN_UP.iter().any(|start| reply.starts_with(start)) {
+        if !reply.starts_with(b"-INDOUBT") && !crate::session::is_unsent(reply) {
             return;
         }
         self.transaction.iter_mut().for_each(|transaction| transaction.is_given_up = true);

@@ -6,6 +6,7 @@
 //! From the first command for another group on, they are in `Router::parallel`, until all have their answers.
 
 use bytes::Bytes;
+use quorate_resp::phrases::OVERTAKEN;
 
 use super::{Expected, Output, Router};
 use crate::GroupSet;
@@ -19,8 +20,6 @@ const NEEDS_SETTING: &str = "CROSSSLOT Keys in request don't hash to the same sl
      keep them in one of the databases 1 to 15, or let the proxy split this command with the setting parallel-groups";
 const NEEDS_LIBRARY: &str = "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. The proxy has the setting \
      parallel-groups, but this session does not use it: connect again";
-/// Relays recognize the beginning of this text, and do not retry the commands in a new session.
-const OVERTAKEN: &str = "SESSIONEXPIRED later commands may have run in other groups, but the session has ended in the group of this command";
 
 /// What the client of a router waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,6 +235,12 @@ impl Router {
         session.note(&answer);
         // Of several groups, the session may have ended in only one.
         let expired = if groups.iter().nth(1).is_some() { GroupSet::default() } else { groups };
-        if self.parallel.groups().without(expired).is_empty() { answer } else { error(OVERTAKEN) }
+        if self.parallel.groups().without(expired).is_empty() {
+            answer
+        } else {
+            error(&format!(
+                "{OVERTAKEN} in other groups, but the session has ended in the group of this command"
+            ))
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::commands::is_word;
+use quorate_resp::phrases::NEEDS_ALL_GROUPS;
 
 use super::resending::groups_in_refusal;
 use super::{Expected, Output, Router};
@@ -50,9 +51,7 @@ impl Router {
         let concerned = self.concerned_groups(merge);
         let down = concerned.without(self.serving);
         if merge.needs_all() && !down.is_empty() {
-            let text = format!(
-                "CLUSTERDOWN this command needs all groups, and {down} cannot serve; nothing was changed"
-            );
+            let text = format!("{NEEDS_ALL_GROUPS}, and {down} cannot serve; nothing was changed");
             return self.answer(error(&text), out);
         }
         if let Some(refusal) = self.missing_part().filter(|_| merge == Merge::Written) {

@@ -2,24 +2,22 @@
 //! each group that served when the session was opened.
 
 use bytes::Bytes;
+use quorate_resp::phrases::{NEVER_RUN, NOT_STORED, PARALLEL_OFFER};
 
 use super::{Expected, Output, Router};
 use crate::replies::{OK, command, decoded, encoded, error, is_error, text_of};
-use crate::session::{PARALLEL_OFFER, Session, is_sent_again, is_unsent, part_of};
+use crate::session::{Session, is_sent_again, is_unsent, part_of};
 
 /// The error for a `ONCE` whose session has no part in the group of its key.
 const NO_PART: &str =
     "SESSIONEXPIRED the group of this key was down when the session was opened: open another one";
-/// The error for a command after `SESSION USE`, if the session has no part in the command's group. Relays
-/// recognize the beginning of this text. They then retry the commands in a new session, even commands that
-/// they have sent more than once.
-const NEVER_RUN: &str = "SESSIONEXPIRED nothing has run from this command on, because its group was down when the session was opened: open \
-     another one";
 const HELD_BACK: &str =
     "TRYAGAIN an earlier command was refused by its group: continue the session with SESSION USE";
-/// Relays recognize the beginning of this text, and continue the session without `STORED`.
-const NOT_STORED: &str = "TRYAGAIN the reply cannot be stored: the group refuses that; not executed: continue the session without STORED";
 const WRONG_USE: &str = "ERR syntax error: SESSION USE session first latest [WATCHED] [STORED] [PARALLEL], and first is 1 or more";
+
+fn never_run() -> Bytes {
+    error(&format!("{NEVER_RUN}, because its group was down when the session was opened: open another one"))
+}
 
 impl Router {
     /// Whether [`Self::extend_session`] must be called.
@@ -82,7 +80,7 @@ impl Router {
             return answer;
         }
         let id = decoded(&answer).as_text().cloned().unwrap_or_default();
-        let offer = if self.has_parallel_groups { PARALLEL_OFFER } else { &[] };
+        let offer = if self.has_parallel_groups { PARALLEL_OFFER.as_bytes() } else { &[] };
         self.upkeep.1 = [&id, offer].concat().into();
         encoded(|encoder| encoder.bulk(&self.upkeep.1))
     }
@@ -218,7 +216,13 @@ impl Router {
         let stores_reads = self.session.as_ref().is_some_and(|session| session.stores_reads);
         if stores_reads && reply.starts_with(b"-ERR") && !is_unsent(&reply) {
             // The user may only read, and the session of such users stores no replies.
-            self.cannot_use(group, error(NOT_STORED), out);
+            self.cannot_use(
+                group,
+                error(&format!(
+                    "{NOT_STORED}: the group refuses that; not executed: continue the session without STORED"
+                )),
+                out,
+            );
         } else if is_error(&reply) {
             self.cannot_use(group, reply, out);
         } else if let Some(session) = &mut self.session {
@@ -232,7 +236,7 @@ impl Router {
     pub(super) fn probed(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         self.cannot_use(
             group,
-            if is_unsent(&reply) || is_sent_again(&reply) { reply } else { error(NEVER_RUN) },
+            if is_unsent(&reply) || is_sent_again(&reply) { reply } else { never_run() },
             out,
         );
     }
@@ -244,7 +248,7 @@ impl Router {
         let session = self.session.as_ref()?;
         (1..=self.sharding.groups())
             .any(|group| part_of(&session.id, group, self.sharding).is_none())
-            .then(|| error(NEVER_RUN))
+            .then(never_run)
     }
 
     /// Halts the session, because the next command gets this refusal without reaching its group. The later

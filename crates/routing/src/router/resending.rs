@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 use quorate_keyspace::Sharding;
-use quorate_keyspace::slots::SPLIT_REFUSAL;
+use quorate_resp::phrases::SPLIT_REFUSAL;
 
 use super::{Expected, Output, Router, Waiting};
 use crate::replies::{QUEUED, command, error, is_error, text_of, words_of};

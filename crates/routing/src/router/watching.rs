@@ -1,10 +1,14 @@
 //! `WATCH` and `UNWATCH`. After `WATCH`, the next transaction goes to the group that stores the watched keys.
 
 use quorate_keyspace::ErrorText;
+use quorate_keyspace::commands::is_word;
 
 use super::{Expected, Output, Router};
 use crate::replies::{error, is_error};
 use crate::session::is_unsent;
+
+/// More commands behind a refused `WATCH` count as a transaction, because searching them would take long.
+const SEARCHED_COMMANDS_MAX: usize = 1_000;
 
 impl Router {
     /// Handles a `WATCH` with a key of this group. Like every command, it first waits for the answers from
@@ -24,6 +28,19 @@ impl Router {
         if !is_error(reply) || reply.starts_with(b"-ERR") && !is_unsent(reply) {
             self.watched = Some(group);
         }
+        self.note_answer_to_watch(reply);
+    }
+
+    /// Looks at the answer to a `WATCH`. If that is an error, a transaction that the client has sent without
+    /// waiting for it must not run.
+    pub(super) fn note_answer_to_watch(&mut self, answer: &[u8]) {
+        if !is_error(answer) || self.transaction.is_some() {
+            return;
+        }
+        let mut names =
+            self.waiting.iter().take(SEARCHED_COMMANDS_MAX).filter_map(|it| it.words.as_ref().ok()?.first());
+        self.resending.has_lost_watch |=
+            self.waiting.len() > SEARCHED_COMMANDS_MAX || names.any(|name| is_word(name, "multi"));
     }
 
     /// Handles `UNWATCH`.

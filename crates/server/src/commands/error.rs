@@ -114,7 +114,7 @@ impl fmt::Display for CommandError {
                 write!(f, "ERR {} does not exist in Quorate: {instead}", name.replace('|', " "))
             }
             Self::Arity { command } => write!(f, "ERR wrong number of arguments for '{command}' command"),
-            Self::Syntax => f.write_str("ERR syntax error"),
+            Self::Syntax => f.write_str(quorate_resp::phrases::UNKNOWN_WORD),
             Self::NotAnInteger => f.write_str("ERR value is not an integer or out of range"),
             Self::Reply(error) => error.fmt(f),
             Self::LoginLost => f.write_str(

@@ -89,9 +89,8 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }
         [word] if is_word(word, "verdict") => Ok(short_verdict(call)),
         [word] if is_word(word, "map") => {
-            let groups =
-                supervision::group_map(call.server).map(|map| (call.server.config.placement().group(), map));
-            answer(call, &Map { groups: groups.into_iter().collect(), ..Map::default() })
+            let map = Map { retired: call.server.process.retired.borrow().clone(), ..own_map(call.server) };
+            answer(call, &map)
         }
         [word, splits] if is_word(word, "expect") => {
             let splits = u8::try_from(super::integer(splits)?).ok().filter(|splits| *splits < GROUPS_MAX);
@@ -103,6 +102,21 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }
         _ if call.client.identity.is_owner() => supervision::run(call),
         _ => Err(CommandError::Syntax),
+    }
+}
+
+/// `GROUP MAP`. Clients need the cluster id even while the members change.
+fn own_map(server: &crate::server::Server) -> Map {
+    let group = server.config.placement().group();
+    if let Some(members) = supervision::group_map(server) {
+        return Map { groups: [(group, members)].into(), ..Map::default() };
+    }
+    let replica = server.replica.get();
+    let machine =
+        replica.as_ref().and_then(Replica::machine).filter(|it| it.is_founded() && it.following().is_none());
+    Map {
+        unlocated: machine.map(|it| (group, it.cluster().to_string())).into_iter().collect(),
+        ..Map::default()
     }
 }
 

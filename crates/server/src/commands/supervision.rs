@@ -116,7 +116,7 @@ pub enum ServerStanding {
 }
 
 /// `GROUP METRICS`, `GROUP DIAGNOSIS <JSON>`, and
-/// `GROUP REPORT <groups on the machine> <1 if the proxy is down>`.
+/// `GROUP REPORT <groups on the machine> <1 if the proxy is down> <retired cluster ids as JSON>`.
 pub(super) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let server = call.server;
     match &call.arguments[1..] {
@@ -130,9 +130,13 @@ pub(super) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             call.reply().ok();
             Ok(Outcome::Answered)
         }
-        [word, groups, is_proxy_down] if is_word(word, "report") => {
+        [word, groups, is_proxy_down, retired] if is_word(word, "report") => {
             let groups = u8::try_from(integer(groups)?).map_err(|_| CommandError::NotAnInteger)?;
             let is_proxy_down = integer(is_proxy_down)? != 0;
+            server
+                .process
+                .retired
+                .replace(serde_json::from_slice(retired).map_err(|_| CommandError::Syntax)?);
             share_memory(server, groups.max(1));
             if server.topology.is_proxy_down.replace(is_proxy_down) != is_proxy_down {
                 // The Sentinel ports of the other servers must follow at once.

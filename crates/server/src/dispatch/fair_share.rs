@@ -236,6 +236,7 @@ fn run_command(server: &Rc<Server>, connection: &Connection, command: SentComman
                     server.figures.latencies.note_own(name, took());
                 }
             }
+            arguments.first().into_iter().for_each(|name| server.clients.states().note_refusal(id, name));
             tell(server, Input::Refused(id, &text));
             if matches!(error, CommandError::LoginLost | CommandError::LoginTooEarly(_)) {
                 server.clients.states().ignore(id);

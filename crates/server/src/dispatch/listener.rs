@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_basis::certificate_users::Bearer;
 use quorate_basis::open_files::{self, Purpose};
+use quorate_resp::phrases::DEMANDS_TLS;
 use quorate_sockets::listener::{ACCEPT_PAUSE, is_local, prepare};
 use quorate_sockets::{ClientStream, FIRST_BYTE, Transport};
 use tokio::net::{TcpListener, TcpStream};
@@ -17,9 +18,6 @@ use crate::commands::identity::is_trusted;
 use crate::config::PortKind;
 use crate::figures::counters::Counters;
 use crate::server::Server;
-
-/// The answer to a client that must use TLS and does not.
-const NOT_ENCRYPTED: &[u8] = b"-ERR this server accepts only encrypted connections: use TLS (rediss://)\r\n";
 
 /// How long a refused client may take to close its side. Closing before that could discard the answer.
 const REFUSED_WAIT: Duration = Duration::from_secs(1);
@@ -82,7 +80,9 @@ async fn welcome(server: Rc<Server>, stream: TcpStream, addresses: (SocketAddr, 
         server.config.requires_tls() || !server.config.plain_clients && !is_trusted(&server, addresses);
     if let (Ok(stream), true) = (&secured, must_encrypt && !is_encrypted) {
         // If this fails, the client is gone already.
-        let _ = stream.try_write(NOT_ENCRYPTED, &[]);
+        let refusal =
+            format!("-ERR this server accepts only encrypted connections: {DEMANDS_TLS} (rediss://)\r\n");
+        let _ = stream.try_write(refusal.as_bytes(), &[]);
         return;
     }
     let stream = match secured {

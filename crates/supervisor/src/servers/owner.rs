@@ -78,19 +78,21 @@ pub(super) struct Answer {
     pub(super) members: Option<LeaderView>,
 }
 
-/// Tells a server the state of its machine, and asks for its own. `None` if the server does not answer.
+/// Tells a server the state of its machine, and asks for its own. `retired` is that field of the map, as
+/// JSON. `None` if the server does not answer.
 pub(super) async fn ask(
     owner: Option<Owner>,
     directory: &Path,
     groups_here: u8,
     is_proxy_down: bool,
+    retired: &str,
 ) -> Option<Answer> {
     let mut owner = match owner {
         Some(owner) => owner,
         None => Owner::connect(directory).await.ok()?,
     };
     let [groups_here, is_proxy_down] = [groups_here, is_proxy_down.into()].map(|number| number.to_string());
-    let reply = owner.call(&["GROUP", "REPORT", &groups_here, &is_proxy_down]).await.ok()?;
+    let reply = owner.call(&["GROUP", "REPORT", &groups_here, &is_proxy_down, retired]).await.ok()?;
     let report: ServerReport = serde_json::from_slice(reply.as_text()?).ok()?;
     let members = match report.leads_in {
         Some(_) => serde_json::from_value(to_json(&owner.call(&["MEMBERS", "LIST"]).await.ok()?)).ok(),

@@ -86,7 +86,8 @@ fn slow_servers_get_more_time_after_two_patient_checks() {
         conditions.push(choice.is_well());
         now_ms += took_ms;
     }
-    assert_eq!(conditions, [false, false, false, false, false, true, true]);
+    // A patient check begins after a failed round, outlasts the next round, and so counts every third round.
+    assert_eq!(conditions, [false, false, false, false, false, false, true]);
 }
 
 #[test]

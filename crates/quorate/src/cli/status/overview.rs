@@ -155,6 +155,7 @@ impl Overview<'_> {
                 self.proxies.iter().filter_map(|(proxy, map)| Some((proxy, map.as_ref().ok()?)))
             {
                 map.cluster_of(*group)
+                    .or(map.unlocated.get(group).map(String::as_str))
                     .into_iter()
                     .for_each(|cluster| users.entry(cluster).or_default().push(proxy));
             }

@@ -204,6 +204,7 @@ fn serve_forgetfully(stream: TcpStream, restarts: &AtomicU64) {
                 "-SESSIONEXPIRED the session has ended\r\n".to_owned()
             }
             ["SESSION", ..] => "+OK\r\n".to_owned(),
+            ["GROUP", "MAP"] => "$23\r\n{\"unlocated\":{\"1\":\"c\"}}\r\n".to_owned(),
             _ => format!(":{began}\r\n"),
         };
         if !client.try_send_raw(reply.as_bytes()) {
@@ -272,4 +273,12 @@ fn the_proxy_probes_idle_clients_as_soon_as_a_server_does() {
         (timer == KEEPALIVE_TIMER).then(|| u64::from_str_radix(ticks, 16).unwrap())
     });
     assert!(ticks <= 300 * TICKS_PER_SECOND, "the first probe comes after {} s", ticks / TICKS_PER_SECOND);
+}
+
+#[test]
+fn a_server_that_is_cut_off_tells_plain_clients_to_forget_their_keys() {
+    let cluster = Cluster::start(3);
+    let mut caching = caching_client(cluster.server(0), "n");
+    [1, 2].into_iter().for_each(|at| cluster.server(at).signal(Signal::STOP));
+    assert_eq!(caching.receive(), Some(forget_all_keys()));
 }

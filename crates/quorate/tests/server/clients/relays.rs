@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use quorate_client::relay::{Answer, Output, Relay};
-use quorate_harness::{Client, Cluster, Dialogue, Server, bulk, ok, text, words};
+use quorate_harness::{Client, Cluster, Dialogue, Machines, Server, bulk, ok, text, words};
 use quorate_resp::{Frame, encode_command};
 
 use crate::support::programs::{IOREDIS, node_with_library};
@@ -134,4 +134,21 @@ fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {
     assert_eq!(transaction(&[&["SESSION", "USE", &of_relay, "1", "0"], &["WATCH", "n"]]), ran);
     assert_eq!(transaction(&[&["SESSION", "USE", &of_relay, "2", "4", "WATCHED"]]), ran);
     assert_eq!(text(&server.client().call(&["GET", "n"])), "1");
+}
+
+#[test]
+fn a_refused_watch_aborts_the_transaction_that_was_sent_with_it() {
+    let (server, machines) = (Server::alone(&[]), Machines::start(1, 2, &[]));
+    let proxies = [Server::proxy(&server.address(), &[]), machines.proxy(&[])];
+    for mut client in proxies.iter().chain([&server]).map(Server::client) {
+        client.call_all(&["ACL SETUSER app on >secret ~n +@all", "AUTH app secret", "SET n 0"]);
+        client.send_raw(b"WATCH forbidden\r\nMULTI\r\nINCR n\r\nEXEC\r\n");
+        assert!(text(&client.receive().unwrap()).starts_with("NOPERM"));
+        assert_eq!((0..3).filter_map(|_| client.receive()).last(), Some(Frame::Null));
+
+        // This client has seen the refusal.
+        client.is_refused(&["WATCH", "forbidden"], "NOPERM");
+        assert_eq!(["MULTI", "INCR n"].map(|line| text(&call(&mut client, line))), ["OK", "QUEUED"]);
+        assert_eq!(client.call(&["EXEC"]), Frame::Array(vec![Frame::Integer(1)]));
+    }
 }

@@ -104,7 +104,7 @@ fn a_broken_or_stalled_shared_connection_fails_no_command() {
     let server = Server::alone(&[]);
     let (network, proxy) = Network::before(&server);
     let mut client = proxy.client();
-    // A client is disconnected if a server closes its own connection three times during one command.
+    // A command gets `INDOUBT` if a server closes its own connection three times during one command.
     network.breaks.store(4, SeqCst);
     assert_eq!(client.call(&["INCR", "count"]), Frame::Integer(1));
     assert_eq!(network.breaks.load(SeqCst), 0);

@@ -201,7 +201,9 @@ fn uses_only_the_clusters_that_its_supervisor_allows(fleet: &Fleet) {
         Some(tell(json!({ "retired": { &retired: 1 } }))).filter(|report| report["serving"][1] == true)
     });
     assert_eq!((&report["serving"][0], &report["is_outdated"]), (&json!(false), &json!(false)));
-    assert!(!text(&fleet.client(4).call(&["GROUP", "MAP"])).contains(&retired));
+    let map: Value = serde_json::from_str(&text(&fleet.client(4).call(&["GROUP", "MAP"]))).unwrap();
+    assert_eq!((&map["groups"]["1"], &map["unlocated"]["1"]), (&Value::Null, &Value::Null), "{map}");
+    assert_eq!(map["retired"], json!({ &retired: 1 }));
     assert_eq!(tell(json!({ "groups": { "2": { "cluster": "other" } } }))["is_outdated"], true);
 }
 

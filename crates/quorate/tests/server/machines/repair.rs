@@ -103,7 +103,8 @@ fn a_group_that_has_lost_its_majority_is_recovered_beside_the_other_group() {
     let fleet = Fleet::bootstrap(2);
     let shop = Shop::open(fleet.proxy(1, &[]));
     let paid = shop.close().to_string();
-    let stale = fleet.proxy(1, &["--wait", "1s"]);
+    // Without discovery, a proxy asks for no map, and so does not hear of the recovery.
+    let [following, stale] = [&[][..], &["--no-discovery"]].map(|flags| fleet.proxy(1, flags));
     assert_eq!(payments(&mut stale.client()), [paid.clone(), paid.clone()]);
     fleet.run(1, "machines accept #9 --group 2 --timeout 1s").failed_with("127.0.1.9 does not answer");
     // A read on the survivor proves that it has all payments.
@@ -125,7 +126,10 @@ fn a_group_that_has_lost_its_majority_is_recovered_beside_the_other_group() {
     fleet.says(2, "machines list", "`quorate machines accept 127.0.1.1 --group 2`");
     fleet.succeeds(1, "machines accept --group 2 --yes");
     fleet.says(3, "status", "Healthy: all 2 groups.");
-    assert_eq!(payments(&mut fleet.client(2)), [paid.clone(), paid]);
+    assert_eq!(payments(&mut fleet.client(2)), [paid.clone(), paid.clone()]);
+    following.has_logged("has replaced the cluster");
+    eventually("the new proxy", || following.log().matches("serving on").count() > 2);
+    assert_eq!(payments(&mut following.client()), [paid.clone(), paid]);
 
     let servers = format!("{}:{},127.0.0.1:{}", host(1), fleet.ports[0], stale.port);
     fleet.says(

@@ -3,7 +3,9 @@
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 
-use quorate_harness::{Client, Fleet, Plan, SOON, assert_says, host, ok};
+use quorate_harness::{
+    Client, Fleet, Outcome as _, Plan, SOON, assert_says, free_port, host, ok, run_merged,
+};
 use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 
 const MESH: &str = "127.0.0.6";
@@ -59,7 +61,7 @@ fn a_server_takes_a_client_of_a_mesh_for_a_stranger() {
 #[test]
 fn mapped_addresses_count_like_those_of_ipv4() {
     let (_directory, plan) = Plan::temporary();
-    let http = quorate_harness::free_port();
+    let http = free_port();
     let plan = plan.with_flags(&["--http-listen", &format!("[::ffff:127.0.1.1]:{http}")]);
     let _server = plan.start_serving();
     for (source, status) in [(MESH, 403), ("127.0.0.1", 200), ("127.0.1.1", 200)] {
@@ -83,4 +85,12 @@ fn a_machine_takes_a_client_of_a_mesh_for_a_stranger() {
         assert_eq!(Client::of(connect_from(source, &own, listen)).call(&["SET", "key", "value"]), ok());
         assert_says(&get(connect_from(source, &own, http), "/metrics"), &["HTTP/1.1 200"]);
     }
+}
+
+#[test]
+fn a_proxy_of_one_group_does_not_make_strangers_local() {
+    let listen = format!("0.0.0.0:{}", free_port());
+    let servers = format!("127.0.0.1:{}", free_port());
+    run_merged(&["proxy", "--servers", &servers, "--listen", &listen], b"")
+        .failed_with("would treat them as local");
 }

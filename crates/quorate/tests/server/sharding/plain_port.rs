@@ -78,9 +78,12 @@ fn a_group_that_is_down_does_not_stop_messages_and_transactions_of_another_one()
     proxy.has_logged("no server answers");
     let mut subscriber = proxy.client();
     answers(&mut subscriber, &[("subscribe b", "*3")]);
+    let mut client = proxy.client();
+    answers(&mut client, &[("watch b", "-ERR the command was not sent")]);
     #[rustfmt::skip]
-    answers(&mut proxy.client(), &[
-        ("watch b", "-ERR the command was not sent"), ("multi", "+OK"), ("incr a", "+QUEUED"), ("exec", "*1 :1"),
+    answers(&mut client, &[
+        ("multi", "+OK"), ("incr a", "+QUEUED"), ("exec", "*1 :1"),
+        ("watch b", "-ERR the command was not sent"), ("multi", "+OK"), ("incr a", "+QUEUED"), ("exec", "*-1"),
         ("watch b", "-ERR the command was not sent"), ("watch a", "+OK"), ("unwatch", "+OK"),
         ("config set notify-keyspace-events KEA", "+OK"), ("client pause 1 write", "-CLUSTERDOWN"),
         ("select 1", "+OK"), ("publish b x", ":1"),
