@@ -263,11 +263,13 @@ impl Scenario {
 
     fn run(&mut self) -> Result<u64, String> {
         self.start();
-        // This loop ends, because every command has a time limit.
         while self.goes_on()
             || !self.applications.iter().all(Application::is_idle)
             || !self.impatient.iter().all(Impatient::is_idle)
         {
+            if self.network.now() > self.end + 2 * LAST_SPLITS {
+                return Err("a command is never answered".to_owned());
+            }
             self.step()?;
         }
         self.check_lists()?;
@@ -329,7 +331,8 @@ impl Scenario {
             let group = &self.groups[at];
             let machine = group.machine(host).filter(|_| before[host] != after[host]);
             if let Some((splitter, machine)) = self.splitter.as_mut().zip(machine) {
-                splitter.repairs.watch(machine, &group.world.hosts[host])?;
+                let origin = group.world.outside.as_ref().and_then(|outside| outside.origin.as_ref());
+                splitter.repairs.watch(machine, &group.world.hosts[host], origin)?;
                 splitter.watch(server, machine, &mut self.record, now)?;
             }
         }

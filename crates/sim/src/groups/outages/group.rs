@@ -1,5 +1,5 @@
-//! One group: a [`World`] of the main simulation, with its disks and invariants, and the sockets through which
-//! its servers talk to this network.
+//! One group: a [`World`] of the main simulation, with its disks and invariants, and the sockets through
+//! which its servers talk to this network.
 
 use std::collections::BTreeMap;
 

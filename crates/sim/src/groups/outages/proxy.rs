@@ -17,6 +17,8 @@ use crate::world::outside::SESSION_FACTOR;
 
 /// How long the child of a split counts as serving before it has answered.
 const YOUNG_FOR_MS: u64 = 1_000;
+/// The time between two rounds of health checks meanwhile.
+const YOUNG_EVERY_MS: u64 = 20;
 
 pub(super) struct Proxy {
     groups: Groups,
@@ -87,8 +89,9 @@ impl Health {
     fn work(&mut self, network: &mut Network) -> bool {
         let (now_ms, chooser) = (network.now_ms(), &mut self.prober.chooser);
         let before = chooser.choice();
-        let is_due =
-            self.is_hurried || now_ms < self.young_until_ms || now_ms >= chooser.next_round_at_ms(true);
+        let is_due = self.is_hurried
+            || (self.began_ms + YOUNG_EVERY_MS..self.young_until_ms).contains(&now_ms)
+            || now_ms >= chooser.next_round_at_ms(true);
         if is_due && !chooser.is_deciding() {
             chooser.begin(now_ms);
             (self.is_hurried, self.began_ms) = (false, now_ms);

@@ -73,7 +73,7 @@ bugs! {
     /// an old format level stays for as long as a server of the previous release leads
     "old-leader-stays": Clusters(conditions::old_level), seed 1;
     /// writes that were checked for a newer format level run at an old one
-    "old-level-takes-writes": Clusters(conditions::old_level), seed 1;
+    "old-level-takes-writes": Clusters(conditions::old_level), seed 6;
     /// an old format level is raised although the data then exceeds the memory limit
     "raise-ignores-memory": Clusters(conditions::old_level_with_full_memory), seed 35;
     /// entries count as stored although a follower has them only in memory

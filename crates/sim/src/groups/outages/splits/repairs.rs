@@ -28,7 +28,13 @@ struct Stage {
 pub(crate) struct SplitRepairs(Vec<Stage>);
 
 impl SplitRepairs {
-    pub(in crate::groups::outages) fn watch(&mut self, machine: &Machine, host: &Host) -> Result<(), String> {
+    /// `origin` is the backup from which the group was founded, if it is a child.
+    pub(in crate::groups::outages) fn watch(
+        &mut self,
+        machine: &Machine,
+        host: &Host,
+        origin: Option<&Machine>,
+    ) -> Result<(), String> {
         let stage = Stage {
             cluster: machine.cluster(),
             placement: machine.keyspace().placement(),
@@ -39,7 +45,6 @@ impl SplitRepairs {
         if host.is_rotten || machine.limits().is_none() || self.0.iter().rev().any(|known| *known == stage) {
             return Ok(());
         }
-        self.0.push(stage);
         let rebuilt = through_snapshot(machine)?;
         if rebuilt.digest() != machine.digest() || rebuilt.split_state() != machine.split_state() {
             return Err(format!(
@@ -47,21 +52,32 @@ impl SplitRepairs {
                 machine.split_state()
             ));
         }
+        // A slow disk would still have only that backup as its snapshot.
+        let first =
+            origin.filter(|_| stage.follows).map(|it| it.clone().into_first_state_of(stage.cluster, || true));
+        if first.is_some_and(|it| it.following().is_none() || it.own_placement() != machine.own_placement()) {
+            return Err("the recovery of a child depends on whether it has written a snapshot".to_owned());
+        }
         let disk: Arc<dyn Disk> = Arc::new(host.disk.durable_image());
         // A directory whose first entries are not synced has nothing to recover.
         let Ok(Found::Survivor(survivor)) = force_recover::open(&disk, 0, &mut |_, _| {}) else {
             return Ok(());
         };
-        // Until its log has an entry of the parent, a child cannot be told from a restored copy of the parent.
-        let is_told = machine.following().is_none()
+        // Until its log has an entry of the parent, a child cannot be told from a restored copy of the
+        // parent. The repairs are then tried again after the next entry.
+        let is_told = !stage.follows
+            || survivor.machine().following().is_some()
             || survivor.directory().entries().flatten().any(|it| is_of_parent(&it));
         let survivor = survivor.machine();
-        if is_told
-            && survivor.applied_position() == machine.applied_position()
-            && survivor.digest() != machine.digest()
-        {
+        let differs = if survivor.applied_position() == machine.applied_position() {
+            survivor.digest() != machine.digest()
+        } else {
+            stage.follows && survivor.own_placement() != machine.own_placement()
+        };
+        if is_told && differs {
             return Err(format!("a recovery at {:?} differs from the running server", machine.split_state()));
         }
+        self.0.extend(is_told.then_some(stage));
         check_recovery(survivor)
     }
 }
