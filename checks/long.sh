@@ -45,7 +45,7 @@ programs_of_part() {
         comparison) echo cargo-nextest make redis-server redis-server-8.8 valkey-server-9.1 ;;
         packaging) echo "${programs_of_tests[@]}" git python3-venv prometheus haproxy debootstrap ;;
         kubernetes) echo python3 python3-pip npm make git haproxy ip openssl pgrep prometheus kubernetes ;;
-        frameworks) echo "${programs_of_tests[@]}" ruby-sidekiq laravel symfony-messenger ;;
+        frameworks) echo "${programs_of_tests[@]}" ruby-sidekiq laravel symfony-messenger go-libraries ;;
         scripts) echo python3 make git ;;
         day) echo python3 python3-pip make npm php php-redis ruby-sidekiq redis-py ioredis ;;
         faults) echo cargo-nextest make ip ;;
@@ -152,7 +152,7 @@ part_faults() {
     local faults=$target/debug/quorate-faults status=0
     build_tests
     step "fault test: Quorate has no violation"
-    as_root "$faults" run quorate quorate-proxy quorate-sharded quorate-split --runs "${QUORATE_FAULT_RUNS:-34}" --seed "$(date +%s)"
+    as_root "$faults" run quorate quorate-{proxy,retries,sharded,split} --runs "${QUORATE_FAULT_RUNS:-34}" --seed "$(date +%s)"
     step "fault test: the deliberate bug is found"
     as_root "$faults" run quorate-with-bug --runs 6 || status=$?
     [ "$status" = 1 ]

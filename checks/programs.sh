@@ -28,6 +28,7 @@ is_present() {
         cargo-*) cargo "${1#cargo-}" --version ;;
         chromium) command -v chromium chromium-browser google-chrome ;;
         eslint) [ -x "$javascript_linter/node_modules/.bin/eslint" ] ;;
+        go-libraries) command -v go && [ -d /usr/share/gocode/src/gopkg.in/redis.v5 ] ;;
         ioredis) [ -d "$ioredis/node_modules/ioredis" ] ;;
         kubernetes) [ -x "$tools/kubernetes/bin/helm" ] ;;
         laravel) has_php_library Illuminate/Queue && has_php_library Illuminate/Redis ;;
@@ -61,6 +62,7 @@ origin() {
         haproxy | nutcracker | prometheus) echo debian_archive "$1" ;;
         # Debian's redis-server is a link to a program of redis-tools.
         redis-server) echo debian_archive redis-server redis-tools ;;
+        go-libraries) echo debian golang-go golang-github-{garyburd,gomodule}-redigo-dev golang-gopkg-redis.v{2,5}-dev ;;
         ip) echo debian iproute2 ;;
         laravel) echo debian php-illuminate-queue php-illuminate-redis ;;
         mkfs.ext4) echo debian e2fsprogs ;;

@@ -65,7 +65,9 @@ impl Machines {
     pub fn server(&self, machine: usize, group: u8) -> Server {
         let plan = &self.plans[machine];
         let mut server = plan.spawn_as(plan.command().args(["--group", &group.to_string()]));
-        server.port += 10 * u16::from(group);
+        if self.groups.len() > 1 {
+            server.port += 10 * u16::from(group);
+        }
         server
     }
 

@@ -2,6 +2,7 @@
 
 mod balancer;
 pub(crate) mod cluster_port;
+pub(crate) mod default_settings;
 pub(crate) mod fixtures;
 mod idle_clients;
 pub(crate) mod javascript_library;
@@ -9,6 +10,7 @@ mod lost_replies;
 pub(crate) mod maintenance_notices;
 mod one_cluster;
 pub(crate) mod outages;
+mod own_retries;
 pub(crate) mod proxy;
 pub(crate) mod python_library;
 pub(crate) mod redis_clients;

@@ -2,6 +2,7 @@
 //! these tests, so no other test may need their packages.
 
 mod confined;
+mod default_settings;
 mod fixtures;
 mod libraries;
 mod proxy;
