@@ -1,5 +1,5 @@
 //! The clients of a run. Each records what it can know about the outcome of its operations. Only Quorate's
-//! client library sends a write again whose outcome is unknown.
+//! client library, and a client with `retries`, send a write again whose outcome is unknown.
 
 mod etcd;
 mod mixed;

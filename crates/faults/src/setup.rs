@@ -20,6 +20,7 @@ macro_rules! built_in {
 pub const BUILT_IN: &[(&str, &str)] = built_in![
     "quorate",
     "quorate-proxy",
+    "quorate-retries",
     "quorate-sharded",
     "quorate-split",
     "quorate-strict",
@@ -96,6 +97,9 @@ pub struct ClientSettings {
     /// If not 0, a write counts as acknowledged only after `WAIT` has reported this many replicas.
     #[serde(default)]
     pub wait_replicas: u32,
+    /// How often a command without a reply is sent again, on a new connection, as many Redis libraries do.
+    #[serde(default)]
+    pub retries: u8,
     #[serde(default = "timeout_ms")]
     pub timeout_ms: u64,
 }
@@ -150,13 +154,14 @@ impl Setup {
         ensure!((min..=max).contains(&setup.machines), "`machines` must be from {min} to {max}");
         ensure!(!setup.servers.is_empty(), "`servers` is empty: add the command that starts a server");
         ensure!(!setup.ready.is_empty(), "`ready` is empty: add a probe that holds if the cluster serves");
-        let ClientSettings { kind, wait_replicas, timeout_ms, .. } = setup.client;
+        let ClientSettings { kind, wait_replicas, retries, timeout_ms, .. } = setup.client;
         ensure!(
             (1..=TIMEOUT_MS_MAX).contains(&timeout_ms),
             "`timeout_ms` must be from 1 to {TIMEOUT_MS_MAX}"
         );
         let has_wait = matches!(kind, ClientKind::Redis | ClientKind::Sentinel);
         ensure!(has_wait || wait_replicas == 0, "this kind of client has no WAIT: remove `wait_replicas`");
+        ensure!(has_wait || retries == 0, "this kind of client has no setting for retries: remove `retries`");
         ensure!(setup.schedule.seconds() <= SECONDS_MAX, "`seconds` must be at most {SECONDS_MAX}");
         ensure!(
             setup.peer_port.is_some() || !matches!(setup.schedule, Schedule::Dense { .. }),

@@ -27,6 +27,7 @@ pub(super) struct RedisClient {
     servers: Servers,
     has_sentinel: bool,
     wait_replicas: u32,
+    retries: u8,
     timeout: Duration,
     /// The server that Sentinel has named.
     master: Option<SocketAddr>,
@@ -41,6 +42,7 @@ impl RedisClient {
             servers,
             has_sentinel: settings.kind == ClientKind::Sentinel,
             wait_replicas: settings.wait_replicas,
+            retries: settings.retries,
             timeout: Duration::from_millis(settings.timeout_ms),
             master: None,
             owners: BTreeMap::new(),
@@ -57,32 +59,44 @@ impl RedisClient {
     }
 
     pub(super) fn call(&mut self, key: &Bytes, action: &Action, recorder: &Recorder) -> Outcome {
+        let mut outcomes = (0..=self.retries).map(|_| self.attempt(key, action, recorder)).enumerate();
+        match outcomes.find_map(|(earlier, outcome)| Some((earlier, outcome?))) {
+            None | Some((1.., Outcome::NotExecuted)) => Outcome::Unknown,
+            Some((_, outcome)) => outcome,
+        }
+    }
+
+    /// Returns `None` if the command was sent, and has received no reply.
+    fn attempt(&mut self, key: &Bytes, action: &Action, recorder: &Recorder) -> Option<Outcome> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(server) = self.server_of(key) else { break };
             let outcome = match self.connections.remove(&server).or_else(|| self.connect(server)) {
                 None => Outcome::NotExecuted,
                 Some(mut connection) => {
-                    let reply = connection.ask(&words(key, action)).ok();
-                    if let Some(owner) = reply.as_ref().and_then(moved_to) {
+                    let Ok(reply) = connection.ask(&words(key, action)) else {
+                        self.forget(server);
+                        return None;
+                    };
+                    if let Some(owner) = moved_to(&reply) {
                         self.owners.insert(key.clone(), owner);
                         self.connections.insert(server, connection);
                         continue;
                     }
-                    let outcome = reply.map_or(Outcome::Unknown, |reply| meaning(action, &reply, recorder));
+                    let outcome = meaning(action, &reply, recorder);
                     if matches!(outcome, Outcome::NotExecuted | Outcome::Unknown) {
                         outcome
                     } else if *action == Action::Get || self.is_replicated(&mut connection) {
                         self.connections.insert(server, connection);
-                        return outcome;
+                        return Some(outcome);
                     } else {
                         Outcome::Unknown
                     }
                 }
             };
             self.forget(server);
-            return outcome;
+            return Some(outcome);
         }
-        Outcome::NotExecuted
+        Some(Outcome::NotExecuted)
     }
 
     fn server_of(&mut self, key: &Bytes) -> Option<SocketAddr> {
@@ -171,8 +185,13 @@ mod tests {
                 write!(stream, "{reply}\r\n").unwrap();
             }
         });
-        let settings =
-            ClientSettings { kind: ClientKind::Redis, port: 0, wait_replicas: 1, timeout_ms: 30_000 };
+        let settings = ClientSettings {
+            kind: ClientKind::Redis,
+            port: 0,
+            wait_replicas: 1,
+            retries: 0,
+            timeout_ms: 30_000,
+        };
         let append = Action::Append { value: "1.1;".into() };
         let outcome = RedisClient::new(servers, &settings).call(&"a".into(), &append, &Recorder::default());
         server.join().unwrap();

@@ -5,10 +5,10 @@ use crate::program::Program;
 #[test]
 fn quorate_passes_with_each_kind_of_client_needs_namespaces() {
     let mut program = Program::new();
-    for name in ["quorate", "quorate-proxy", "quorate-sharded"] {
+    for name in ["quorate", "quorate-retries", "quorate-sharded"] {
         program.write_setup(name, "");
     }
-    let said = program.pass(&["quorate.toml", "quorate-proxy.toml", "quorate-sharded.toml", "--jobs=3"]);
+    let said = program.pass(&["quorate.toml", "quorate-retries.toml", "quorate-sharded.toml", "--jobs=3"]);
     assert_eq!(said.matches(", seed 1: passed").count(), 3, "{said}");
     let left = program.directory.path().join("runs").read_dir().unwrap();
     assert_eq!(left.count(), 0, "a passed run leaves nothing");
