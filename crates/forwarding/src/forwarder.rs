@@ -8,7 +8,7 @@ use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_resp::encode_command;
 use quorate_routing::{Output, Router, ToGroups, Words, groups_in_refusal};
 
-use crate::group_connection::{Command, GroupConnection, Room};
+use crate::group_connection::{Command, GroupConnection, KEPT_ITEMS, Room};
 use crate::{Doubts, Process};
 use retries::Retries;
 
@@ -72,6 +72,8 @@ pub struct Forwarder<W> {
     held: u32,
     /// The groups whose connections had unanswered commands after their last poll.
     busy: u32,
+    /// The answers of the group connection that is being polled.
+    answers: Vec<Bytes>,
     retries: Retries,
     /// The only group connection has ended.
     is_over: bool,
@@ -91,6 +93,7 @@ impl<W> Forwarder<W> {
             due: 0,
             held: 0,
             busy: 0,
+            answers: Vec::with_capacity(KEPT_ITEMS),
             retries: Retries::new(doubts, certified_user),
             is_over: false,
             patience: None,
@@ -226,8 +229,7 @@ impl<W> Forwarder<W> {
             let room = Room { command_bytes: allowance.command_bytes, takes_replies };
             let Some(slot) = &mut self.slots[at] else { continue };
             let Slot { connection, bytes } = &mut **slot;
-            let mut answers = Vec::new();
-            let has_more = connection.poll(room, &mut answers, process);
+            let has_more = connection.poll(room, &mut self.answers, process);
             self.due |= u32::from(has_more) << at;
             self.held |= u32::from(!takes_replies) << at;
             self.busy = self.busy & !(1 << at) | u32::from(!connection.is_idle()) << at;
@@ -238,7 +240,7 @@ impl<W> Forwarder<W> {
             let before = std::mem::replace(bytes, now);
             self.slot_bytes = (self.slot_bytes.0 + now.0 - before.0, self.slot_bytes.1 + now.1 - before.1);
             let is_over = connection.is_over(process);
-            if self.pass_answers(at, answers, process) && is_over {
+            if (self.answers.is_empty() || self.pass_answers(at, process)) && is_over {
                 self.close(at, process);
                 match &mut self.router {
                     Some(router) => router.lost(at as u8 + 1),
@@ -250,13 +252,9 @@ impl<W> Forwarder<W> {
 
     /// Passes on the answers of this group. Returns false if the router has closed the group connection
     /// meanwhile.
-    fn pass_answers(
-        &mut self,
-        at: usize,
-        answers: Vec<Bytes>,
-        process: &mut impl Process<Wiring = W>,
-    ) -> bool {
-        answers.into_iter().all(|answer| {
+    fn pass_answers(&mut self, at: usize, process: &mut impl Process<Wiring = W>) -> bool {
+        let mut answers = std::mem::take(&mut self.answers);
+        let is_open = answers.drain(..).all(|answer| {
             if self.catch_up_with(&answer, process) & 1 << at != 0 {
                 return false;
             }
@@ -265,7 +263,10 @@ impl<W> Forwarder<W> {
                 None => self.out.client.extend_from_slice(&answer),
             }
             self.follow(process) & 1 << at == 0
-        })
+        });
+        answers.shrink_to(KEPT_ITEMS);
+        self.answers = answers;
+        is_open
     }
 
     // ---- the end ----

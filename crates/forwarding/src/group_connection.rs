@@ -26,6 +26,10 @@ const COMMAND_OVERHEAD_BYTES: usize = 256;
 /// The most bytes of commands that the relay gets in one poll. Other clients run in between.
 const PIPELINE_BYTES_MAX: usize = 1 << 20;
 
+/// An empty queue keeps the room for this many items, so that a client without a pipeline needs no
+/// allocation for it.
+pub(crate) const KEPT_ITEMS: usize = 1;
+
 /// A command of the client.
 pub(crate) enum Command {
     /// The command in the form that a server reads.
@@ -90,8 +94,8 @@ impl<W> GroupConnection<W> {
             relay,
             uplink: Uplink::new(wait_ms, seed),
             wait_ms,
-            out: Output::default(),
-            inbox: VecDeque::new(),
+            out: Output { client: Vec::with_capacity(KEPT_ITEMS), ..Output::default() },
+            inbox: VecDeque::with_capacity(KEPT_ITEMS),
             inbox_bytes: 0,
             pending_bytes: 0,
             inquiry: None,
@@ -207,7 +211,7 @@ impl<W> GroupConnection<W> {
         }
         self.answer(answers, process);
         if self.inbox.is_empty() {
-            self.inbox = VecDeque::new();
+            self.inbox.shrink_to(KEPT_ITEMS);
         }
         if self.out.server.is_empty() {
             self.out.server = BytesMut::new();
@@ -258,7 +262,16 @@ impl<W> GroupConnection<W> {
 
     /// Encodes the relay's answers for the client.
     fn answer(&mut self, answers: &mut Vec<Bytes>, process: &mut impl Process<Wiring = W>) {
-        for answer in std::mem::take(&mut self.out.client) {
+        if !self.out.client.is_empty() {
+            self.encode_answers(answers, process);
+        }
+        if self.pending_bytes > 0 && self.relay.is_idle() {
+            self.pending_bytes = 0;
+        }
+    }
+
+    fn encode_answers(&mut self, answers: &mut Vec<Bytes>, process: &mut impl Process<Wiring = W>) {
+        for answer in self.out.client.drain(..) {
             let mut no_answer = |text| {
                 process.count_unanswered();
                 no_answer(text, self.wait_ms, &self.reason)
@@ -284,9 +297,7 @@ impl<W> GroupConnection<W> {
                 Answer::Unsent => no_answer(UNSENT),
             });
         }
-        if self.pending_bytes > 0 && self.relay.is_idle() {
-            self.pending_bytes = 0;
-        }
+        self.out.client.shrink_to(KEPT_ITEMS);
     }
 
     // ---- time limit ----
