@@ -55,7 +55,10 @@ parts! {
     the_bugs_of_clusters_are_found_2: "seeds", 2 of 4,
     the_bugs_of_clusters_are_found_3: "seeds", 3 of 4,
     the_bugs_of_clusters_are_found_4: "seeds", 4 of 4,
-    the_bugs_of_groups_are_found: "groups", 1 of 1,
+    the_bugs_of_groups_are_found_1: "groups", 1 of 4,
+    the_bugs_of_groups_are_found_2: "groups", 2 of 4,
+    the_bugs_of_groups_are_found_3: "groups", 3 of 4,
+    the_bugs_of_groups_are_found_4: "groups", 4 of 4,
     the_bugs_of_machines_are_found: "machines", 1 of 1,
     the_bugs_of_migrations_are_found: "moves", 1 of 1,
 }
