@@ -22,8 +22,10 @@
 //!
 //! ```text
 //! 0                       answered                sent                    len
-//! ├───────────────────────┼───────────────────────┼───────────────────────┤   answered, but part of   in
-//! flight               not yet sent on this   an open transaction                             connection ```
+//! ├───────────────────────┼───────────────────────┼───────────────────────┤
+//!   answered, but part of   in flight               not yet sent on this
+//!   an open transaction                             connection
+//! ```
 //!
 //! The *next command* is the one at `sent`. When a connection ends, `answered` and `sent` return to 0, so the
 //! next connection sends the whole queue.
@@ -41,14 +43,16 @@
 //! AwaitingSetup (skipped if there is no login and no setting)
 //!   │ last reply
 //!   ▼
-//! AwaitingReplies ◄─────────────────────────────────────────────────────────────────────────┐   │ The next
-//! command …     The relay sends                                                │   ├─ finds an old session ─
-//! SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │   │ ▼ reply                              │
-//! ├─ finds no session (3) ─ SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤   ├─ needs
-//! counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤   ├─ is XREAD BLOCK … $
-//! ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤   ├─ was stopped (2) ────── one or two
-//! probes ───► AwaitingOutcome ────── last reply ─────┤   └─ listens (4) ────────── that command ────────►
-//! AwaitingMessages ───── refused ────────┘ ```
+//! AwaitingReplies ◄─────────────────────────────────────────────────────────────────────────┐
+//!   │ The next command …     The relay sends                                                │
+//!   ├─ finds an old session ─ SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │
+//!   │                                                  ▼ reply                              │
+//!   ├─ finds no session (3) ─ SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
+//!   ├─ needs counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
+//!   ├─ is XREAD BLOCK … $ ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤
+//!   ├─ was stopped (2) ────── one or two probes ───► AwaitingOutcome ────── last reply ─────┤
+//!   └─ listens (4) ────────── that command ────────► AwaitingMessages ───── refused ────────┘
+//! ```
 //!
 //! 1. The server does not yet count the commands on this connection. `SESSION USE` is also repeated after an
 //!    idle period, to let the server forget its stored replies, and to begin or end the storing of reads.
